@@ -279,8 +279,12 @@ impl Node {
             Request::LeaveHub { ref hub, .. } => (hub, |hub| Reply::HubLeft(Err(LeaveHubError::UnknownHub(hub)))),
             Request::Start { ref hub, .. } => (hub, |hub| Reply::Start(Err(StartError::UnknownHub(hub)))),
             Request::Stop { ref hub, .. } => (hub, |hub| Reply::Stop(Err(StopError::UnknownHub(hub)))),
-            Request::Call { ref hub, .. } => (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub)))),
-            Request::Cast { ref hub, .. } => (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub)))),
+            Request::Call { ref hub, .. } | Request::TracedCall { ref hub, .. } => {
+                (hub, |hub| Reply::Call(Err(CallError::UnknownHub(hub))))
+            }
+            Request::Cast { ref hub, .. } | Request::TracedCast { ref hub, .. } => {
+                (hub, |hub| Reply::Cast(Err(CallError::UnknownHub(hub))))
+            }
             Request::GetOrStart { ref hub, .. } => {
                 (hub, |hub| Reply::GetOrStart(Err(GetOrStartError::UnknownHub(hub))))
             }

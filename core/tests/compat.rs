@@ -75,6 +75,10 @@ fn newer_inputs_keep_their_recorded_bytes() {
     options.max_protocol = 2;
     let child = |event| driver::Input::Child { hub: hub(), sequence: 3, event };
     let steer = |act| driver::Input::Request { id, request: driver::Request::Steer { hub: hub(), act } };
+    let request = |request| driver::Input::Request { id, request };
+    let to = || process_hub_core::request::Target::Child(spec("c").id);
+    let trace = || driver::Trace::new(driver::TraceContext::new([1; 16], [2; 8], 1, "a=b"), "not recorded");
+    let traced = || vec![driver::QueuedMessage::new(None, "hi".into(), Some(trace()))];
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()), options) },
         driver::Input::Request {
@@ -103,6 +107,16 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Search(driver::SearchEvent::RejectedIncoming { from: "n2".into() }),
         steer(process_hub_core::steering::Steer::Unset { name: "migration".into() }),
         steer(process_hub_core::steering::Steer::Offer { labels: ["db"].into_iter().collect(), on: true }),
+        request(driver::Request::TracedCall {
+            hub: hub(),
+            to: to(),
+            payload: "hi".into(),
+            timeout: second,
+            trace: trace(),
+        }),
+        request(driver::Request::TracedCast { hub: hub(), to: to(), payload: "hi".into(), trace: trace() }),
+        child(driver::ChildEvent::state(1, Ok("state".into()), traced())),
+        child(driver::ChildEvent::unhandled(traced())),
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -1,6 +1,7 @@
-//! Fuzzes node, hub, child and kind names. Text is accepted unchanged or rejected with an accurate error. Pids and
-//! sortable tokens survive printing and parsing, and names survive encoding and decoding.
+//! Fuzzes node, hub, child and kind names. Text is accepted unchanged or rejected with an accurate error. Pids, trace
+//! contexts and sortable tokens survive printing and parsing, and names survive encoding and decoding.
 
+use process_hub_core::driver::TraceContext;
 use process_hub_core::id::{Boot, ChildId, HubId, IdError, Kind, Member, NodeId, Pid, Token};
 use process_hub_core::internals::{HubMessage, Message, decode, encode};
 
@@ -16,6 +17,10 @@ pub(crate) fn run(bytes: &[u8]) {
         assert_eq!(printed.parse(), Ok(pid.clone()), "{printed}");
         // A pid is split at its last two slashes, so the node name may contain slashes too.
         assert!(text.starts_with(pid.node.as_str()));
+    }
+    if let Some(context) = TraceContext::parse(&text, &text) {
+        assert_eq!(context.to_string()[2..], text[2..55]);
+        assert_eq!(TraceContext::parse(&context.to_string(), context.state()), Some(context));
     }
     if let Ok(token) = Token::from_sortable_bytes(bytes) {
         assert_eq!(token.to_sortable_bytes(), bytes);

@@ -200,11 +200,17 @@ impl Replay<'_> {
             ChildEvent::StartFailed { reason } => format!("fails to start: {reason}"),
             ChildEvent::Exited { reason: ExitReason::Error(error) } => format!("fails: {error}"),
             ChildEvent::Exited { .. } => "stops".to_owned(),
-            ChildEvent::State { state: Ok(state), .. } if state.is_empty() => "has no state to hand over".to_owned(),
-            ChildEvent::State { state: Ok(state), .. } => {
+            ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. }
+                if state.is_empty() =>
+            {
+                "has no state to hand over".to_owned()
+            }
+            ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
                 format!("hands its state over (`prepare_handover`): {}", decoded(state))
             }
-            ChildEvent::State { state: Err(error), .. } => format!("cannot hand its state over: {error}"),
+            ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. } => {
+                format!("cannot hand its state over: {error}")
+            }
             ChildEvent::StateTaken { result: Ok(()) } if it.merging => "merges that state (`merge`)".to_owned(),
             ChildEvent::StateTaken { result: Ok(()) } => "takes that state over (`accept_handover`)".to_owned(),
             ChildEvent::StateTaken { result: Err(error) } => format!("rejects that state: {error}"),

@@ -132,9 +132,14 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Replied { reply: Err(error), .. } => format!("cannot answer a call: {error}"),
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::TracedUnhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
-        ChildEvent::State { state: Ok(state), .. } => format!("hands over {} bytes of state", state.len()),
-        ChildEvent::State { state: Err(error), .. } => format!("cannot hand its state over: {error}"),
+        ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
+            format!("hands over {} bytes of state", state.len())
+        }
+        ChildEvent::State { state: Err(error), .. } | ChildEvent::TracedState { state: Err(error), .. } => {
+            format!("cannot hand its state over: {error}")
+        }
         ChildEvent::StateTaken { result: Ok(()) } => "has taken the state over".to_owned(),
         ChildEvent::StateTaken { result: Err(error) } => format!("rejects the state: {error}"),
         other => format!("reports: {}", plain(other)),
@@ -152,8 +157,8 @@ fn describe_request(request: &Request) -> String {
             cut(format!("stop {}", ids.join(" ")))
         }
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
-        Request::Call { to, .. } => format!("call {}", to.id()),
-        Request::Cast { to, .. } => format!("cast to {}", to.id()),
+        Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),
+        Request::Cast { to, .. } | Request::TracedCast { to, .. } => format!("cast to {}", to.id()),
         Request::Restore { part, .. } => format!("restore {} children of {}", part.len(), part.by()),
         Request::OpenHub(config, _) => format!("open hub {}", config.id),
         Request::Steer { act: Steer::Set { name, value }, .. } => format!("set {name} to {value} on all nodes"),
@@ -223,6 +228,10 @@ pub(crate) fn effect(effect: &Effect) -> Option<Act> {
         Effect::Deliver { id, sequence, call, .. } => {
             let what = if call.is_some() { "a call" } else { "a cast" };
             Act::Other { text: format!("deliver {what} to {id}, instance {sequence}") }
+        }
+        Effect::Trace(trace) => {
+            let span = trace.context().map_or_else(|| "on this node".to_owned(), ToString::to_string);
+            Act::Other { text: format!("the next message continues the span {span}") }
         }
         Effect::Dial { addr } => Act::Other { text: format!("connect to {addr}") },
         Effect::Hangup { member, reason } => {

@@ -12,7 +12,7 @@ use smol_str::SmolStr;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::Packet;
-use crate::driver::{CallKey, Reply};
+use crate::driver::{CallKey, Reply, Trace};
 use crate::hook::HookEvent;
 use crate::id::{Addr, ChildId, HubId, Member, Pid, RequestId, Token};
 use crate::protocol::StateUse;
@@ -207,6 +207,9 @@ pub enum Effect {
         /// The state. It names its hub.
         state: Box<DurableState>,
     },
+    /// The next effect is an [`Effect::Deliver`] whose message was sent in this trace. A separate effect, so that a
+    /// driver that ignores it still delivers the message.
+    Trace(Trace),
 }
 
 /// Which queue of a link a message goes to.

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 use super::Packet;
-use crate::driver::Request;
+use crate::driver::{Request, Trace};
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
 use crate::saved::DurableState;
 use crate::spec::ChildSpec;
@@ -297,6 +297,74 @@ pub enum ChildEvent {
         /// The reason with which it expects to exit.
         reason: ExitReason,
     },
+    /// A [`ChildEvent::State`] whose messages keep their traces.
+    TracedState {
+        /// The attempt number, copied from the effect.
+        attempt: u32,
+        /// The instance's state.
+        #[serde(deserialize_with = "bounded::any_or_error")]
+        state: Result<Bytes, SmolStr>,
+        /// The unhandled messages from its mailbox, oldest first.
+        queued: Vec<QueuedMessage>,
+    },
+    /// A [`ChildEvent::Unhandled`] whose messages keep their traces.
+    TracedUnhandled {
+        /// The messages, oldest first.
+        queued: Vec<QueuedMessage>,
+    },
+}
+
+impl ChildEvent {
+    /// [`ChildEvent::TracedState`] if a message has a trace. Otherwise [`ChildEvent::State`], which older readers of
+    /// flight records know.
+    #[must_use]
+    pub fn state(attempt: u32, state: Result<Bytes, SmolStr>, queued: Vec<QueuedMessage>) -> Self {
+        match untraced(queued) {
+            Ok(queued) => Self::State { attempt, state, queued },
+            Err(queued) => Self::TracedState { attempt, state, queued },
+        }
+    }
+
+    /// [`ChildEvent::TracedUnhandled`] if a message has a trace, otherwise [`ChildEvent::Unhandled`].
+    #[must_use]
+    pub fn unhandled(queued: Vec<QueuedMessage>) -> Self {
+        untraced(queued).map_or_else(|queued| Self::TracedUnhandled { queued }, |queued| Self::Unhandled { queued })
+    }
+}
+
+/// The messages in their older type; the error returns them if that would drop a trace.
+fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage>> {
+    if queued.iter().any(|message| message.trace.is_some()) {
+        return Err(queued);
+    }
+    Ok(queued.into_iter().map(|QueuedMessage { call, payload, .. }| Queued { call, payload }).collect())
+}
+
+/// A message that an instance has not handled, with its trace: the successor of [`Queued`].
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct QueuedMessage {
+    /// The key for the reply; `None` for a cast.
+    pub call: Option<CallKey>,
+    /// The message.
+    #[serde(deserialize_with = "bounded::any")]
+    pub payload: Bytes,
+    /// The trace of [`Effect::Trace`](super::Effect::Trace), if the message came with one.
+    pub trace: Option<Trace>,
+}
+
+impl QueuedMessage {
+    /// A message with these fields.
+    #[must_use]
+    pub fn new(call: Option<CallKey>, payload: Bytes, trace: Option<Trace>) -> Self {
+        Self { call, payload, trace }
+    }
+}
+
+impl From<Queued> for QueuedMessage {
+    fn from(Queued { call, payload }: Queued) -> Self {
+        Self { call, payload, trace: None }
+    }
 }
 
 /// A message that an instance has not handled.

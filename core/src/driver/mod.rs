@@ -7,11 +7,15 @@ mod effect;
 mod input;
 mod packet;
 mod request;
+mod trace;
 
 pub use effect::{Effect, Effects, Fingerprint, Lane, StopReason};
-pub use input::{CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, SearchEvent};
+pub use input::{
+    CallKey, ChildEvent, DialFailure, ExitReason, Input, LinkEvent, LoadSample, Queued, QueuedMessage, SearchEvent,
+};
 pub use packet::{Contents, Packet};
 pub use request::{Reply, Request};
+pub use trace::{Trace, TraceContext};
 
 pub use crate::protocol::StateUse;
 

@@ -7,6 +7,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Trace;
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId};
 use crate::peers::departure::Stayed;
@@ -147,6 +148,33 @@ pub enum Request {
         /// Whether the node also stays if it has [last copies](crate::Node::last_copies). A driver that saves its hubs
         /// needs no such guard.
         guards_last_copies: bool,
+    },
+    /// A [`Request::Call`] with its caller's trace, which the child's node gets in an
+    /// [`Effect::Trace`](super::Effect::Trace).
+    TracedCall {
+        /// The hub.
+        hub: HubId,
+        /// To which child or instance.
+        to: Target,
+        /// The message, opaque to the core.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+        /// The total time to wait, including moves and retries.
+        timeout: Duration,
+        /// The caller's span.
+        trace: Trace,
+    },
+    /// A [`Request::Cast`] with its caller's trace.
+    TracedCast {
+        /// The hub.
+        hub: HubId,
+        /// To which child or instance.
+        to: Target,
+        /// The message, opaque to the core.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+        /// The caller's span.
+        trace: Trace,
     },
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::{Partition, limits};
-use crate::driver::{Effect, Queued, StopReason};
+use crate::driver::{Effect, QueuedMessage, StopReason};
 use crate::handover::{Identity, REPEAT, RETRY, Room, Sending, Source, Stage, Target};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
@@ -91,7 +91,7 @@ impl Hub {
         sequence: u64,
         attempt: u32,
         state: Result<Bytes, SmolStr>,
-        queued: Vec<Queued>,
+        queued: Vec<QueuedMessage>,
     ) {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, ending) = (local.key.clone(), local.stop.is_some());

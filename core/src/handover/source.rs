@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use super::{Identity, REPEAT, Target};
 use crate::config::limits;
-use crate::driver::Queued;
+use crate::driver::QueuedMessage;
 use crate::hashing::stable_hash;
 use crate::id::Token;
 use crate::protocol::{HandoverStep, StateUse};
@@ -55,7 +55,7 @@ pub(crate) struct Source {
     state: Option<Bytes>,
     pub(super) checksum: u64,
     /// Messages that the copy has not handled, oldest first.
-    buffer: VecDeque<Queued>,
+    buffer: VecDeque<QueuedMessage>,
     /// Whether buffering has ended.
     closed: bool,
 }
@@ -123,7 +123,7 @@ impl Source {
     }
 
     /// Buffers a message. Returns false if the buffer is full.
-    pub(crate) fn buffer(&mut self, message: Queued) -> bool {
+    pub(crate) fn buffer(&mut self, message: QueuedMessage) -> bool {
         if self.buffer.len() >= limits::WAITING_MESSAGES {
             return false;
         }
@@ -132,12 +132,12 @@ impl Source {
     }
 
     /// Puts a message from the copy's mailbox in front of the buffer, whose messages are newer.
-    pub(crate) fn unread(&mut self, message: Queued) {
+    pub(crate) fn unread(&mut self, message: QueuedMessage) {
         self.buffer.push_front(message);
     }
 
     /// Takes all buffered messages. With `close`, no further messages are buffered.
-    pub(crate) fn take_buffer(&mut self, close: bool) -> VecDeque<Queued> {
+    pub(crate) fn take_buffer(&mut self, close: bool) -> VecDeque<QueuedMessage> {
         self.closed |= close;
         core::mem::take(&mut self.buffer)
     }

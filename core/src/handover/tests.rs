@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::*;
 use crate::config::limits::{CHUNK, WAITING_MESSAGES};
-use crate::driver::Queued;
+use crate::driver::QueuedMessage;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, ChildId, NodeId};
 use crate::protocol::{HandoverStep, StateUse};
@@ -104,7 +104,7 @@ fn lost_offers_are_retransmitted() {
 
 #[test]
 fn source_buffer_is_ordered_and_bounded() {
-    let message = |text: usize| Queued { call: None, payload: Bytes::from(alloc::format!("{text}")) };
+    let message = |text: usize| QueuedMessage::new(None, Bytes::from(alloc::format!("{text}")), None);
     let mut source = freezing();
     assert!((1..=WAITING_MESSAGES).all(|at| source.buffer(message(at))));
     assert!(!source.buffer(message(0)));

@@ -8,7 +8,7 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
+use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request, TraceContext};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, Member, NodeId, RequestId};
@@ -140,8 +140,12 @@ impl Hub {
             Request::Start { children, options, .. } => self.start(step, Caller::Driver(id), children, options),
             Request::GetOrStart { spec, timeout, .. } => self.get_or_start(step, id, spec, timeout),
             Request::Stop { ids, options, .. } => self.stop(step, id, ids, options),
-            Request::Call { to, payload, timeout, .. } => self.call(step, id, to, payload, timeout),
-            Request::Cast { to, payload, .. } => self.cast(step, id, to, payload),
+            Request::Call { to, payload, timeout, .. } => self.call(step, id, to, payload, None, Some(timeout)),
+            Request::Cast { to, payload, .. } => self.call(step, id, to, payload, None, None),
+            Request::TracedCall { to, payload, timeout, trace, .. } => {
+                self.call(step, id, to, payload, Some(trace), Some(timeout));
+            }
+            Request::TracedCast { to, payload, trace, .. } => self.call(step, id, to, payload, Some(trace), None),
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
@@ -249,7 +253,11 @@ impl Hub {
             HubMessage::Bye => self.member_left(step, &from),
             // Calls need no accepted hello, so they keep working while two members resynchronize.
             HubMessage::Call { number, id, sequence, reply, payload } => {
-                self.call_arrived(step, &from, number, &id, sequence, reply, payload);
+                self.call_arrived(step, &from, number, &id, sequence, reply, payload, None);
+            }
+            HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
+                let trace = TraceContext::from_wire(trace).map(Into::into);
+                self.call_arrived(step, &from, number, &id, sequence, reply, payload, trace);
             }
             HubMessage::StartOnce { number, spec, timeout } => {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);

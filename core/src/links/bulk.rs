@@ -40,7 +40,7 @@ impl Bulk {
 
     pub(super) fn push(&mut self, message: Packet, weight: usize) {
         let overtakes = match &message.0 {
-            Message::Hub { body: HubMessage::Call { id, .. }, .. } => {
+            Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } => {
                 let overtakes = weight <= SMALL && !self.behind.contains_key(id);
                 if !overtakes {
                     *self.behind.entry(id.clone()).or_default() += 1;
@@ -65,7 +65,7 @@ impl Bulk {
         let (last, from) = (self.express.front().map_or(u64::MAX, |first| first.place), into.len());
         self.bytes -= take(&mut self.rest, last, room, into);
         for Packet(message) in &into[from..] {
-            if let Message::Hub { body: HubMessage::Call { id, .. }, .. } = message
+            if let Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } = message
                 && let Some(count) = self.behind.get_mut(id)
             {
                 *count -= 1;
@@ -111,7 +111,9 @@ mod tests {
         }
         assert!(bulk.behind.is_empty());
         let number = |Packet(message)| match message {
-            Message::Hub { body: HubMessage::Call { number, .. }, .. } => number,
+            Message::Hub { body: HubMessage::Call { number, .. } | HubMessage::TracedCall { number, .. }, .. } => {
+                number
+            }
             _ => u64::MAX,
         };
         messages.into_iter().map(number).collect()
@@ -124,6 +126,17 @@ mod tests {
             call(&mut bulk, child, weight);
         }
         assert_eq!(written(&mut bulk), [3, 0, 1, 2, 4, 5]);
+    }
+
+    #[test]
+    fn traced_calls_keep_their_order_with_plain_ones() {
+        let mut bulk = Bulk::default();
+        let trace = crate::driver::TraceContext::new([1; 16], [1; 8], 1, "").unwrap().to_wire();
+        let id = ChildId::new("a").unwrap();
+        let body = HubMessage::TracedCall { number: 0, id, sequence: 1, reply: true, payload: Bytes::new(), trace };
+        bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), LARGE);
+        call(&mut bulk, "a", 64);
+        assert_eq!(written(&mut bulk), [0, 1]);
     }
 
     #[test]

@@ -1,7 +1,8 @@
-//! The messages by which a caller's node learns the outcome of its open calls.
+//! The trace context of a call, and the messages by which a caller's node learns the outcome of its open calls.
 
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::id::Boot;
@@ -31,4 +32,18 @@ pub struct CallReport {
     /// The calls of which the host no longer knows whether they were handled, or with which reply.
     #[serde(with = "bounded::list")]
     pub unknown: Vec<u64>,
+}
+
+/// A W3C trace context as it was sent. The receiver drops a malformed one, and still delivers the message.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct WireTrace {
+    /// The id of the trace.
+    pub trace_id: [u8; 16],
+    /// The id of the caller's span.
+    pub span_id: [u8; 8],
+    /// The trace flags.
+    pub flags: u8,
+    /// The header `tracestate`.
+    #[serde(deserialize_with = "bounded::bytes")]
+    pub state: Bytes,
 }

@@ -30,7 +30,7 @@ use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
 pub use batch::{Batch, Snapshot};
-pub use call::{CallInquiry, CallReport};
+pub use call::{CallInquiry, CallReport, WireTrace};
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::{HandoverStep, StateUse};
 pub use history::WireHistory;
@@ -361,6 +361,22 @@ pub enum HubMessage {
         view: (u64, u64),
         /// The responder's report.
         history: WireHistory,
+    },
+    /// A [`HubMessage::Call`] with its caller's trace context. An older link carries it as that call.
+    TracedCall {
+        /// The caller's number for this call; never reused.
+        number: u64,
+        /// The child.
+        id: ChildId,
+        /// The instance's sequence number on the receiving node.
+        sequence: u64,
+        /// Whether an answer is wanted.
+        reply: bool,
+        /// The message.
+        #[serde(with = "bounded::payload")]
+        payload: Bytes,
+        /// The caller's span.
+        trace: Arc<WireTrace>,
     },
 }
 

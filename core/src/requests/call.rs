@@ -8,7 +8,7 @@ use smallvec::{SmallVec, smallvec};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::config::limits;
-use crate::driver::{CallKey, Effect, Queued, Reply};
+use crate::driver::{CallKey, Effect, QueuedMessage, Reply, Trace};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId, Pid, RequestId};
 use crate::protocol::{HubMessage, Phase, RowState};
@@ -20,25 +20,21 @@ use crate::spec::Role;
 
 /// How long a cast waits for its child to come up before it is dropped.
 const CAST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first protocol version with trace contexts.
+const TRACES_SINCE: u16 = 4;
 
 impl Hub {
-    pub(crate) fn call(&mut self, step: &mut Step<'_>, id: RequestId, to: Target, payload: Bytes, timeout: Duration) {
-        self.accept_call(step, id, to, payload, true, timeout);
-    }
-
-    pub(crate) fn cast(&mut self, step: &mut Step<'_>, id: RequestId, to: Target, payload: Bytes) {
-        self.accept_call(step, id, to, payload, false, CAST_TIMEOUT);
-    }
-
-    fn accept_call(
+    /// Accepts a call, or a cast if there is no `timeout`.
+    pub(crate) fn call(
         &mut self,
         step: &mut Step<'_>,
         caller: RequestId,
         to: Target,
         payload: Bytes,
-        reply: bool,
-        timeout: Duration,
+        trace: Option<Trace>,
+        timeout: Option<Duration>,
     ) {
+        let (reply, timeout) = (timeout.is_some(), timeout.unwrap_or(CAST_TIMEOUT));
         let len = payload.len();
         let (child, pid) = match to {
             Target::Child(child) => (child, None),
@@ -47,7 +43,7 @@ impl Hub {
         let key = Key::new(&child);
         let deadline = step.now + timeout;
         let (caller, sent) = (Some(Caller::Driver(caller)), SmallVec::new());
-        let call = Call { caller, key, pid, payload, reply, deadline, sent, is_remote: false };
+        let call = Call { caller, key, pid, payload, trace, reply, deadline, sent, is_remote: false };
         if len > limits::PAYLOAD {
             return Self::answer_call(step, &call, Err(CallError::TooLarge { len, limit: limits::PAYLOAD }));
         }
@@ -110,14 +106,14 @@ impl Hub {
             return self.fail_call(step, number, CallError::Overloaded);
         }
         // A cast to a pid travels as a call: its host would forward an unhandled cast to the next instance.
-        let (reply, payload) = (call.reply, call.payload.clone());
+        let (reply, payload, trace) = (call.reply, call.payload.clone(), call.trace.clone());
         let answered = reply || call.pid.is_some();
         if let Some(call) = self.calls.get_mut(number) {
             call.send(Sent { to: to.clone(), sequence, token }, host != ME);
         }
         if host == ME {
             let call = answered.then_some(CallKey { caller: to, number });
-            match self.deliver(step, &key.id, sequence, Queued { call, payload }) {
+            match self.deliver(step, &key.id, sequence, QueuedMessage { call, payload, trace }) {
                 Ok(()) => {}
                 Err(CallError::NotFound(_)) => return self.dispatch(step, number),
                 Err(error) => {
@@ -128,7 +124,13 @@ impl Hub {
                 }
             }
         } else {
-            let body = HubMessage::Call { number, id: key.id, sequence, reply: answered, payload };
+            let (id, context) = (key.id, trace.as_ref().and_then(Trace::context));
+            let body = match context.filter(|_| self.protocol_of(&to.node).min(self.max_protocol()) >= TRACES_SINCE) {
+                Some(context) => {
+                    HubMessage::TracedCall { number, id, sequence, reply: answered, payload, trace: context.to_wire() }
+                }
+                None => HubMessage::Call { number, id, sequence, reply: answered, payload },
+            };
             self.send(step, &to, body);
             if reply {
                 self.calls.plan_inquiry(step.now);
@@ -183,7 +185,13 @@ impl Hub {
     }
 
     /// Delivers a message to a local instance, or buffers it while the instance is frozen.
-    fn deliver(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) -> Result<(), CallError> {
+    fn deliver(
+        &mut self,
+        step: &mut Step<'_>,
+        id: &ChildId,
+        sequence: u64,
+        message: QueuedMessage,
+    ) -> Result<(), CallError> {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::SnapshotBeforeFreeze) {
             self.hand(step, id, sequence, message);
@@ -199,8 +207,8 @@ impl Hub {
         if source.buffer(message) { Ok(()) } else { Err(CallError::Overloaded(id.clone())) }
     }
 
-    pub(crate) fn hand(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: Queued) {
-        let Queued { call, payload } = message;
+    pub(crate) fn hand(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
+        let QueuedMessage { call, payload, trace } = message;
         if let Some(call) = &call {
             self.calls.delivered(sequence, call.clone());
         }
@@ -209,13 +217,16 @@ impl Hub {
             let (hub, call, payload) = (self.config.id.clone(), call.clone(), payload.clone());
             step.fx.push(Effect::Deliver { hub, id: id.clone(), sequence, call, payload });
         }
+        if let Some(trace) = trace {
+            step.fx.push(Effect::Trace(trace));
+        }
         step.fx.push(Effect::Deliver { hub: self.config.id.clone(), id: id.clone(), sequence, call, payload });
     }
 
     /// Returns a message that a local copy will not handle. The caller's node sends a call again; this node forwards a
     /// cast itself, since no caller waits for it.
-    pub(crate) fn bounce(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, message: Queued) {
-        let Queued { call, payload } = message;
+    pub(crate) fn bounce(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, message: QueuedMessage) {
+        let QueuedMessage { call, payload, trace } = message;
         match call {
             Some(call) if self.is_me(&call.caller.node) => {
                 // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since
@@ -229,8 +240,17 @@ impl Hub {
                 let sent = smallvec![Sent { to: self.me.clone(), sequence, token }];
                 let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
                 let number = self.calls.number();
-                let call =
-                    Call { caller: None, key, pid: None, payload, reply: false, deadline, sent, is_remote: false };
+                let call = Call {
+                    caller: None,
+                    key,
+                    pid: None,
+                    payload,
+                    trace,
+                    reply: false,
+                    deadline,
+                    sent,
+                    is_remote: false,
+                };
                 self.calls.insert(number, call);
                 self.dispatch(step, number);
             }
@@ -247,6 +267,7 @@ impl Hub {
         sequence: u64,
         reply: bool,
         payload: Bytes,
+        trace: Option<Trace>,
     ) {
         if !self.callers.is_first(from, number, reply) {
             return;
@@ -260,7 +281,7 @@ impl Hub {
         let serves = running && self.registry.record(&Key::new(id)).and_then(|record| record.mine()).is_some_and(up);
         let call = || CallKey { caller: from.clone(), number };
         let delivered = if serves {
-            self.deliver(step, id, sequence, Queued { call: reply.then(call), payload })
+            self.deliver(step, id, sequence, QueuedMessage { call: reply.then(call), payload, trace })
         } else {
             Err(CallError::NotFound(id.clone()))
         };
@@ -323,7 +344,7 @@ impl Hub {
     }
 
     /// Passes on the messages that an instance has left in its mailbox.
-    pub(crate) fn child_left_messages(&mut self, step: &mut Step<'_>, sequence: u64, queued: Vec<Queued>) {
+    pub(crate) fn child_left_messages(&mut self, step: &mut Step<'_>, sequence: u64, queued: Vec<QueuedMessage>) {
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
         for message in queued {
             if message.call.as_ref().is_none_or(|call| self.calls.answered(sequence, call)) {

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::config::limits;
-use crate::driver::CallKey;
+use crate::driver::{CallKey, Trace};
 use crate::id::{Boot, Member, NodeId, Pid};
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -23,6 +23,7 @@ pub(crate) struct Call {
     /// If set, only this instance may receive the message.
     pub(super) pid: Option<Pid>,
     pub(super) payload: Bytes,
+    pub(super) trace: Option<Trace>,
     /// True for a call. False for a cast, which is answered as soon as it is sent.
     pub(super) reply: bool,
     pub(super) deadline: Time,
@@ -95,8 +96,8 @@ impl Calls {
         let pid = Some(Pid { node: starter.node.clone(), boot: starter.boot, sequence: 0 });
         let sent = smallvec::smallvec![Sent { to: starter.clone(), sequence: 0, token: 0 }];
         let (caller, number) = (Some(Caller::GetOrStart(getter)), self.number());
-        let payload = Bytes::new();
-        self.insert(number, Call { caller, key, pid, payload, reply: true, deadline, sent, is_remote: true });
+        let (payload, trace) = (Bytes::new(), None);
+        self.insert(number, Call { caller, key, pid, payload, trace, reply: true, deadline, sent, is_remote: true });
         number
     }
 

@@ -1,9 +1,11 @@
 //! Handles events of local instances: started, failed to start, exited, replied.
 
+use alloc::vec::Vec;
+
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
-use crate::driver::{ChildEvent, ExitReason, StopReason};
+use crate::driver::{ChildEvent, ExitReason, Queued, StopReason};
 use crate::hook::{HookEvent, StartedChild};
 use crate::hub::{Hub, Step};
 use crate::id::Pid;
@@ -19,16 +21,23 @@ impl Hub {
             // Ignore the event: the driver was never asked to start this instance.
             return;
         }
+        let untraced = |queued: Vec<Queued>| queued.into_iter().map(Into::into).collect();
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, crate::hub::bounded(reason)),
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
             ChildEvent::Replied { call, reply } => self.child_replied(step, sequence, call, reply),
             ChildEvent::Refused { call } => self.child_refused(step, sequence, &call),
-            ChildEvent::Unhandled { queued } => self.child_left_messages(step, sequence, queued),
+            ChildEvent::Unhandled { queued } => self.child_left_messages(step, sequence, untraced(queued)),
+            ChildEvent::TracedUnhandled { queued } => self.child_left_messages(step, sequence, queued),
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, spec),
-            ChildEvent::State { attempt, state, queued } => self.child_state(step, sequence, attempt, state, queued),
+            ChildEvent::State { attempt, state, queued } => {
+                self.child_state(step, sequence, attempt, state, untraced(queued))
+            }
+            ChildEvent::TracedState { attempt, state, queued } => {
+                self.child_state(step, sequence, attempt, state, queued)
+            }
             ChildEvent::StateTaken { result } => self.child_state_taken(step, sequence, result),
         }
     }

@@ -78,12 +78,17 @@ impl HubMessage {
                 | HubMessage::Handover { .. }
                 | HubMessage::Reset(_)
                 | HubMessage::StartOnce { .. }
+                // Older versions have it as a `Call`, so any relay can forward it.
+                | HubMessage::TracedCall { .. }
         );
         if is_in_oldest { OLDEST } else { PROTOCOL }
     }
 
     /// This message without the fields that version 3 lacks; `None` if it uses none of them.
     fn in_version_3(&self) -> Option<HubMessage> {
+        if let HubMessage::TracedCall { number, ref id, sequence, reply, ref payload, .. } = *self {
+            return Some(HubMessage::Call { number, id: id.clone(), sequence, reply, payload: payload.clone() });
+        }
         let HubMessage::Handover { id, source, to, attempt, step } = self else { return None };
         let HandoverStep::OfferWithId { len, checksum, why, .. } = step else { return None };
         let step = HandoverStep::Offer { len: *len, checksum: *checksum, why: why.clone() };

@@ -7,7 +7,7 @@ use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
     RowState, Snapshot, Stamp, Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
-    WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -238,6 +238,14 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Finishing { instances: vec![WireGone { id: child("c1"), sequence: 5 }] },
         HubMessage::Departure { ticket: Some(7), clock: 300, answer: true },
         HubMessage::Retire { epoch: 2, node: member("n3").node },
+        HubMessage::TracedCall {
+            number: 11,
+            id: child("c1"),
+            sequence: 5,
+            reply: true,
+            payload: Bytes::from_static(b"add 3"),
+            trace: Arc::new(WireTrace { trace_id: [0xfe; 16], span_id: [7; 8], flags: 1, state: "a=b".into() }),
+        },
     ]
 }
 
@@ -297,6 +305,7 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::PullRange { .. } => "pull_range".into(),
         HubMessage::Listing { .. } => "listing".into(),
         HubMessage::Call { .. } => "call".into(),
+        HubMessage::TracedCall { .. } => "traced_call".into(),
         HubMessage::StartOnce { .. } => "start_once".into(),
         HubMessage::CallInquiry(_) => "call_inquiry".into(),
         HubMessage::CallReport(_) => "call_report".into(),

@@ -8,3 +8,4 @@ mod lost;
 mod races;
 mod restarted_names;
 mod stops;
+mod traces;

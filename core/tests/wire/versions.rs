@@ -23,8 +23,10 @@ fn older_versions_match_released_bytes() {
 /// Compares with `fixture`, the bytes that the last release of `version` wrote for each of its message types.
 fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
-    let is_converted =
-        |name: &str| name == "hub.handover.offer_with_id" || version == 2 && name == "hub.batch.unreadable";
+    let is_converted = |name: &str| {
+        matches!(name, "hub.handover.offer_with_id" | "hub.traced_call")
+            || version == 2 && name == "hub.batch.unreadable"
+    };
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
         let mut bytes = Vec::new();
         let written = encode_in(version, &message, &mut bytes);
@@ -69,12 +71,14 @@ fn version_2_omits_new_fields() {
 }
 
 #[test]
-fn older_versions_omit_a_states_id() {
+fn older_versions_omit_state_ids_and_traces() {
     let named = |name: &str| one_of_each().into_iter().find(|(its, _)| its == name).unwrap().1;
     for version in [2, 3] {
-        let mut bytes = Vec::new();
-        encode_in(version, &named("hub.handover.offer_with_id"), &mut bytes).unwrap();
-        assert_eq!(decode(&bytes), Ok(named("hub.handover.offer")));
+        for (new, old) in [("hub.handover.offer_with_id", "hub.handover.offer"), ("hub.traced_call", "hub.call")] {
+            let mut bytes = Vec::new();
+            encode_in(version, &named(new), &mut bytes).unwrap();
+            assert_eq!(decode(&bytes), Ok(named(old)));
+        }
     }
 }
 

@@ -1,0 +1,170 @@
+//! The trace that accompanies a message from its caller to the child.
+
+use alloc::boxed::Box;
+use alloc::sync::Arc;
+use core::any::Any;
+use core::fmt;
+use core::hash::{Hash, Hasher};
+use core::panic::AssertUnwindSafe;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::protocol::WireTrace;
+
+/// The longest `tracestate` that a node passes on, in bytes. The W3C asks for at least this much.
+const MAX_STATE: usize = 512;
+
+/// A [W3C trace context](https://www.w3.org/TR/trace-context/), which names a caller's span in any process. It is
+/// always valid, and displays as the header `traceparent`.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(try_from = "WireTrace")]
+pub struct TraceContext(Arc<WireTrace>);
+
+impl TraceContext {
+    /// `None` if an id is zero. A `state` is left out unless it is printable ASCII of at most 512 bytes.
+    #[must_use]
+    pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8, state: &str) -> Option<Self> {
+        let state = Bytes::copy_from_slice(if is_state(state.as_bytes()) { state.as_bytes() } else { &[] });
+        Self::from_wire(Arc::new(WireTrace { trace_id, span_id, flags, state }))
+    }
+
+    /// Reads the headers `traceparent` and `tracestate`. `None` if the first is malformed: the W3C asks to ignore it.
+    #[must_use]
+    pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
+        let mut fields = traceparent.split('-');
+        let ([version], trace_id, span_id) = (hex(fields.next()?)?, hex(fields.next()?)?, hex(fields.next()?)?);
+        let [flags] = hex(fields.next()?)?;
+        // Only later versions may have more fields.
+        if version == 0xff || version == 0 && fields.next().is_some() {
+            return None;
+        }
+        Self::new(trace_id, span_id, flags, tracestate)
+    }
+
+    /// The id of the whole trace.
+    #[must_use]
+    pub fn trace_id(&self) -> [u8; 16] {
+        self.0.trace_id
+    }
+
+    /// The id of the caller's span.
+    #[must_use]
+    pub fn span_id(&self) -> [u8; 8] {
+        self.0.span_id
+    }
+
+    /// The trace flags. The lowest bit is set if the trace is sampled.
+    #[must_use]
+    pub fn flags(&self) -> u8 {
+        self.0.flags
+    }
+
+    /// The header `tracestate`, which may be empty.
+    #[must_use]
+    pub fn state(&self) -> &str {
+        str::from_utf8(&self.0.state).unwrap_or_default()
+    }
+
+    /// `None` if the context is malformed.
+    pub(crate) fn from_wire(wire: Arc<WireTrace>) -> Option<Self> {
+        (wire.trace_id != [0; 16] && wire.span_id != [0; 8] && is_state(&wire.state)).then_some(Self(wire))
+    }
+
+    pub(crate) fn to_wire(&self) -> Arc<WireTrace> {
+        self.0.clone()
+    }
+}
+
+// For serde. Only the feature `internals` lets other crates name the argument.
+#[doc(hidden)]
+impl TryFrom<WireTrace> for TraceContext {
+    type Error = &'static str;
+
+    fn try_from(wire: WireTrace) -> Result<Self, Self::Error> {
+        Self::from_wire(Arc::new(wire)).ok_or("a trace context has an id of zero, or an invalid state")
+    }
+}
+
+impl fmt::Display for TraceContext {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (trace, span) = (u128::from_be_bytes(self.trace_id()), u64::from_be_bytes(self.span_id()));
+        write!(f, "00-{trace:032x}-{span:016x}-{:02x}", self.flags())
+    }
+}
+
+fn is_state(state: &[u8]) -> bool {
+    state.len() <= MAX_STATE && state.iter().all(|byte| matches!(byte, b' '..=b'~' | b'\t'))
+}
+
+/// Reads exactly `N` bytes from lower-case hexadecimal digits.
+fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
+    let digit = |byte: u8| match byte {
+        b'0'..=b'9' => Some(byte - b'0'),
+        b'a'..=b'f' => Some(byte - b'a' + 10),
+        _ => None,
+    };
+    if text.len() != 2 * N {
+        return None;
+    }
+    let mut bytes = [0; N];
+    for (byte, pair) in bytes.iter_mut().zip(text.as_bytes().chunks_exact(2)) {
+        *byte = digit(pair[0])? << 4 | digit(pair[1])?;
+    }
+    Some(bytes)
+}
+
+/// Identifies the span in which a message was sent. The core keeps it with the message while that waits, is forwarded
+/// or is sent again. Cheap to clone.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Trace(Arc<TraceParts>);
+
+#[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+struct TraceParts {
+    context: Option<TraceContext>,
+    #[serde(skip)]
+    local: Local,
+}
+
+/// A driver's value. All of them count as equal, so that a replay without them has the same effects.
+#[derive(Debug, Default)]
+struct Local(AssertUnwindSafe<Option<Box<dyn Any + Send + Sync>>>);
+
+impl PartialEq for Local {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Local {}
+
+impl Hash for Local {
+    fn hash<H: Hasher>(&self, _: &mut H) {}
+}
+
+impl Trace {
+    /// `context` travels to members that speak protocol 4. `local` is the driver's own handle of the span: it stays on
+    /// this node, and out of flight records.
+    #[must_use]
+    pub fn new(context: Option<TraceContext>, local: impl Any + Send + Sync) -> Self {
+        Self(Arc::new(TraceParts { context, local: Local(AssertUnwindSafe(Some(Box::new(local)))) }))
+    }
+
+    /// The context for other processes, if the caller had one.
+    #[must_use]
+    pub fn context(&self) -> Option<&TraceContext> {
+        self.0.context.as_ref()
+    }
+
+    /// The driver's handle, if the message comes from this node and the handle is a `T`.
+    #[must_use]
+    pub fn local<T: Any>(&self) -> Option<&T> {
+        self.0.local.0.as_deref()?.downcast_ref()
+    }
+}
+
+impl From<TraceContext> for Trace {
+    fn from(context: TraceContext) -> Self {
+        Self(Arc::new(TraceParts { context: Some(context), local: Local::default() }))
+    }
+}

@@ -1,0 +1,124 @@
+//! A message keeps its trace on every way to its child.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_core::driver::{ChildEvent, Effect, QueuedMessage, Request, Trace, TraceContext};
+use process_hub_core::id::RequestId;
+use process_hub_core::internals::{HubInput, HubMessage, WireTrace};
+use process_hub_core::request::Target;
+
+use crate::handover::steps::{Moving, hot};
+use crate::world::{World, hub_id, id};
+
+const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
+
+/// A trace whose state is `name`.
+fn trace(name: &str) -> Trace {
+    Trace::new(TraceContext::parse(HEADER, name), ())
+}
+
+fn call(payload: &'static str, trace: Trace) -> HubInput {
+    let (to, timeout) = (Target::Child(id("c")), Duration::from_secs(30));
+    let request = Request::TracedCall { hub: hub_id(), to, payload: payload.into(), timeout, trace };
+    HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
+}
+
+/// Takes the delivered payloads, sorted, each with the state of its trace.
+fn delivered(moving: &mut Moving) -> Vec<String> {
+    let (mut lines, mut state) = (Vec::new(), None);
+    for (_, effect) in moving.seen.drain(..) {
+        state = match effect {
+            Effect::Trace(trace) => Some(trace.context().unwrap().state().to_owned()),
+            Effect::Deliver { payload, .. } => {
+                lines.push(format!("{} in {}", String::from_utf8_lossy(&payload), state.as_deref().unwrap_or("none")));
+                None
+            }
+            _ => None,
+        };
+    }
+    lines.sort();
+    lines
+}
+
+#[test]
+fn traces_outlast_a_handover_and_its_failure() {
+    for state in [Ok("state".into()), Err("not now".into())] {
+        let mut moving = Moving::new(hot());
+        moving.new_copy(ChildEvent::Started);
+        let (from, to) = (moving.from.clone(), moving.to.clone());
+        moving.input(&from, call("here", trace("a=1")));
+        moving.input(&to, call("there", trace("a=2")));
+        moving.call(&to, "plain");
+        let moves = state.is_ok();
+        moving.old(ChildEvent::state(1, state, vec![QueuedMessage::new(None, "cast".into(), Some(trace("a=3")))]));
+        if moves {
+            moving.new_copy(ChildEvent::StateTaken { result: Ok(()) });
+        }
+        assert_eq!(delivered(&mut moving), ["cast in a=3", "here in a=1", "plain in none", "there in a=2"]);
+    }
+}
+
+#[test]
+fn only_a_context_changes_the_message() {
+    let mut moving = Moving::at_rest(&["n1", "n2"], hot());
+    let to = moving.to.clone();
+    moving.input(&to, call("local", Trace::new(None, ())));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::Call { .. }))));
+    moving.input(&to, call("traced", trace("")));
+    assert!(matches!(moving.world.wires.back(), Some((.., HubMessage::TracedCall { .. }))));
+}
+
+#[test]
+fn older_members_get_plain_calls() {
+    let mut world = World::new(&["n1"]);
+    world.max_protocol = 3;
+    world.join("n2", 1, false);
+    world.start_ok("n1", 16);
+    let child = world.live.keys().find(|(_, node)| node.as_str() == "n2").unwrap().0.clone();
+    let request =
+        Request::TracedCast { hub: hub_id(), to: Target::Child(child), payload: "x".into(), trace: trace("") };
+    world.input("n1", HubInput::Request { id: RequestId(1_000), request });
+    assert!(world.wires.iter().any(|(.., body)| matches!(body, HubMessage::Call { .. })), "{:?}", world.wires);
+}
+
+#[test]
+fn a_malformed_context_is_dropped_from_its_message() {
+    let mut moving = Moving::at_rest(&["n1", "n2"], hot());
+    let (host, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
+    let good = WireTrace { trace_id: [1; 16], span_id: [2; 8], flags: 1, state: "a=1".into() };
+    let cases = [
+        (good.clone(), "x in a=1"),
+        (WireTrace { trace_id: [0; 16], ..good.clone() }, "x in none"),
+        (WireTrace { span_id: [0; 8], ..good.clone() }, "x in none"),
+        (WireTrace { state: "a=\n".into(), ..good.clone() }, "x in none"),
+        (WireTrace { state: vec![b'a'; 513].into(), ..good }, "x in none"),
+    ];
+    for (number, (wire, expected)) in (1..).zip(cases) {
+        let (payload, trace) = ("x".into(), Arc::new(wire));
+        let body = HubMessage::TracedCall { number, id: id("c"), sequence: 1, reply: false, payload, trace };
+        moving.input(&host, HubInput::Message { from: from.clone(), body });
+        assert_eq!(delivered(&mut moving), [expected]);
+    }
+}
+
+#[test]
+fn headers_are_read_as_the_w3c_says() {
+    let read = |header: &str| TraceContext::parse(header, "").map(|context| context.to_string());
+    assert_eq!(read(HEADER).as_deref(), Some(HEADER));
+    assert_eq!(read(&format!("01{}-more", &HEADER[2..])).as_deref(), Some(HEADER));
+    let malformed = [
+        String::new(),
+        HEADER.to_uppercase(),
+        HEADER[..54].to_owned(),
+        format!("{HEADER}-more"),
+        format!("ff{}", &HEADER[2..]),
+        HEADER.replace("b7ad6b7169203331", "0000000000000000"),
+        HEADER.replace("b7", "é"),
+        HEADER.replace("b7", "+7"),
+    ];
+    for header in malformed {
+        assert_eq!(read(&header), None, "{header}");
+    }
+    assert_eq!(TraceContext::parse(HEADER, &"a".repeat(513)).unwrap().state(), "");
+}
