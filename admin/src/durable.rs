@@ -5,6 +5,7 @@ use std::time::Duration;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
+use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
@@ -20,6 +21,7 @@ use crate::routes::{child_id, hub};
 use crate::shared::api::durable::{
     AdoptedRow, AlarmRow, IdsRow, ImportedRow, KindsRow, RecordRow, RecordsRow, StoredRow,
 };
+use crate::trace::continue_trace;
 use crate::write::wait_of;
 
 const DEFAULT_PAGE: usize = 1_000;
@@ -36,8 +38,8 @@ pub(crate) fn routes() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/durable", get(kinds))
         .route("/v1/hubs/{hub}/durable/{kind}", get(list).post(import))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).delete(delete))
-        .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call))
-        .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call).layer(from_fn(continue_trace)))
+        .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query).layer(from_fn(continue_trace)))
         .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
 }
 

@@ -33,6 +33,7 @@ mod routes;
 #[doc(hidden)]
 pub mod shared;
 mod steer;
+mod trace;
 mod write;
 
 use std::sync::Arc;

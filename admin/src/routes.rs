@@ -53,7 +53,10 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/events", get(events).layer(Extension(Streams::new(admin.stop.clone()))))
         .route("/v1/hubs/{hub}/children", children)
         .route("/v1/hubs/{hub}/children/{id}", child)
-        .route("/v1/hubs/{hub}/children/{id}/call", post(write::call))
+        .route(
+            "/v1/hubs/{hub}/children/{id}/call",
+            post(write::call).layer(middleware::from_fn(crate::trace::continue_trace)),
+        )
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
         .merge(steering())

@@ -20,6 +20,11 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
         Failure::usage(format!("--log {}: {error}", args.log))
             .hint("give a level, or a filter such as info,process_hub=debug")
     })?;
+    // The program exports no traces, so the spans of callbacks would only slow its calls down.
+    let filter = match "process_hub::callback=off".parse() {
+        Ok(off) if !args.log.contains("process_hub::callback") => filter.add_directive(off),
+        _ => filter,
+    };
     let (writer, flushed) = tracing_appender::non_blocking(io::stderr());
     let builder = tracing_subscriber::fmt().with_env_filter(filter).log_internal_errors(false);
     let set = match args.log_format {

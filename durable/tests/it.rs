@@ -9,3 +9,4 @@ mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
 mod support;
+mod traces;

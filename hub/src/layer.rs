@@ -23,6 +23,7 @@ use crate::instance::caught;
 use crate::resources::MissingResource;
 use crate::runtime::Runtime;
 use crate::shared::Hub;
+pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;

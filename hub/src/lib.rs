@@ -37,6 +37,7 @@ mod runtime;
 pub mod saved;
 mod session;
 mod shared;
+mod spans;
 mod spec;
 mod start;
 mod state;
@@ -90,6 +91,10 @@ pub use view::{ChildList, ChildLookup};
 /// The version of the `metrics` crate that nodes report to. A recorder built on another version receives nothing.
 #[cfg(feature = "metrics")]
 pub use metrics;
+
+/// The versions of these crates that nodes work with. With a layer of another version, traces end at their node.
+#[cfg(feature = "opentelemetry")]
+pub use {opentelemetry, tracing_opentelemetry};
 
 /// The pure core, which defines the ids, specs, results, hook events and configuration used by this crate.
 pub use process_hub_core as core;

@@ -85,7 +85,7 @@ impl Alone {
             stateless: Vec::new(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),
-            timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap()),
+            timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap(), &Default::default()),
             phase: watch::Sender::new(None),
             readiness: watch::Sender::new(Err(process_hub_core::NotReady::Joining)),
         }));
@@ -140,7 +140,7 @@ impl Alone {
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
         let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
         let payload = crate::codec::encode_state(message, crate::Encoding::default()).unwrap();
-        mailbox.push(Envelope { payload, call }, 100).unwrap();
+        mailbox.push(Envelope { payload, call, trace: None }, 100).unwrap();
     }
 }
 

@@ -1,18 +1,21 @@
 //! Duration metrics for the `metrics` crate. Without the `metrics` feature, all of this compiles to nothing.
 
+#[cfg(feature = "metrics")]
+mod calls;
+
 use std::time::Duration;
 
 use process_hub_core::Time;
 use process_hub_core::id::{HubId, NodeId};
 
+use crate::error::CallError;
+use crate::kinds::Kinds;
 use crate::runtime::AnyRuntime;
 
 /// The duration metrics of one hub on one node.
 pub(crate) struct Timing {
     #[cfg(feature = "metrics")]
-    calls: metrics::Histogram,
-    #[cfg(feature = "metrics")]
-    failed_calls: metrics::Counter,
+    calls: calls::Calls,
     #[cfg(feature = "metrics")]
     pauses: metrics::Histogram,
     #[cfg(feature = "metrics")]
@@ -28,22 +31,23 @@ pub(crate) fn label(key: &'static str, value: &str) -> metrics::Label {
 
 #[cfg(feature = "metrics")]
 impl Timing {
-    pub(crate) fn new(node: &NodeId, hub: &HubId) -> Self {
+    pub(crate) fn new(node: &NodeId, hub: &HubId, kinds: &Kinds) -> Self {
         let labels = [label("node", node.as_str()), label("hub", hub.as_str())];
         Self {
-            calls: metrics::histogram!("process_hub_call_duration_seconds", labels.iter()),
-            failed_calls: metrics::counter!("process_hub_call_failures_total", labels.iter()),
+            calls: calls::Calls::new(labels.clone(), kinds),
             pauses: metrics::histogram!("process_hub_handover_pause_seconds", labels.iter()),
             moves: metrics::histogram!("process_hub_redistribution_duration_seconds", labels.iter()),
         }
     }
 
     /// Records the duration of a call, from sending to the reply.
-    pub(crate) fn called(&self, runtime: &AnyRuntime, began: Time, succeeded: bool) {
-        self.calls.record(runtime.now().since(began));
-        if !succeeded {
-            self.failed_calls.increment(1);
-        }
+    pub(crate) fn called(&self, runtime: &AnyRuntime, began: Time, kind: &str, error: Option<&CallError>) {
+        self.calls.record(kind, runtime.now().since(began), error);
+    }
+
+    /// [`Timing::called`] for a direct call that got its reply. Its route knows the position of the kind.
+    pub(crate) fn replied(&self, runtime: &AnyRuntime, began: Time, kind: u32) {
+        self.calls.record_reply(kind, runtime.now().since(began));
     }
 
     /// Records how long a child was paused during the handover of its state.
@@ -59,11 +63,13 @@ impl Timing {
 
 #[cfg(not(feature = "metrics"))]
 impl Timing {
-    pub(crate) fn new(_: &NodeId, _: &HubId) -> Self {
+    pub(crate) fn new(_: &NodeId, _: &HubId, _: &Kinds) -> Self {
         Self {}
     }
 
-    pub(crate) fn called(&self, _: &AnyRuntime, _: Time, _: bool) {}
+    pub(crate) fn called(&self, _: &AnyRuntime, _: Time, _: &str, _: Option<&CallError>) {}
+
+    pub(crate) fn replied(&self, _: &AnyRuntime, _: Time, _: u32) {}
 
     pub(crate) fn paused(&self, _: Duration) {}
 

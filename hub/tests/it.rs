@@ -37,6 +37,8 @@ mod resources;
 mod results;
 mod runtime_free;
 mod saved;
+#[cfg(feature = "opentelemetry")]
+mod spans;
 mod start_cause;
 mod starts;
 mod steering;

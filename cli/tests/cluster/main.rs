@@ -39,5 +39,6 @@ mod settings;
 mod steering;
 mod strategies;
 mod tls;
+mod traces;
 mod upgrades;
 mod whom_to_ask;

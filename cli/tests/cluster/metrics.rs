@@ -112,9 +112,11 @@ fn metrics_match_the_operations_performed() {
     assert!(is(get("process_hub_children", &["state=\"running\""]), share), "{share} of {metrics:#?}");
     assert!(is(get("process_hub_instances", &["on=\"n2\""]), 40 - share), "{metrics:#?}");
     assert!(is(get("process_hub_starts_total", &[]), share), "{metrics:#?}");
-    assert!(is(get("process_hub_call_duration_seconds_count", &[]), 40), "{metrics:#?}");
-    assert!(get("process_hub_call_duration_seconds_sum", &[]) > 0.0);
-    assert!(is(get("process_hub_call_failures_total", &[]), 0) && is(get("process_hub_locked", &[]), 0));
+    assert!(is(get("process_hub_call_duration_seconds_count", &["kind=\"counter\""]), 40), "{metrics:#?}");
+    assert!(get("process_hub_call_duration_seconds_sum", &["kind=\"counter\""]) > 0.0);
+    let failures = metrics.series.iter().filter(|(name, _)| name.starts_with("process_hub_call_failures_total{"));
+    assert!(failures.map(|(_, count)| *count).reduce(f64::max).is_some_and(|most| is(most, 0)), "{metrics:#?}");
+    assert!(is(get("process_hub_locked", &[]), 0));
     assert!(is(get("process_hub_links", &[]), 1) && get("process_hub_sent_bytes_total", &[]) > 1_000.0);
     assert!(metrics.get("process_resident_memory_bytes", &[]) > 1e6);
 

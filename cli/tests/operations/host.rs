@@ -55,9 +55,10 @@ fn backslashes_in_names_make_distinct_series() {
     let node = Node::start("n1", &["--hub", r"h\x", "--hub", r"h\\x", "--hub", r#"h\"x"#]);
     node.ready();
     let metrics = http::text(&format!("{}/metrics", node.admin));
-    for metric in ["process_hub_nodes{", "process_hub_call_failures_total{"] {
+    for metric in ["process_hub_nodes{", "process_hub_call_duration_seconds_count{"] {
         for label in [r#"hub="h\\x""#, r#"hub="h\\\\x""#, r#"hub="h\\\"x""#] {
             let series = metrics.lines().filter(|line| line.starts_with(metric) && line.contains(label));
+            let series = series.filter(|line| !line.contains("kind=") || line.contains("kind=\"counter\""));
             assert_eq!(series.count(), 1, "{metric}{label}: {metrics}");
         }
     }

@@ -80,10 +80,15 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     fn run<'a>(&self, node: &'a Node, id: ChildId, job: Job) -> BoxFuture<'a, Ran> {
-        Box::pin(async move {
+        let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &id, &job));
+        let running = Box::pin(async move {
             let ran = node.layer.guard(D::TURN_TIMEOUT, run::<D>(node, id, job)).await;
             ran.unwrap_or_else(|error| Ok(Ran::Failed(error.to_string()))).unwrap_or_else(Ran::Refused)
-        })
+        });
+        match scope {
+            Some(scope) => Box::pin(scope.around(running)),
+            None => running,
+        }
     }
 
     #[cfg(feature = "json")]
@@ -102,7 +107,7 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 }
 
-async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, work }: Job) -> Result<Ran, Refusal> {
+async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, work, .. }: Job) -> Result<Ran, Refusal> {
     let misfit = |error| {
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };

@@ -15,15 +15,16 @@ use std::time::Duration;
 pub use keeper::is_shard;
 pub(crate) use kinds::{AnyKind, Typed};
 use process_hub::core::Time;
-use process_hub::layer::Layer;
-use process_hub::{Responder, Runtime};
+use process_hub::core::driver::Trace;
+use process_hub::layer::{Callback, Layer, Scope, current_trace};
+use process_hub::{ChildId, Responder, Runtime};
 pub(crate) use setup::Setup;
 pub(crate) use shard::Shard;
 
 use self::report::Reporter;
 use crate::error::DurableError;
 use crate::handle::Numbers;
-use crate::machine::{CallId, Config, Effect, Health, Host, Input, Now, Ran, Work};
+use crate::machine::{CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
 use crate::simulation::Observer;
 use crate::store::{AnyStore, StateStore, StoreError, StoreTrouble, Written};
 use crate::wire::{Answer, Request};
@@ -60,7 +61,8 @@ pub(crate) struct State {
 
 struct Machine {
     host: Host,
-    responders: BTreeMap<CallId, Responder<Answer>>,
+    /// The open attempts, each with the trace in which it was sent.
+    responders: BTreeMap<CallId, (Responder<Answer>, Option<Trace>)>,
     next_call: CallId,
     /// The earliest time at which a task will tick the host.
     tick_at: Option<Time>,
@@ -91,12 +93,24 @@ impl Node {
     }
 
     fn call(&self, kind: usize, request: Request, responder: Responder<Answer>) {
+        let trace = current_trace();
         let jobs = self.step(|machine| {
             machine.next_call += 1;
-            machine.responders.insert(machine.next_call, responder);
+            machine.responders.insert(machine.next_call, (responder, trace));
             Input::Call(kind, machine.next_call, request)
         });
         jobs.into_iter().for_each(|job| self.spawn(job));
+    }
+
+    /// The span for a job's callback, under that of its caller.
+    fn scope(&self, kind: &str, id: &ChildId, job: &Job) -> Scope {
+        let sender = job.call.and_then(|call| lock(&self.state.machine).responders.get(&call)?.1.clone());
+        let callback = match job.work {
+            Work::Handle(_) => Callback::Handle,
+            Work::Query(_) => Callback::Query,
+            Work::Alarm(_) => Callback::Alarm,
+        };
+        Scope::new(self.layer.hub(), callback, kind, id, sender.as_ref())
     }
 
     fn input(&self, input: Input) {
@@ -120,7 +134,7 @@ impl Node {
             }
         }
         drop(machine);
-        answers.into_iter().for_each(|(responder, answer)| responder.send(answer));
+        answers.into_iter().for_each(|((responder, _), answer)| responder.send(answer));
         if let Some(at) = tick_at {
             let node = self.clone();
             self.layer.spawn(async move {

@@ -120,6 +120,8 @@ pub(crate) type CallId = u64;
 pub(crate) struct Job {
     pub(crate) state: Option<State>,
     pub(crate) work: Work,
+    /// The attempt that asks for the work; `None` for an alarm.
+    pub(crate) call: Option<CallId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -45,6 +45,8 @@ struct Shard {
 struct Route {
     id: ChildId,
     child: TypeId,
+    /// The position of the child's kind among those of the hub.
+    kind: u32,
     sequence: u64,
     mailbox: Arc<Mailbox>,
 }
@@ -70,13 +72,19 @@ impl Routes {
     }
 
     /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that.
-    pub(crate) fn open(&self, id: &ChildId, child: TypeId, sequence: u64, mailbox: &Arc<Mailbox>) -> bool {
+    pub(crate) fn open(
+        &self,
+        id: &ChildId,
+        (child, kind): (TypeId, u32),
+        sequence: u64,
+        mailbox: &Arc<Mailbox>,
+    ) -> bool {
         let (hash, shard) = self.shard(id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
         if Arc::strong_count(&shard.tickets) > 1 {
             return false;
         }
-        let route = Route { id: id.clone(), child, sequence, mailbox: mailbox.clone() };
+        let route = Route { id: id.clone(), child, kind, sequence, mailbox: mailbox.clone() };
         routes.insert_unique(hash, route, |route| self.shard(&route.id).0);
         true
     }
@@ -88,20 +96,20 @@ impl Routes {
         Some(routes.find_entry(hash, |route| route.id == *id).ok()?.remove().0.sequence)
     }
 
-    /// Runs `push` on the child's mailbox if a route leads there and the child is a `C`. Otherwise hands the message
-    /// back.
+    /// Runs `push` on the child's mailbox and the position of its kind, if a route leads there and the child is a `C`.
+    /// Otherwise hands the message back.
     pub(crate) fn send<C: Child, T>(
         &self,
         id: &ChildId,
         now: Time,
         message: C::Message,
-        push: impl FnOnce(&Arc<Mailbox>, C::Message) -> T,
+        push: impl FnOnce(&Arc<Mailbox>, u32, C::Message) -> T,
     ) -> Result<T, (C::Message, Ticket)> {
         let (hash, shard) = self.shard(id);
         let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
         match routes.find(hash, |route| route.id == *id) {
             Some(route) if route.child == TypeId::of::<C>() && now.0 < self.until.load(Ordering::Acquire) => {
-                Ok(push(&route.mailbox, message))
+                Ok(push(&route.mailbox, route.kind, message))
             }
             _ => Err((message, Ticket { _counted: shard.tickets.clone() })),
         }

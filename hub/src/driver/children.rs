@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::driver::ChildEvent;
+use process_hub_core::driver::{ChildEvent, QueuedMessage};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ExitReason, Queued, StopReason, Time};
+use process_hub_core::{CallKey, ExitReason, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
@@ -242,17 +242,11 @@ impl Children {
 
     /// Puts a message into an instance's mailbox. If the mailbox is full or the instance is gone, returns the call's
     /// key.
-    pub(crate) fn deliver(
-        &mut self,
-        hub: &HubId,
-        sequence: u64,
-        payload: bytes::Bytes,
-        call: Option<CallKey>,
-    ) -> Result<(), Option<CallKey>> {
-        let Some(local) = self.hubs.get_mut(hub) else { return Err(call) };
+    pub(crate) fn deliver(&mut self, hub: &HubId, sequence: u64, envelope: Envelope) -> Result<(), Option<CallKey>> {
+        let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
         let capacity = local.hub.shared().node.mailbox_capacity;
-        let Some(instance) = local.instances.get(&sequence) else { return Err(call) };
-        instance.mailbox.push(Envelope { payload, call }, capacity).map_err(|refused| {
+        let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
+        instance.mailbox.push(envelope, capacity).map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.one();
             refused.call
         })
@@ -273,7 +267,7 @@ impl Children {
         let child = shared.kinds.child_type(instance.kind)?;
         shared
             .routes
-            .open(id, child, sequence, &instance.mailbox)
+            .open(id, (child, instance.kind), sequence, &instance.mailbox)
             .then(|| drop(local.routed.insert(sequence, id.clone())))
     }
 
@@ -303,7 +297,7 @@ impl Children {
 
     /// Applies an instance's event to this table. Returns the messages that an ended instance has left, or `None` if
     /// the core must not get the event.
-    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<Queued>> {
+    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<QueuedMessage>> {
         let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {
             return Some(Vec::new());
@@ -321,7 +315,9 @@ impl Children {
             // messages itself.
             ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return None,
             // The mailbox holds all unhandled messages, and the core delivers no more after this event.
-            ChildEvent::State { queued, .. } => *queued = instance.mailbox.drain(),
+            ChildEvent::State { attempt, state, .. } => {
+                *event = ChildEvent::state(*attempt, state.clone(), instance.mailbox.drain());
+            }
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => return Some(self.remove(hub, sequence)),
             _ => {}
         }
@@ -340,7 +336,7 @@ impl Children {
 
     /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
     /// returns the event to pass to the core, with the messages that the instance has left.
-    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<Queued>)> {
+    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
         while self.next_end()? <= now {
             let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
             let Some(instance) = self.instance(&hub, sequence) else { continue };
@@ -394,7 +390,7 @@ impl Children {
     }
 
     /// Forgets an instance that has ended, and returns the messages that it has left in its mailbox.
-    fn remove(&mut self, hub: &HubId, sequence: u64) -> Vec<Queued> {
+    fn remove(&mut self, hub: &HubId, sequence: u64) -> Vec<QueuedMessage> {
         let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
         let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
         local.close_route(sequence);

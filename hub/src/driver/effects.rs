@@ -16,7 +16,7 @@ use crate::driver::{Caller, Driver};
 use crate::error::{Closed, OpenHubError};
 use crate::events::HubEvent;
 use crate::hooks::{Change, HookError, discard};
-use crate::instance::mailbox::Take;
+use crate::instance::mailbox::{Envelope, Take};
 use crate::shared::HubSlot;
 use crate::view::ReadView;
 
@@ -61,8 +61,10 @@ impl Driver {
                 self.children.stop(&hub, id, sequence, why, now, deadline);
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
+            Effect::Trace(trace) => self.next_trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
-                if let Err(Some(call)) = self.children.deliver(&hub, sequence, payload, call) {
+                let envelope = Envelope { payload, call, trace: self.next_trace.take() };
+                if let Err(Some(call)) = self.children.deliver(&hub, sequence, envelope) {
                     let event = ChildEvent::Refused { call };
                     self.follow_ups.push_back(Input::Child { hub, sequence, event });
                 } else if self.recorder.is_none() {

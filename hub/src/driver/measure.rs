@@ -234,10 +234,10 @@ fn describe() {
         ("process_hub_moves_total", "Children that came to this node from others, and went to others"),
         ("process_hub_handover_bytes_total", "States that children here were given, and gave"),
         ("process_hub_save_failures_total", "Attempts to save the hub that failed"),
-        ("process_hub_call_failures_total", "Calls that had no reply"),
+        ("process_hub_call_failures_total", "Calls that had no reply, by kind and error"),
     ];
     let histograms = [
-        ("process_hub_call_duration_seconds", "How long calls from this node took"),
+        ("process_hub_call_duration_seconds", "How long calls from this node took, by kind"),
         ("process_hub_handover_pause_seconds", "How long children here stood still to hand over their state"),
         ("process_hub_redistribution_duration_seconds", "How long children moved after a change of the nodes"),
     ];

@@ -31,7 +31,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use process_hub_core::config::{HubOptions, NodeConfig};
-use process_hub_core::driver::{ChildEvent, Effects, Input, Queued, Reply, Request};
+use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{Addr, Boot, HubId, RequestId};
 use process_hub_core::wire::record::Beginning;
@@ -192,6 +192,8 @@ struct Driver {
     follow_ups: VecDeque<Input>,
     // The instances that received a message in the current step. Direct routes to them may open after the step.
     delivered: Vec<(HubId, u64)>,
+    // The trace of the message that the next effect delivers.
+    next_trace: Option<Trace>,
     unseen: Unseen,
     // When the driver last checked timers and links, or last woke up.
     maintained_at: Time,
@@ -268,6 +270,7 @@ impl Driver {
             effects: Effects::new(),
             follow_ups: VecDeque::new(),
             delivered: Vec::new(),
+            next_trace: None,
             unseen: Unseen::default(),
             maintained_at: Time::ZERO,
             heard: Time::ZERO,
@@ -419,9 +422,9 @@ impl Driver {
     }
 
     /// Returns the messages that an ended instance has left to the core.
-    fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<Queued>) {
+    fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
         if !queued.is_empty() {
-            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::Unhandled { queued } });
+            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::unhandled(queued) });
         }
     }
 

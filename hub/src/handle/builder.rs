@@ -148,7 +148,7 @@ impl HubBuilder {
     }
 
     /// Like [`HubBuilder::child`], for a kind whose children an extension declares and that keeps no state in memory.
-    /// The node does not warn when they end with it.
+    /// The node does not warn when they end with it. Their callbacks get no spans, and pass their senders' traces on.
     pub fn stateless_child<C: Child>(mut self) -> Self {
         self.stateless.push(C::KIND);
         self.child::<C>()
@@ -171,7 +171,8 @@ impl HubBuilder {
         let (events, _) = broadcast::channel(EVENT_CAPACITY);
         let phase = watch::Sender::new(Some(Phase::Joining));
         let readiness = watch::Sender::new(Err(NotReady::Joining));
-        let timing = Timing::new(&node.member.node, &config.id);
+        let kinds = kinds?;
+        let timing = Timing::new(&node.member.node, &config.id, &kinds);
         let extensions = self.extensions.share();
         let hub = Hub(Arc::new(HubShared {
             obstacles: Mutex::new(Obstacles { core: Some(NotReady::Joining), extension: None }),
@@ -185,7 +186,7 @@ impl HubBuilder {
             takeover_delays: self.takeover_delays,
             config,
             node,
-            kinds: kinds?,
+            kinds,
             resources,
             view,
             events,

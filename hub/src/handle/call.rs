@@ -20,6 +20,7 @@ use crate::error::{CallError, Closed};
 use crate::instance::yield_now;
 use crate::runtime::BoxFuture;
 use crate::shared::{Command, Hub, answered};
+use crate::spans::current_trace;
 
 /// The default timeout of a call.
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -27,9 +28,15 @@ pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 impl Hub {
     /// Calls a child with an encoded message, through the driver.
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
+        let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
+        self.call_kind(declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str()), to, payload, timeout).await
+    }
+
+    /// [`Hub::call_bytes`] with the kind under which the metrics count the call.
+    async fn call_kind(&self, kind: &str, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let now = self.runtime().now();
         let result = self.call_by_driver(to, payload, timeout, None).await;
-        self.0.timing.called(self.runtime(), now, result.is_ok());
+        self.0.timing.called(self.runtime(), now, kind, result.as_ref().err());
         result
     }
 
@@ -46,8 +53,8 @@ impl Hub {
         }
         // A full mailbox drops casts. Once it is half full, casts go through the driver, which slows their sender down.
         let room = self.0.node.mailbox_capacity / 2;
-        let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, message| {
-            mailbox.push_cast(Box::new(Cast::<C>(message)), room)
+        let sent = self.0.routes.send::<C, _>(id, self.runtime().now(), message, |mailbox, _, message| {
+            mailbox.push_cast(Box::new(Cast::<C>(message)), current_trace(), room)
         });
         let (message, ticket) = match sent {
             Ok(Ok(yields)) => {
@@ -80,25 +87,26 @@ impl Hub {
     ) -> Result<C::Reply, CallError> {
         if let Some(pid) = pid {
             let payload = codec::encode(&message, C::ENCODING)?;
-            let reply = Box::pin(self.call_bytes(Target::Pid(id.clone(), pid.clone()), payload, timeout)).await?;
+            let to = Target::Pid(id.clone(), pid.clone());
+            let reply = Box::pin(self.call_kind(C::KIND, to, payload, timeout)).await?;
             return Ok(codec::decode(&reply)?);
         }
         let now = self.runtime().now();
         let deadline = now + timeout;
-        let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, message| {
+        let sent = self.0.routes.send::<C, _>(id, now, message, |mailbox, kind, message| {
             let call = Arc::new(Call::<C>::new(message, timeout <= watchdog::PERIOD));
-            let unwatched = mailbox.push_call(call.clone(), self.0.node.mailbox_capacity)?;
-            Some((call, unwatched.then(|| mailbox.clone())))
+            let unwatched = mailbox.push_call(call.clone(), current_trace(), self.0.node.mailbox_capacity)?;
+            Some((call, kind, unwatched.then(|| mailbox.clone())))
         });
         let outcome = match sent {
-            Ok(Some((call, unwatched))) => {
+            Ok(Some((call, kind, unwatched))) => {
                 if let Some(mailbox) = unwatched {
                     self.0.watchdog.watch(mailbox, self.runtime(), now);
                 }
                 let mut timer = None;
                 match poll_fn(|cx| self.poll_answer(&call, deadline, &mut timer, cx)).await {
                     Some(Answer::Reply(reply)) => {
-                        self.0.timing.called(self.runtime(), now, true);
+                        self.0.timing.replied(self.runtime(), now, kind);
                         return Ok(reply);
                     }
                     Some(Answer::Returned(message)) => Ok((message, None)),
@@ -121,7 +129,7 @@ impl Hub {
             Ok((message, ticket)) => Box::pin(self.call_encoded::<C>(id, message, deadline, ticket)).await,
             Err(error) => Err(error),
         };
-        self.0.timing.called(self.runtime(), now, result.is_ok());
+        self.0.timing.called(self.runtime(), now, C::KIND, result.as_ref().err());
         result
     }
 
@@ -159,14 +167,24 @@ impl Hub {
         timeout: Duration,
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
-        match self.ask_driver(Request::Call { hub: self.id().clone(), to, payload, timeout }, ticket).await? {
+        let hub = self.id().clone();
+        let request = match current_trace() {
+            Some(trace) => Request::TracedCall { hub, to, payload, timeout, trace },
+            None => Request::Call { hub, to, payload, timeout },
+        };
+        match self.ask_driver(request, ticket).await? {
             Reply::Call(reply) => Ok(reply?),
             _ => Err(Closed.into()),
         }
     }
 
     async fn cast_by_driver(&self, to: Target, payload: Bytes, ticket: Option<Ticket>) -> Result<(), CallError> {
-        match self.ask_driver(Request::Cast { hub: self.id().clone(), to, payload }, ticket).await? {
+        let hub = self.id().clone();
+        let request = match current_trace() {
+            Some(trace) => Request::TracedCast { hub, to, payload, trace },
+            None => Request::Cast { hub, to, payload },
+        };
+        match self.ask_driver(request, ticket).await? {
             Reply::Cast(sent) => Ok(sent?),
             _ => Err(Closed.into()),
         }

@@ -6,9 +6,10 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use process_hub_core::driver::{QueuedMessage, Trace};
 use process_hub_core::id::Token;
 use process_hub_core::spec::Role;
-use process_hub_core::{CallKey, Queued, StateUse, StopReason, Time};
+use process_hub_core::{CallKey, StateUse, StopReason, Time};
 
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::instance::caught;
@@ -20,8 +21,8 @@ const CASTS_IN_A_ROW: u8 = 32;
 #[derive(Debug)]
 pub(crate) enum Letter {
     Encoded(Envelope),
-    Call(Arc<dyn AnyCall>),
-    Cast(Box<dyn AnyCast>),
+    Call(Arc<dyn AnyCall>, Option<Trace>),
+    Cast(Box<dyn AnyCast>, Option<Trace>),
 }
 
 /// One message on its way to a child.
@@ -29,6 +30,7 @@ pub(crate) enum Letter {
 pub(crate) struct Envelope {
     pub(crate) payload: Bytes,
     pub(crate) call: Option<CallKey>,
+    pub(crate) trace: Option<Trace>,
 }
 
 /// The next action for an instance's task.
@@ -125,12 +127,12 @@ impl Mailbox {
 
     /// Appends a direct call. Returns whether the caller must add this mailbox to the watchdog; `None` if the mailbox
     /// is full.
-    pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, capacity: usize) -> Option<bool> {
+    pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, trace: Option<Trace>, capacity: usize) -> Option<bool> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
             return None;
         }
-        state.queue.push_back(Letter::Call(call));
+        state.queue.push_back(Letter::Call(call, trace));
         let watched = std::mem::replace(&mut state.watched, true);
         wake(state, WaitsFor::Message);
         Some(!watched)
@@ -138,12 +140,17 @@ impl Mailbox {
 
     /// Appends a direct cast. Returns whether its sender should yield, or the cast as the error if `capacity` messages
     /// are already queued.
-    pub(crate) fn push_cast<T: AnyCast>(&self, cast: Box<T>, capacity: usize) -> Result<bool, Box<T>> {
+    pub(crate) fn push_cast<T: AnyCast>(
+        &self,
+        cast: Box<T>,
+        trace: Option<Trace>,
+        capacity: usize,
+    ) -> Result<bool, Box<T>> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
             return Err(cast);
         }
-        state.queue.push_back(Letter::Cast(cast));
+        state.queue.push_back(Letter::Cast(cast, trace));
         state.casts = (state.casts + 1) % CASTS_IN_A_ROW;
         let yields = state.casts == 0;
         wake(state, WaitsFor::Message);
@@ -156,7 +163,7 @@ impl Mailbox {
         state.watched = false;
         state.current_call.iter().for_each(|call| call.mark_slow());
         for letter in &state.queue {
-            if let Letter::Call(call) = letter {
+            if let Letter::Call(call, _) = letter {
                 call.mark_slow();
             }
         }
@@ -167,8 +174,8 @@ impl Mailbox {
         let mut state = self.state();
         let (current_call, queue) = (state.current_call.take(), std::mem::take(&mut state.queue));
         drop(state);
-        for letter in current_call.map(Letter::Call).into_iter().chain(queue) {
-            if let Letter::Call(call) = &letter {
+        for letter in current_call.map(|call| Letter::Call(call, None)).into_iter().chain(queue) {
+            if let Letter::Call(call, _) = &letter {
                 call.abort();
             }
             let _ = caught(|| drop(letter));
@@ -224,7 +231,7 @@ impl Mailbox {
     }
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
-    pub(crate) fn drain(&self) -> Vec<Queued> {
+    pub(crate) fn drain(&self) -> Vec<QueuedMessage> {
         let queue = std::mem::take(&mut self.state().queue);
         // This runs in the driver, which must survive a user's `Serialize` and `Drop`.
         queue.into_iter().filter_map(|letter| caught(|| letter.forward()).ok()?).collect()
@@ -247,7 +254,7 @@ impl Mailbox {
         }
         state.commands = None;
         if serving && let Some(letter) = state.queue.pop_front() {
-            if let Letter::Call(call) = &letter {
+            if let Letter::Call(call, _) = &letter {
                 state.current_call = Some(call.clone());
             }
             // Free the buffer, so that an idle child uses little memory.
@@ -290,12 +297,20 @@ impl Mailbox {
 }
 
 impl Letter {
-    fn forward(self) -> Option<Queued> {
+    /// Takes the trace in which the message was sent.
+    pub(crate) fn take_trace(&mut self) -> Option<Trace> {
+        let (Letter::Encoded(Envelope { trace, .. }) | Letter::Call(_, trace) | Letter::Cast(_, trace)) = self;
+        trace.take()
+    }
+
+    fn forward(self) -> Option<QueuedMessage> {
         match self {
-            Letter::Encoded(Envelope { payload, call }) => return Some(Queued { call, payload }),
-            Letter::Call(call) => call.abort(),
-            Letter::Cast(cast) => match cast.encode() {
-                Ok(payload) => return Some(Queued { call: None, payload }),
+            Letter::Encoded(Envelope { payload, call, trace }) => {
+                return Some(QueuedMessage::new(call, payload, trace));
+            }
+            Letter::Call(call, _) => call.abort(),
+            Letter::Cast(cast, trace) => match cast.encode() {
+                Ok(payload) => return Some(QueuedMessage::new(None, payload, trace)),
                 Err(error) => tracing::warn!(
                     error = error.to_string(),
                     "a cast is dropped: it cannot follow its child to another node"

@@ -5,6 +5,7 @@ pub(crate) mod deferral;
 mod handover;
 pub(crate) mod mailbox;
 pub(crate) mod reply;
+mod spans;
 #[cfg(test)]
 mod tests;
 pub(crate) mod timers;
@@ -30,6 +31,7 @@ use crate::instance::background::Event;
 use crate::instance::mailbox::{Envelope, Freeze, Letter, Mailbox, Next};
 use crate::instance::reply::Caller;
 use crate::shared::Hub;
+use crate::spans::Callback;
 
 /// Everything needed to run an instance.
 #[derive(Debug)]
@@ -64,7 +66,8 @@ pub(crate) const KILLED_EARLY: SmolStr = SmolStr::new_static("was stopped while 
 /// The future is little larger than the child's own value: each callback's future is boxed, and freed when it
 /// completes. With a hundred thousand children, the size of an idle child dominates memory use.
 pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
-    let beginning = Box::pin(begin::<C>(job));
+    let scope = spans::root::<C>(&job.hub, &job.spec.id, Callback::Start);
+    let beginning = spans::within(scope, Box::pin(begin::<C>(job)));
     async move {
         let mut alive = beginning.await;
         let Some(here) = &mut alive else { return };
@@ -203,11 +206,14 @@ impl<C: Child> Alive<C> {
                 yield_now().await;
             }
             let outcome = match self.ctx.take_end() {
-                Some(cause) => Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
+                Some(cause) => spans::within(
+                    spans::root::<C>(self.ctx.hub(), self.ctx.id(), Callback::Stop),
+                    Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
+                ),
                 None => {
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.last_was_message = matches!(todo, Todo::Inbox(Next::Message(_)));
-                    self.callback(todo)
+                    if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }
             };
             match outcome.await {
@@ -347,11 +353,11 @@ enum Todo<C: Child> {
 fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Option<Caller<C>>)> {
     // A route checks the child's type, so the downcasts succeed.
     match letter {
-        Letter::Call(call) => {
+        Letter::Call(call, _) => {
             let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
             Some((call.take()?, Some(Caller::Direct(call))))
         }
-        Letter::Cast(cast) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
+        Letter::Cast(cast, _) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
         Letter::Encoded(envelope) => match codec::decode(&envelope.payload) {
             Ok(message) => {
                 Some((message, envelope.call.map(|call| Caller::Encoded(call, Encoding::of(&envelope.payload)))))

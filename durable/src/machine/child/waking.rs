@@ -102,7 +102,7 @@ impl Child {
     fn fire(&mut self, name: SmolStr, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
         let record =
             self.draft.as_ref().map(|draft| &draft.record).filter(|it| it.alarms.get(&name).copied() == claimed)?;
-        step.run(Job { state: record.state.clone(), work: Work::Alarm(name.clone()) });
+        step.run(Job { state: record.state.clone(), work: Work::Alarm(name.clone()), call: None });
         self.running = Some(Running { call: None, is_outdated: false });
         Some(Wake::Firing(name))
     }

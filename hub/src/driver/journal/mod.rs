@@ -147,7 +147,10 @@ impl Journal {
 
     /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
     pub(super) fn reads(event: &ChildEvent) -> bool {
-        matches!(event, ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. })
+        matches!(
+            event,
+            ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. } | ChildEvent::TracedState { .. }
+        )
     }
 
     /// Logs and counts an instance's event. Call it before the core handles the event.
@@ -169,7 +172,9 @@ impl Journal {
                     hub_log.failing.failed(now, hub, &child, why, true);
                 }
             }
-            ChildEvent::State { state: Ok(state), .. } => hub_log.counts.bytes_out += state.len() as u64,
+            ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
+                hub_log.counts.bytes_out += state.len() as u64
+            }
             _ => {}
         }
     }

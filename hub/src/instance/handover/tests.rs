@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent::{self, Exited, Replied, Started, State as Prepared, StateTaken};
-use process_hub_core::{ExitReason, Queued, StateUse, StopReason, Time};
+use process_hub_core::driver::QueuedMessage;
+use process_hub_core::{ExitReason, StateUse, StopReason, Time};
 use serde::{Deserialize, Serialize};
 
 use crate::child::{Child, ChildError};
@@ -115,11 +116,12 @@ async fn frozen_instances_return_queued_messages_in_order() {
     tokio::time::sleep(Duration::from_secs(60)).await;
     assert!(alone.reports.try_recv().is_err(), "it handles nothing");
     let queued = mailbox.drain();
-    let numbers = |queued: &[Queued]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
+    let numbers =
+        |queued: &[QueuedMessage]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
     // The move is aborted: the instance resumes with a new token, and can be frozen again.
-    for Queued { call, payload } in queued {
-        mailbox.push(crate::instance::Envelope { payload, call }, 10).unwrap();
+    for QueuedMessage { call, payload, trace, .. } in queued {
+        mailbox.push(crate::instance::Envelope { payload, call, trace }, 10).unwrap();
     }
     mailbox.serve(token(9));
     assert_eq!(reply(alone.event().await), (2, 15));

@@ -1,0 +1,25 @@
+//! Continues the trace of a client that calls a child.
+
+use axum::extract::Request;
+use axum::http::HeaderMap;
+use axum::middleware::Next;
+use axum::response::Response;
+use process_hub::layer::set_remote_parent;
+use process_hub_core::driver::TraceContext;
+use tracing::Instrument;
+
+/// Middleware that runs a request in a span under the one that its header `traceparent` names.
+pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
+    let Some(traceparent) = context(request.headers()) else { return next.run(request).await };
+    let span = tracing::info_span!("admin_call", %traceparent);
+    set_remote_parent(&span, &traceparent);
+    next.run(request).instrument(span).await
+}
+
+/// `None` unless there is exactly one `traceparent`, and it is valid. The W3C asks to ignore any other.
+fn context(headers: &HeaderMap) -> Option<TraceContext> {
+    let mut parents = headers.get_all("traceparent").iter();
+    let parent = parents.next().filter(|_| parents.next().is_none())?.to_str().ok()?;
+    let state: Vec<_> = headers.get_all("tracestate").iter().filter_map(|value| value.to_str().ok()).collect();
+    TraceContext::parse(parent, &state.join(","))
+}

@@ -1,0 +1,61 @@
+//! Runs an instance's callbacks in spans. The task comes here only while [`spans::are_on`].
+
+use std::pin::Pin;
+
+use process_hub_core::StateUse;
+use process_hub_core::driver::Trace;
+use process_hub_core::id::ChildId;
+
+use crate::child::Child;
+use crate::instance::background::Event;
+use crate::instance::mailbox::{Next, Take};
+use crate::instance::{Alive, Outcome, Todo};
+use crate::shared::Hub;
+use crate::spans::{self, Callback, Scope};
+
+pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
+
+/// The scope of a callback that has no sender; `None` while spans are off.
+pub(super) fn root<C: Child>(hub: &Hub, id: &ChildId, callback: Callback) -> Option<Scope> {
+    spans::are_on().then(|| scope::<C>(hub, id, callback, None))
+}
+
+/// Puts `future` into the scope, if there is one.
+pub(super) fn within<'a, T: 'a>(scope: Option<Scope>, future: Boxed<'a, T>) -> Boxed<'a, T> {
+    match scope {
+        Some(scope) => Box::pin(scope.around(future)),
+        None => future,
+    }
+}
+
+fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<Trace>) -> Scope {
+    // An extension's children only carry messages. The extension opens the spans of the callbacks that users write.
+    if hub.shared().stateless.contains(&C::KIND) {
+        return Scope::forwarding(sender);
+    }
+    Scope::new(hub, callback, C::KIND, id, sender.as_ref())
+}
+
+impl<C: Child> Alive<C> {
+    /// [`Alive::callback`] in its span.
+    pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
+        let (callback, sender) = match &mut todo {
+            Todo::Inbox(Next::Message(letter)) => (Callback::Handle, letter.take_trace()),
+            Todo::Own(Event::Message(_)) => (Callback::Handle, None),
+            Todo::Own(Event::Run(_)) => (Callback::Run, None),
+            Todo::Inbox(Next::Role(..)) => (Callback::RoleChanged, None),
+            // With deferred replies, a freeze first waits for them, and `Todo::Prepare` follows.
+            Todo::Inbox(Next::Freeze(_)) if self.ctx.deferred().is_none() => (Callback::PrepareHandover, None),
+            Todo::Prepare(_) => (Callback::PrepareHandover, None),
+            Todo::Inbox(Next::Take(Take { state, why, .. })) if !state.is_empty() => {
+                (if *why == StateUse::Handover { Callback::AcceptHandover } else { Callback::Merge }, None)
+            }
+            Todo::Inbox(Next::Stop(_)) => (Callback::Stop, None),
+            _ => return self.callback(todo),
+        };
+        let mut scope = scope::<C>(self.ctx.hub(), self.ctx.id(), callback, sender);
+        // A closure of the child runs at once, and so does the decoding of a message.
+        let future = scope.run(|| self.callback(todo));
+        Box::pin(scope.around(future))
+    }
+}

@@ -1,0 +1,185 @@
+//! The spans of callbacks, and the traces that put them under their callers' spans.
+//!
+//! Every entry point asks [`are_on`] first, so that a message costs one atomic load while no subscriber listens.
+
+#[cfg(feature = "opentelemetry")]
+mod telemetry;
+
+use std::cell::RefCell;
+use std::future::poll_fn;
+
+use process_hub_core::driver::{Trace, TraceContext};
+use process_hub_core::id::ChildId;
+use tracing::callsite::DefaultCallsite;
+use tracing::level_filters::{LevelFilter, STATIC_MAX_LEVEL};
+use tracing::{Level, Metadata, Span, metadata};
+
+use crate::shared::Hub;
+
+const TARGET: &str = "process_hub::callback";
+
+/// How many callbacks nest on one node before a new trace begins. A span keeps its parent open, so children that cast
+/// in a circle would otherwise use ever more memory.
+const MAX_DEPTH: u8 = 16;
+
+/// Stands for all spans of callbacks, to learn whether any subscriber may want them. `tracing::span_enabled!` would
+/// leave its answer in the state of per-layer filters, which then apply it to the thread's next event.
+static CALLSITE: DefaultCallsite = DefaultCallsite::new(&METADATA);
+static METADATA: Metadata<'static> = metadata! {
+    name: "handle",
+    target: TARGET,
+    level: Level::INFO,
+    fields: &["hub", "kind", "id", "node"],
+    callsite: &CALLSITE,
+    kind: metadata::Kind::SPAN,
+};
+
+thread_local! {
+    static RUNNING: RefCell<Running> = const { RefCell::new(Running::AtDepth(0)) };
+}
+
+/// The callback that a thread is running.
+#[derive(Debug)]
+enum Running {
+    /// The number of callbacks on this node that led here, this one included; 0 outside callbacks.
+    AtDepth(u8),
+    /// A callback without a span, which passes its message on in this trace.
+    Forwarding(Option<Trace>),
+}
+
+/// The part of a [`Trace`] that stays on the caller's node.
+struct Caller {
+    span: Span,
+    depth: u8,
+}
+
+/// Whether a subscriber may want the spans of callbacks.
+#[inline]
+#[must_use]
+pub fn are_on() -> bool {
+    Level::INFO <= STATIC_MAX_LEVEL && Level::INFO <= LevelFilter::current() && !CALLSITE.interest().is_never()
+}
+
+/// The trace for a message that is sent now. `None` outside any span, and while the spans of callbacks are off.
+#[inline]
+#[must_use]
+pub fn current_trace() -> Option<Trace> {
+    if are_on() { capture() } else { None }
+}
+
+fn capture() -> Option<Trace> {
+    let depth = RUNNING.try_with(|running| match &*running.borrow() {
+        Running::AtDepth(depth) => Ok(*depth),
+        Running::Forwarding(trace) => Err(trace.clone()),
+    });
+    let depth = match depth.ok()? {
+        Ok(MAX_DEPTH..) => return None,
+        Ok(depth) => depth,
+        Err(forwarded) => return forwarded,
+    };
+    let span = Span::current();
+    #[cfg(feature = "opentelemetry")]
+    let context = telemetry::context_of(&span);
+    #[cfg(not(feature = "opentelemetry"))]
+    let context = None;
+    (!span.is_none() || context.is_some()).then(|| Trace::new(context, Caller { span, depth }))
+}
+
+/// Puts a span that has not been entered under a span of another process. Does nothing without the feature
+/// `opentelemetry`.
+pub fn set_remote_parent(span: &Span, parent: &TraceContext) {
+    set_parent(span, parent, true);
+}
+
+#[cfg(feature = "opentelemetry")]
+use telemetry::set_parent;
+
+#[cfg(not(feature = "opentelemetry"))]
+fn set_parent(_: &Span, _: &TraceContext, _: bool) {}
+
+/// Defines [`Callback`]. The name of a span is static, so each callback needs its own call site.
+macro_rules! callbacks {
+    ($($variant:ident $name:literal,)*) => {
+        /// A callback of a child, which names its span.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum Callback {
+            $(#[doc = concat!("The span `", $name, "`.")] $variant,)*
+        }
+
+        impl Callback {
+            fn span(self, parent: Option<tracing::Id>, hub: &Hub, kind: &str, id: &ChildId) -> Span {
+                let (hub, node) = (hub.id(), &hub.member().node);
+                match self {
+                    $(Self::$variant => tracing::info_span!(target: TARGET, parent: parent, $name, %hub, %kind, %id, %node),)*
+                }
+            }
+        }
+    };
+}
+
+callbacks! {
+    Start "start",
+    Handle "handle",
+    Run "run",
+    RoleChanged "role_changed",
+    PrepareHandover "prepare_handover",
+    AcceptHandover "accept_handover",
+    Merge "merge",
+    Stop "stop",
+    Query "query",
+    Alarm "alarm",
+}
+
+/// The span of one run of a callback.
+#[derive(Debug)]
+pub struct Scope {
+    span: Span,
+    running: Running,
+}
+
+impl Scope {
+    /// Opens the span under the sender's, or as the root of a trace if there is no sender.
+    #[must_use]
+    pub fn new(hub: &Hub, callback: Callback, kind: &str, id: &ChildId, sender: Option<&Trace>) -> Self {
+        let caller = sender.and_then(Trace::local::<Caller>);
+        let span = callback.span(caller.and_then(|caller| caller.span.id()), hub, kind, id);
+        // Also for a local caller, whose current span may be one that the OpenTelemetry layer filters out.
+        if let Some(context) = sender.and_then(Trace::context) {
+            set_parent(&span, context, caller.is_none());
+        }
+        Self { span, running: Running::AtDepth(caller.map_or(0, |caller| caller.depth) + 1) }
+    }
+
+    /// A scope without a span, in which [`current_trace`] returns `sender`.
+    pub(crate) fn forwarding(sender: Option<Trace>) -> Self {
+        Self { span: Span::none(), running: Running::Forwarding(sender) }
+    }
+
+    /// Runs `code` in the span.
+    pub(crate) fn run<T>(&mut self, code: impl FnOnce() -> T) -> T {
+        /// Restores the thread's state, also after a panic.
+        struct Swapped<'a>(&'a mut Running);
+
+        impl Swapped<'_> {
+            fn swap(&mut self) {
+                let _ = RUNNING.try_with(|running| std::mem::swap(&mut *running.borrow_mut(), self.0));
+            }
+        }
+
+        impl Drop for Swapped<'_> {
+            fn drop(&mut self) {
+                self.swap();
+            }
+        }
+
+        let mut swapped = Swapped(&mut self.running);
+        swapped.swap();
+        self.span.in_scope(code)
+    }
+
+    /// Polls `future` in the span, which closes with the returned future.
+    pub fn around<F: Future + Unpin>(mut self, mut future: F) -> impl Future<Output = F::Output> {
+        poll_fn(move |cx| self.run(|| std::pin::Pin::new(&mut future).poll(cx)))
+    }
+}

@@ -1,0 +1,97 @@
+//! The metrics of calls, by kind and error. Each series is registered once, so that a call builds no labels.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, PoisonError, RwLock};
+use std::time::Duration;
+
+use metrics::{Counter, Histogram, Label};
+use process_hub_core::request::CallError as Refusal;
+use smol_str::SmolStr;
+
+use super::label;
+use crate::error::CallError;
+use crate::kinds::Kinds;
+
+/// The values of the label `error`, in the order of [`position`].
+const ERRORS: [&str; 9] =
+    ["not_found", "overloaded", "too_large", "timeout", "gone", "failed", "locked", "codec", "closed"];
+
+/// How many kinds that this node has not registered get their own series. Further ones share the empty name.
+const MAX_OTHERS: usize = 64;
+
+pub(super) struct Calls {
+    labels: [Label; 2],
+    /// In the order of the hub's kinds, which is that of their names.
+    registered: Box<[(SmolStr, Series)]>,
+    /// The kinds that this node only calls, added at their first call.
+    others: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
+}
+
+struct Series {
+    durations: Histogram,
+    failures: [Counter; ERRORS.len()],
+}
+
+impl Calls {
+    pub(super) fn new(labels: [Label; 2], kinds: &Kinds) -> Self {
+        let registered = kinds.names().map(|kind| (kind.as_str().into(), Series::new(&labels, kind.as_str())));
+        Self { registered: registered.collect(), labels, others: RwLock::default() }
+    }
+
+    pub(super) fn record_reply(&self, position: u32, took: Duration) {
+        if let Some((_, series)) = self.registered.get(position as usize) {
+            series.durations.record(took);
+        }
+    }
+
+    pub(super) fn record(&self, kind: &str, took: Duration, error: Option<&CallError>) {
+        match self.registered.binary_search_by(|(name, _)| name.as_str().cmp(kind)) {
+            Ok(at) => self.registered[at].1.record(took, error),
+            Err(_) => self.other(kind).record(took, error),
+        }
+    }
+
+    fn other(&self, kind: &str) -> Arc<Series> {
+        if let Some(series) = self.others.read().unwrap_or_else(PoisonError::into_inner).get(kind) {
+            return series.clone();
+        }
+        let mut others = self.others.write().unwrap_or_else(PoisonError::into_inner);
+        let kind = if others.len() < MAX_OTHERS { kind } else { "" };
+        others.entry(kind.into()).or_insert_with(|| Arc::new(Series::new(&self.labels, kind))).clone()
+    }
+}
+
+impl Series {
+    /// Registers the failures too, at zero: a rate would miss the first failure of a series that begins with it.
+    fn new(common: &[Label], kind: &str) -> Self {
+        let labels = [common, &[label("kind", kind)]].concat();
+        let failures = |error| {
+            metrics::counter!("process_hub_call_failures_total", [&labels[..], &[label("error", error)]].concat())
+        };
+        Self {
+            durations: metrics::histogram!("process_hub_call_duration_seconds", labels.iter()),
+            failures: ERRORS.map(failures),
+        }
+    }
+
+    fn record(&self, took: Duration, error: Option<&CallError>) {
+        self.durations.record(took);
+        if let Some(error) = error {
+            self.failures[position(error)].increment(1);
+        }
+    }
+}
+
+fn position(error: &CallError) -> usize {
+    match error {
+        CallError::Refused(Refusal::NotFound(_)) => 0,
+        CallError::Refused(Refusal::Overloaded(_)) => 1,
+        CallError::Refused(Refusal::TooLarge { .. }) => 2,
+        CallError::Refused(Refusal::Timeout(_)) => 3,
+        CallError::Refused(Refusal::Gone(_)) => 4,
+        CallError::Refused(Refusal::Locked(_)) => 6,
+        CallError::Codec(_) => 7,
+        CallError::Refused(Refusal::UnknownHub(_)) | CallError::Closed(_) => 8,
+        CallError::Refused(_) => 5,
+    }
+}
