@@ -3,21 +3,26 @@
 use std::collections::BTreeSet;
 
 /// How many lines a report prints. `Failure::story` and the HTML page have all of them.
-const LINES: usize = 50;
+const LINES: usize = 60;
 // How many of those lines are reserved for each purpose. Lines near the subject fill the rest.
 const SUBJECT_LINES: usize = 16;
-const FAULT_LINES: usize = 20;
-const CUSTOM_LINES: usize = 10;
 const LAST_LINES: usize = 4;
+const RESERVED: [(Sort, usize); 4] = [(Sort::Fault, 24), (Sort::Scenario, 8), (Sort::Fake, 4), (Sort::Failure, 4)];
+/// So many routine lines in a row are printed only if there is room to spare.
+const FLOOD: usize = 3;
 /// The most characters of a line.
 const WIDTH: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Sort {
-    /// An injected fault, or a child's failure.
+    /// An injected fault.
     Fault,
-    /// A line of the test's own.
-    Custom,
+    /// A child fails, or fails to start.
+    Failure,
+    /// A note of the scenario, or of the harness about the story.
+    Scenario,
+    /// A note from a node's task.
+    Fake,
     /// A message, a reply, a write or a handover.
     Step,
     /// A child starts or stops.
@@ -30,8 +35,11 @@ pub(crate) fn omitted(lines: &[(Sort, &str)], message: &str, children: &BTreeSet
     let subject = subject(lines, message, children);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
     let mut rest: Vec<usize> = (0..lines.len().saturating_sub(LAST_LINES)).filter(|at| !subject.contains(at)).collect();
-    rest.sort_by_key(|&at| (lines[at].0 == Sort::Routine, distance(at)));
-    for (sort, count) in [(Sort::Fault, FAULT_LINES), (Sort::Custom, CUSTOM_LINES)] {
+    let runs = lines.chunk_by(|one, next| one.0 == next.0);
+    let in_flood: Vec<bool> =
+        runs.flat_map(|run| run.iter().map(|line| line.0 == Sort::Routine && run.len() >= FLOOD)).collect();
+    rest.sort_by_key(|&at| (in_flood[at], distance(at)));
+    for (sort, count) in RESERVED {
         let kept: Vec<usize> = rest.iter().copied().filter(|&at| lines[at].0 == sort).take(count).collect();
         rest.retain(|at| !kept.contains(at));
     }
@@ -104,25 +112,26 @@ mod tests {
     fn the_middle_of_a_long_story_keeps_its_decisive_lines() {
         let mut lines = vec![(Sort::Step, "n1 stores m450"); 1_000];
         lines[200] = (Sort::Fault, "All nodes lose power.");
-        lines[300] = (Sort::Custom, "the shop closes");
+        lines[300] = (Sort::Scenario, "the shop closes");
         lines[400] = (Sort::Step, "n1 stores m45");
-        lines[401] = (Sort::Routine, "c starts");
+        lines[401..404].fill((Sort::Routine, "c starts"));
         lines[500] = (Sort::Step, "rent answers");
         lines[600] = (Sort::Step, "cart \"a b\" has nothing");
         let kept = kept(&lines, "m45 of rent is not in \"a b\" on n1");
         assert_eq!(kept.len(), LINES);
-        assert!([200, 300, 399, 400, 402, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
+        assert!([200, 300, 399, 400, 404, 500, 600, 999].iter().all(|at| kept.contains(at)), "{kept:?}");
         assert!(!kept.contains(&401) && !kept.contains(&0));
     }
 
     #[test]
     fn no_sort_of_line_crowds_out_the_others() {
-        let sorts = [(Sort::Fault, "a crash"), (Sort::Custom, "a note"), (Sort::Step, "call 7")];
-        let lines: Vec<_> = sorts.iter().flat_map(|line| [*line; 100]).collect();
+        let others = RESERVED.iter().flat_map(|(sort, _)| [(*sort, "a line"); 100]);
+        let lines: Vec<_> = others.chain([(Sort::Step, "call 7"); 100]).collect();
         let kept = kept(&lines, "call 7 is lost");
-        assert!(kept.len() <= LINES && kept.contains(&200) && kept.contains(&299));
-        assert_eq!(kept.iter().filter(|at| **at < 100).count(), FAULT_LINES);
-        assert!(kept.iter().filter(|at| (100..200).contains(*at)).count() >= CUSTOM_LINES);
+        assert!(kept.len() == LINES && kept.contains(&400) && kept.contains(&499));
+        for (sort, count) in RESERVED {
+            assert_eq!(kept.iter().filter(|at| lines[**at].0 == sort).count(), count);
+        }
     }
 
     #[test]

@@ -9,6 +9,7 @@ use process_hub::record::Piece;
 use process_hub_viewer::What;
 use serde_json::Value;
 
+use crate::excerpt::Sort;
 use crate::failure::Violation;
 
 #[derive(Debug)]
@@ -24,7 +25,7 @@ pub(crate) enum Event {
     /// A sentence about a caller or the database.
     Note(String),
     /// A line of the test's own.
-    Custom(String),
+    Custom(Sort, String),
     /// A sentence that appears only in the HTML page's full list of steps.
     Detail(String),
 }

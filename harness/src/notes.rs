@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
+use crate::excerpt::Sort;
 use crate::log::Event;
 use crate::platform::name;
 use crate::world::{World, lock};
@@ -22,9 +23,10 @@ thread_local! {
 /// nothing, so ordinary tests can use the same fakes.
 pub fn note(text: impl Display) {
     let Ok(Some(world)) = WORLD.try_with(|world| world.borrow().upgrade()) else { return };
-    let machine = MACHINE.get();
-    let text = machine.map_or_else(|| text.to_string(), |machine| format!("{}: {text}", name(machine)));
-    world.log(machine.unwrap_or(0), Event::Custom(text));
+    match MACHINE.get() {
+        Some(machine) => world.log(machine, Event::Custom(Sort::Fake, format!("{}: {text}", name(machine)))),
+        None => world.log(0, Event::Custom(Sort::Scenario, text.to_string())),
+    }
 }
 
 /// Sends this thread's notes to the log of `world`, if that log keeps events.

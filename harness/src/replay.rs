@@ -39,7 +39,7 @@ pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir:
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();
     let mut replay = Replay { log, recorder, story, sorts, nodes, instances, calls, in_flight, t: 0, lane: 0 };
     if !log.events.iter().any(|(.., event)| matches!(event, Event::Tape(_))) {
-        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", Sort::Custom);
+        replay.add_story_line("The nodes' own steps are not shown: this run has no flight records.", Sort::Scenario);
     }
     for (at, machine, event) in &log.events {
         (replay.t, replay.lane) = (micros(*at), lane(*machine));
@@ -107,7 +107,7 @@ impl Replay<'_> {
                     let node = name(self.lane as usize);
                     self.add_story_line(
                         &format!("The children of {node} are not shown: a custom strategy cannot be replayed."),
-                        Sort::Custom,
+                        Sort::Scenario,
                     );
                 }
             }
@@ -116,7 +116,7 @@ impl Replay<'_> {
             Event::Cut(to, cut) => self.recorder.cut(self.t, self.lane, lane(*to), *cut),
             Event::Fault(text) => self.add_story_line(text, Sort::Fault),
             Event::Note(text) => self.add_story_line(text, Sort::Step),
-            Event::Custom(text) => self.add_story_line(text, Sort::Custom),
+            Event::Custom(sort, text) => self.add_story_line(text, *sort),
             Event::Detail(text) => self.recorder.happens(self.t, self.lane, What::Other, text, None),
         }
     }
@@ -224,7 +224,7 @@ impl Replay<'_> {
             _ => return,
         };
         let sort = match event {
-            ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => Sort::Fault,
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => Sort::Failure,
             ChildEvent::Started | ChildEvent::Exited { .. } => Sort::Routine,
             _ => Sort::Step,
         };
@@ -237,7 +237,7 @@ impl Replay<'_> {
     fn about(&mut self, spec: &ChildSpec, does: &str, sort: Sort) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
         let is_shown = if self.log.uses_store && is_shard(spec) {
-            sort == Sort::Fault
+            sort == Sort::Failure
         } else {
             self.log.called.is_empty() || self.log.called.contains(&spec.id)
         };

@@ -87,13 +87,13 @@ fn a_long_story_keeps_its_subject_its_faults_and_the_tests_lines() {
     let failure = rooms().seeds(1..2).shrink_runs(0).try_run(scenario).unwrap_err();
     let report = failure.to_string();
     println!("{report}");
-    assert!(failure.story.len() > 200 && report.lines().count() < 90);
+    assert!(failure.story.len() > 200 && report.lines().count() < 75);
     for words in
         ["A caller sends \"m15\"", ": the history stores m15", "\"m15\" is acknowledged", "The test restarts n2."]
     {
         assert!(report.contains(words), "{words}");
     }
-    assert!(failure.story.iter().any(|line| line.ends_with(" s  half time\\u{1b}[2J")));
+    assert!(report.contains(" s  half time\\u{1b}[2J\n"));
 }
 
 #[test]
