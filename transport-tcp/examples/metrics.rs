@@ -63,7 +63,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let (mut scraper, mut page) = (TcpStream::connect(address).await?, String::new());
     scraper.write_all(b"GET /metrics HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\r\n").await?;
     scraper.read_to_string(&mut page).await?;
-    for name in ["shop_cents_total", "process_hub_children"] {
+    for name in ["shop_cents_total", "process_hub_declared_children"] {
         println!("{}", page.lines().find(|line| line.starts_with(name)).ok_or(format!("{name} is missing"))?);
     }
     Ok(())
