@@ -59,6 +59,8 @@ impl Hub {
         let is_unseated =
             |node: &&NodeId| !members.contains_key(*node) && self.peers.get(*node).is_some_and(Peer::takes_part);
         let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
+        // Before the view changes, while it still shows which of them may own children.
+        unseated.iter().for_each(|node| self.doubt_stops(node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
         let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
