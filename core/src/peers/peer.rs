@@ -53,6 +53,8 @@ pub(crate) struct Peer {
     pub(crate) was_in_sync: bool,
     /// The peer took part before it knew that this node does, so it may have acted in views without this node.
     pub(crate) has_acted: bool,
+    /// The last round whose lease the peer has released.
+    pub(crate) released: Option<u64>,
     /// When a child last came up on the peer.
     pub(crate) busy_at: Time,
     pub(crate) out: Option<Outbound>,
@@ -90,6 +92,7 @@ impl Peer {
             ever_compared: false,
             was_in_sync: false,
             has_acted: false,
+            released: None,
             busy_at: Time(0),
             out: None,
             inb: Inbound::default(),
@@ -143,6 +146,11 @@ impl Peer {
     /// Whether the peer belongs in the view: it has finished joining.
     pub(crate) fn takes_part(&self) -> bool {
         matches!(self.phase, Some(Phase::Ready | Phase::Leaving))
+    }
+
+    /// Whether the peer is leaving, and has released the lease that it asked for in `round`.
+    pub(crate) fn has_released(&self, round: u64) -> bool {
+        self.phase == Some(Phase::Leaving) && self.released.is_some_and(|released| round <= released)
     }
 
     /// The number of the last change of this node that the peer has acknowledged. Acknowledgements are cumulative.

@@ -181,6 +181,11 @@ impl Hub {
 
     /// Answers a member's request. An answer that promises more than the disk holds is repeated once the disk has it.
     pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
+        // The release may have overtaken the request, or the disk. Another grant would make the next view wait out the
+        // fence for a lease that the member no longer uses.
+        if self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && peer.has_released(round)) {
+            return;
+        }
         let counts = self.quorum.standing == Standing::Counted && self.phase != Phase::Joining;
         let mut granted = counts && self.view.has(to);
         reached!(LeaseRefused, if counts && !granted);
@@ -252,6 +257,9 @@ impl Hub {
     }
 
     pub(crate) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
+        if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.member == *from) {
+            peer.released = peer.released.max(Some(round));
+        }
         self.quorum.lease.released(from, round);
         self.quorum.memory.return_place(from, round);
         if self.quorum.mark_at.is_some() {

@@ -1,6 +1,6 @@
 //! Leases across short cuts of the network.
 
-use process_hub_core::internals::HubInput;
+use process_hub_core::internals::{HubInput, HubMessage};
 
 use super::{founded, locks};
 use crate::world::World;
@@ -57,4 +57,24 @@ fn long_cut_still_ends_children_within_the_lease() {
     world.cut = all_links().map(|(from, to)| way(from, to)).collect();
     world.run_for(3_000);
     assert_eq!(world.live.len(), 0);
+}
+
+/// A relay may deliver a request after the release of its lease.
+#[test]
+fn late_request_of_a_leaver_delays_no_view() {
+    let mut world = founded("majority:5", &NAMES, false);
+    world.waits.insert(way("n5", "n1"));
+    world.run_for(400);
+    let asks = |body: &HubMessage| matches!(body, HubMessage::LeaseAsk { .. });
+    let (from, _, body) = world.held_messages.iter().find(|(.., body)| asks(body)).cloned().unwrap();
+    world.release();
+    world.input("n5", HubInput::Leave);
+    world.run_for(500);
+    assert!(world.hubs.remove("n5").unwrap().has_left());
+    world.input("n1", HubInput::Message { from: from.clone(), body });
+    for name in &NAMES[..4] {
+        world.input(name, HubInput::MemberLeft(from.clone()));
+    }
+    world.run_for(100);
+    assert!(world.hubs.values().all(process_hub_core::Hub::is_settled));
 }
