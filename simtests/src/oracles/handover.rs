@@ -132,6 +132,8 @@ pub(super) struct StateMoves {
     merged: BTreeMap<Key, BTreeSet<Key>>,
     /// Copies that have ended and left a state.
     left: BTreeMap<ChildId, Left>,
+    /// Copies whose nodes reported the loss of their state while they were ending.
+    dropped: BTreeSet<Key>,
     /// The deadline of each leaving host.
     leaving: BTreeMap<HostId, u64>,
     owed: Owed,
@@ -278,7 +280,7 @@ impl StateMoves {
     fn ended(&mut self, key: Key, truth: &Truth) {
         let Some(instance) = truth.instances.get(&key) else { return };
         // Other nodes may take the child over from a locked hub.
-        let keeps = truth.bounds.cold && !truth.hosts[key.0].locked;
+        let keeps = !self.dropped.remove(&key) && truth.bounds.cold && !truth.hosts[key.0].locked;
         if instance.frozen && keeps && instance.stopping == Some(StopReason::Moved) {
             self.left.insert(instance.id.clone(), Left { of: key, at: truth.now, taker: None });
         }
@@ -354,8 +356,11 @@ impl Oracle for StateMoves {
                 self.left.retain(|_, left| left.of.0 != host);
             }
             // The node abandoned the state and reported that, so the loss is not silent.
-            Seen::Effect { effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. }, .. } => {
+            Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.left.remove(id);
+                // A lock may drop the state of a copy that ends only after the unlock.
+                let ends = |key: &&Key| key.0 == host && truth.instances[*key].stopping.is_some();
+                self.dropped.extend(truth.live(id).iter().filter(ends));
             }
             Seen::Effect { effect: Effect::Start { spec, .. }, .. } => {
                 let version = super::ledger::version(spec);

@@ -10,6 +10,8 @@ use super::*;
 use crate::oracles::payload::SimState;
 use crate::oracles::truth::Key;
 
+mod delays;
+
 fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
     let mut bench = Bench::settled(2);
     set(&mut bench.watch.truth.bounds);
