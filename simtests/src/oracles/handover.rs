@@ -412,7 +412,10 @@ impl Oracle for Abort {
                     let live = truth.instances[key].gone.is_none();
                     let settled =
                         truth.hosts[key.0].settled.filter(|_| live && truth.instances[key].stopping.is_none());
-                    let lasts = settled.map_or(0, |settled| now.saturating_sub(settled.max(*since)));
+                    // A member that was lost since the freeze may serve the child until its lease has ended.
+                    let lost = truth.hosts[key.0].shrank;
+                    let may_resume = if lost >= *since { lost + truth.bounds.fence } else { *since };
+                    let lasts = settled.map_or(0, |settled| now.saturating_sub(settled.max(may_resume)));
                     if lasts > truth.overlap() + truth.bounds.stop {
                         let instance = &truth.instances[key];
                         verdict.fails(

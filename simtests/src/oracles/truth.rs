@@ -57,6 +57,8 @@ pub(crate) struct Bounds {
     pub(crate) sync: u64,
     /// The period of the rounds by which leases are renewed; zero without leases.
     pub(crate) lease: u64,
+    /// How long the members wait for the lease of a lost node to end; zero without leases.
+    pub(crate) fence: u64,
     /// How many members a side needs to serve; zero where there is no such number.
     pub(crate) quorum: usize,
     /// Whether the quorum is a majority of the names that count, and so grows and shrinks with them.
@@ -175,6 +177,8 @@ pub(crate) struct HostTruth {
     pub(crate) settled: Option<u64>,
     /// When its view last lost each of the hosts.
     pub(crate) lost: Vec<u64>,
+    /// When its view last lost a member. Unlike `lost`, this includes members that have died.
+    pub(crate) shrank: u64,
     /// When its view last gained each host while it was already `Ready`, as when a partition heals.
     pub(crate) met: Vec<u64>,
 }
@@ -519,6 +523,9 @@ impl Truth {
         let truth = &mut self.hosts[host];
         self.members.insert(member.clone(), (host, truth.lives));
         truth.member = Some(member.clone());
+        if truth.view.iter().any(|former| !view.contains(former)) {
+            truth.shrank = self.now;
+        }
         if truth.view_hash != hash || truth.view != view {
             truth.view = view.to_vec();
             truth.view_hash = hash;

@@ -64,6 +64,7 @@ fn bounds() -> Bounds {
         probe: SECOND / 3,
         sync: SECOND,
         lease: 0,
+        fence: 0,
         quorum: 0,
         majority: false,
         rides_out: 0,

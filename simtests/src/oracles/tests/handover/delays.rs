@@ -21,3 +21,15 @@ fn s16_exempts_state_that_a_short_lock_dropped_and_reported() {
         assert_eq!(bench.fired().contains(&"S16"), !is_reported, "{:?}", bench.watch.violations);
     }
 }
+
+#[test]
+fn s17_allows_for_the_fence_of_a_lost_successor() {
+    let mut bench = half_way();
+    bench.watch.truth.bounds.fence = 9 * SECOND;
+    bench.see(&Seen::Died { host: 1 });
+    bench.view(0, &[0]);
+    bench.wait(10 * SECOND);
+    assert!(!bench.fired().contains(&"S17"), "{:?}", bench.watch.violations);
+    bench.wait(2 * SECOND);
+    bench.assert_fired("S17");
+}
