@@ -44,6 +44,10 @@ impl Run {
         if !drawn || !spare || core.len() < 2 || self.is_over() {
             return;
         }
+        if self.world.steered {
+            // A node that was left alone is still drained or cordoned, and a trial may take the only other one away.
+            self.end_steering(core);
+        }
         self.wait_until_idle(core);
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.tell(&Seen::Healed { core });
@@ -194,6 +198,14 @@ impl Run {
         for host in core {
             self.run_until(self.world.now + random.log_between(1, SECOND));
             self.world.boot(*host, false);
+        }
+        // Cordons survive on the disks, and a new child waits while all nodes are cordoned.
+        let is_cordoned = |host: &HostId| {
+            let steering = self.world.hub(*host).map(process_hub_core::Hub::steering);
+            steering.is_some_and(|steering| steering.nodes.get(&node_name(*host)).is_some_and(|node| node.cordoned))
+        };
+        if core.iter().all(is_cordoned) {
+            self.world.steer(core[0], Steer::Uncordon);
         }
         if self.world.can_meet(core) {
             self.recovers(core, random);

@@ -59,7 +59,7 @@ impl Run {
         }
     }
 
-    fn end_steering(&mut self, core: &[HostId]) {
+    pub(super) fn end_steering(&mut self, core: &[HostId]) {
         self.world.undo_steering(core);
         self.world.steered = false;
         self.run_until(self.world.now + PROBE);
