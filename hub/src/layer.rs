@@ -9,7 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::id::Addr;
+use process_hub_core::id::{Addr, ChildId};
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::Steer;
 use process_hub_core::{NotReady, Time};
@@ -24,6 +24,7 @@ use crate::resources::MissingResource;
 use crate::runtime::Runtime;
 use crate::shared::Hub;
 pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
+pub use crate::view::{RegistryPage, RegistryRow};
 
 /// A boxed future.
 pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
@@ -113,6 +114,19 @@ impl Layer {
     /// When the hub has no resource of that type.
     pub fn resource<T: Any + Send + Sync>(&self, kind: &'static str) -> Result<Arc<T>, MissingResource> {
         self.0.shared().resources.get(kind)
+    }
+
+    /// The first `limit` children after `after` that pass `filter`, by id. Takes one pass over this node's registry,
+    /// and memory only for the page. `filter` runs under a lock that the node needs: it must be quick, and must not use
+    /// the hub.
+    #[must_use]
+    pub fn page(
+        &self,
+        after: Option<&ChildId>,
+        limit: usize,
+        filter: impl FnMut(RegistryRow<'_>) -> bool,
+    ) -> RegistryPage {
+        self.0.shared().view.page(after, limit, filter)
     }
 
     /// Adds labels to this node, or removes them. Unlike an operator's labels, they end with the process.

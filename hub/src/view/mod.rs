@@ -5,6 +5,7 @@
 //! however many rows it has.
 
 mod lookup;
+mod page;
 
 use std::collections::BTreeMap;
 use std::collections::HashMap;
@@ -23,6 +24,7 @@ use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 pub use lookup::{ChildList, ChildLookup};
+pub use page::{RegistryPage, RegistryRow};
 
 const SHARDS: usize = 64;
 

@@ -148,3 +148,44 @@ fn unseen_copy_still_counts_as_predecessor() {
     assert_eq!((view.pid(&id("a")), view.copies().len()), (None, 0));
     assert_eq!(view.apply(&id("a"), lookup("a", &[(&n1, 1)]), true), Some(n2.node));
 }
+
+#[test]
+fn pages_of_any_size_list_the_matching_rows_in_order() {
+    let (n1, n2) = (member("n1", 1), member("n2", 1));
+    let view = ReadView::new(3, n1.clone());
+    for n in 0..300 {
+        let name = format!("c{n}");
+        view.apply(&id(&name), lookup(&name, &[(if n % 3 == 0 { &n2 } else { &n1 }, 7)]), true);
+    }
+    let wanted = Vec::from_iter(view.dump().into_iter().filter(|(_, child)| child.placements[0].pid.node == n1.node));
+    for limit in [1, 7, 200, usize::MAX] {
+        let mut listed: Vec<(ChildId, ChildLookup)> = Vec::new();
+        while listed.len() < wanted.len() {
+            let page = view.page(listed.last().map(|(id, _)| id), limit, |row| row.nodes().eq([&n1.node]));
+            assert_eq!((page.before, page.total), (listed.len(), 200));
+            assert_eq!(page.children.len(), limit.min(200 - listed.len()));
+            listed.extend(page.children);
+        }
+        assert_eq!(listed, wanted);
+    }
+    view.lock(true);
+    assert!(view.page(None, 1, |_| true).children[0].1.stale);
+    assert_eq!(view.page(None, 0, |_| true).children, []);
+}
+
+#[test]
+fn a_page_never_holds_more_than_twice_its_rows() {
+    let view = ReadView::new(3, member("n1", 1));
+    // All rows share one spec, so its reference count shows how many were copied.
+    let row = lookup("any", &[]).unwrap();
+    for n in 0..5_000 {
+        view.apply(&id(&format!("c{n}")), Some(row.clone()), true);
+    }
+    let references = || Arc::strong_count(row.spec.as_ref().unwrap());
+    let (at_rest, mut most) = (references(), 0);
+    let page = view.page(None, 10, |_| {
+        most = most.max(references() - at_rest);
+        true
+    });
+    assert_eq!((page.children.len(), page.total, most), (10, 5_000, 20));
+}
