@@ -14,7 +14,6 @@ use super::{Node, Shard};
 use crate::kind::{Durable, OldState};
 use crate::machine::{Job, KindConfig, Ran, Work, space};
 use crate::record::{MAX_RECORD, State};
-use crate::store::shard_of;
 use crate::turn::Turn;
 use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
 
@@ -73,8 +72,8 @@ impl<D: Durable> AnyKind for Typed<D> {
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
-            let range = Range::around(shard_of(&request.id), node.state.config.sizes.shards_together);
-            let shard = range.id(D::KIND).map_err(|error| process_hub::CodecError::Encode(error.to_string()))?;
+            let shard = node.shard_id(D::KIND, &request.id);
+            let shard = shard.map_err(|error| process_hub::CodecError::Encode(error.to_string()))?;
             node.layer.hub().child(&shard).typed::<Shard<D>>().with_timeout(timeout).call(request).await
         })
     }

@@ -45,6 +45,13 @@ impl Range {
     }
 }
 
+impl Node {
+    /// The name of the child of the hub that hosts the durable child `id`.
+    pub(crate) fn shard_id(&self, kind: &str, id: &ChildId) -> Result<ChildId, IdError> {
+        Range::around(crate::store::shard_of(id), self.state.config.sizes.shards_together).id(kind)
+    }
+}
+
 pub(crate) struct Shard<D> {
     node: Node,
     kind: usize,

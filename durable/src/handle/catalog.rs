@@ -76,6 +76,16 @@ impl Durables {
         Ok(self.record(kind, id).await?.map(|record| record.info()))
     }
 
+    /// The id of the shard that hosts a child. A shard is an ordinary child, so the hub can look it up and move it.
+    ///
+    /// # Errors
+    /// When the kind is unknown.
+    pub fn shard(&self, kind: &str, id: &ChildId) -> Result<ChildId, DurableError> {
+        let node = self.0.as_ref().ok_or_else(|| DurableError::unknown_kind(kind, &[]))?;
+        node.kind(kind)?;
+        node.shard_id(kind, id).map_err(|error| DurableError::new(ErrorKind::Invalid, error))
+    }
+
     /// [`DurableRef::delete`](crate::DurableRef::delete) by the kind's name. It also replaces a damaged record.
     ///
     /// # Errors
