@@ -10,7 +10,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use data_encoding::BASE64;
-use process_hub::NodeHandle;
+use process_hub::{ChildId, NodeHandle};
 use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -109,6 +109,32 @@ async fn list(
     let ids: Vec<_> =
         durables.list(&kind, after.as_ref(), limit).await.map_err(failed)?.iter().map(ToString::to_string).collect();
     Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
+}
+
+/// Up to `limit` children after `after` whose ids start with `prefix`, each with its shard.
+pub(crate) async fn starting_with(
+    node: &NodeHandle,
+    hub: &str,
+    kind: &str,
+    prefix: &str,
+    after: Option<ChildId>,
+    limit: usize,
+) -> Result<Vec<(ChildId, ChildId)>, ApiError> {
+    let durables = durables(node, hub)?;
+    let prefix_id = (!prefix.is_empty()).then(|| child_id(prefix)).transpose()?;
+    let mut ids = Vec::new();
+    // A listing begins after an id, so it would miss the child whose id is the prefix itself.
+    if prefix_id > after {
+        let exists = match durables.info(kind, prefix).await {
+            Ok(info) => info.is_some_and(|info| info.state_version.is_some()),
+            Err(error) if matches!(error.kind(), ErrorKind::Unreadable | ErrorKind::Newer) => true,
+            Err(error) => return Err(failed(error)),
+        };
+        ids.extend(prefix_id.clone().filter(|_| exists));
+    }
+    ids.extend(durables.list(kind, prefix_id.max(after).as_ref(), limit).await.map_err(failed)?);
+    let matching = ids.into_iter().take_while(|id| id.as_str().starts_with(prefix)).take(limit);
+    matching.map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed)).collect()
 }
 
 #[derive(Deserialize)]

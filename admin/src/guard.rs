@@ -11,7 +11,7 @@ use axum::response::Response;
 use subtle::ConstantTimeEq;
 
 use crate::error::ApiError;
-use crate::probe;
+use crate::{page, probe};
 
 /// The shortest token that is accepted beyond loopback, in bytes. `openssl rand -hex 16` prints one of this length.
 pub const MIN_SECRET_BYTES: usize = 32;
@@ -59,6 +59,11 @@ impl Guard {
     }
 
     fn check(&self, headers: &HeaderMap) -> Result<(), ApiError> {
+        self.check_site(headers)?;
+        self.check_token(one(headers, AUTHORIZATION.as_str())?)
+    }
+
+    fn check_site(&self, headers: &HeaderMap) -> Result<(), ApiError> {
         let host = one(headers, HOST.as_str())?.ok_or_else(|| {
             ApiError::bad("missing_host", "the request has no Host header", "send HTTP/1.1 with a Host header")
         })?;
@@ -80,7 +85,7 @@ impl Guard {
                 return Err(forbidden("foreign_origin", &format!("the origin `{origin}` is another site"), hint));
             }
         }
-        self.check_token(one(headers, AUTHORIZATION.as_str())?)
+        Ok(())
     }
 
     fn check_token(&self, shown: Option<&str>) -> Result<(), ApiError> {
@@ -140,7 +145,8 @@ fn forbidden(code: &'static str, message: &str, hint: &str) -> ApiError {
     ApiError::new(StatusCode::FORBIDDEN, code, message, hint)
 }
 
-/// Middleware that rejects requests that fail the [`Guard`]'s checks, except health and readiness probes.
+/// Middleware that rejects requests that fail the [`Guard`]'s checks, except health and readiness probes. The files
+/// of the live page are exempt from the token only.
 pub(crate) async fn guard(
     State(guard): State<Arc<Guard>>,
     mut request: Request,
@@ -152,7 +158,9 @@ pub(crate) async fn guard(
     {
         request.headers_mut().insert(HOST, host);
     }
-    if let Err(refused) = guard.check(request.headers()).and_then(|()| guard.check_proxy(&request)) {
+    let headers = request.headers();
+    let checked = if page::is_requested(&request) { guard.check_site(headers) } else { guard.check(headers) };
+    if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
         probe::admit(&mut request, refused)?;
     }
     Ok(next.run(request).await)

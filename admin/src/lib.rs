@@ -1,4 +1,5 @@
 //! Embeds the admin API in your program. Every `process-hub` command then works against it, with your child kinds.
+//! A browser gets a live page at `/v1/page/`.
 //!
 //! ```no_run
 //! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
@@ -25,6 +26,8 @@ mod guard;
 mod large;
 #[cfg(feature = "signals")]
 mod leaving;
+mod listing;
+mod page;
 mod places;
 mod probe;
 mod quorum;
@@ -107,8 +110,8 @@ impl Admin {
         }
     }
 
-    /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health` and `/v1/ready`.
-    /// Surrounding white space is ignored.
+    /// Requires `authorization: Bearer TOKEN` on all routes but `/v1/health`, `/v1/ready` and the static files of the
+    /// live page. Surrounding white space is ignored.
     pub fn token(mut self, token: impl AsRef<str>) -> Self {
         (self.token, self.token_source, self.needs_token) = (Some(token.as_ref().trim().to_owned()), None, true);
         self

@@ -1,8 +1,8 @@
 //! Limits the number of connections, in such a way that a probe always gets through.
 //!
-//! A new connection has a seat in the *lobby*. There it can have one probe or refusal answered, and is then closed. It
-//! moves to one of the *places* with its first other request that passes the guard. If the lobby is full, a connection
-//! that has made no such request gives way to the new one.
+//! A new connection has a seat in the *lobby*. There it can have one probe, file of the live page or refusal answered,
+//! and is then closed. It moves to one of the *places* with its first other request that passes the guard. If the lobby
+//! is full, a connection that has made no such request gives way to the new one.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -21,7 +21,7 @@ use tokio::time::{Instant, timeout};
 
 use crate::error::ApiError;
 use crate::guard::is_loopback;
-use crate::probe;
+use crate::{page, probe};
 
 /// The number of connections whose requests [`Admin::serve`](crate::Admin::serve) handles at a time, apart from probes.
 /// Further clients on this machine wait.
@@ -141,13 +141,15 @@ impl Visitor {
     }
 }
 
-/// Middleware, behind the guard, that lets a request other than a probe wait until its connection has a place.
+/// Middleware, behind the guard, that lets a request wait until its connection has a place. Requests that need no token
+/// get none, or strangers could take all.
 pub(crate) async fn take_place(
     Extension(visitor): Extension<Arc<Visitor>>,
     request: Request,
     next: Next,
 ) -> Result<Response, ApiError> {
-    if !probe::is_probe(&request) && visitor.take_place().await.is_none() {
+    let is_public = probe::is_probe(&request) || page::is_requested(&request);
+    if !is_public && visitor.take_place().await.is_none() {
         let hint = "open fewer at a time, or ask another node; nothing was done";
         let message = "this node's admin API has too many connections, from this address or in all";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, hint));

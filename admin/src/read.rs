@@ -1,7 +1,5 @@
 //! Read-only routes. They answer from this node's local state and never wait for the cluster.
 
-use std::collections::BTreeMap;
-
 use axum::Json;
 use axum::body::Body;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -9,15 +7,16 @@ use axum::extract::{Path, Query, State};
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{IntoResponse, Response};
+use process_hub::layer::RegistryRow;
 use process_hub::{ChildLookup, Hub, NodeHandle, NotReady};
 use process_hub_core::Mismatch;
 use process_hub_core::id::ChildId;
 use serde::Deserialize;
 
-use crate::encode;
 use crate::error::ApiError;
 use crate::routes::{child_id, hub, unknown_child};
 use crate::shared::api::{ChildRow, HubRow, MemberRow};
+use crate::{encode, listing};
 
 /// How many children are encoded before other tasks get a turn.
 const PIECE: usize = 512;
@@ -98,27 +97,16 @@ pub(crate) async fn registry(
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));
     }
     let after = page.after.as_deref().map(child_id).transpose()?;
-    let dump = {
-        let hub = hub.clone();
-        // A large registry takes a while to copy and to sort.
-        tokio::task::spawn_blocking(move || hub.children().lookups()).await
-    };
-    let mut rows =
-        dump.map_err(|error| ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "no_dump", error, "try again"))?;
-    if page.exact {
-        // Nodes declare the shards of durable children themselves, for their own store.
-        rows.retain(|_, row| !row.spec.as_deref().is_some_and(process_hub_durable::is_shard));
-    }
-    if let Some(after) = after {
-        rows = rows.split_off(&after);
-        rows.remove(&after);
-    }
-    Ok(json_body(hub, rows, page.limit.unwrap_or(usize::MAX), page.exact))
+    let (limit, exact) = (page.limit.unwrap_or(usize::MAX), page.exact);
+    // Nodes declare the shards of durable children themselves, for their own store.
+    let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(process_hub_durable::is_shard));
+    let page = listing::scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
+    Ok(json_body(hub, page.children, exact))
 }
 
 /// The rows as one JSON object, written piece by piece as the client reads.
-fn json_body(hub: Hub, rows: BTreeMap<ChildId, ChildLookup>, limit: usize, exact: bool) -> Response {
-    let rows = rows.into_iter().take(limit);
+fn json_body(hub: Hub, rows: Vec<(ChildId, ChildLookup)>, exact: bool) -> Response {
+    let rows = rows.into_iter();
     let pieces = futures_util::stream::unfold(Some((rows, b'{')), move |state| {
         let hub = hub.clone();
         async move {

@@ -19,7 +19,7 @@ use process_hub_core::id::{ChildId, HubId};
 use crate::error::ApiError;
 use crate::events::{Streams, events};
 use crate::guard::{Guard, guard};
-use crate::{Admin, Metrics, connections, large, places, probe, read, steer, write};
+use crate::{Admin, Metrics, connections, large, listing, page, places, probe, read, steer, write};
 
 /// How long a busy node may take to refresh its gauges. After that, a scrape gets their last values.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -28,6 +28,7 @@ const REFRESH_TIMEOUT: Duration = Duration::from_secs(1);
 pub(crate) fn standalone(admin: &Admin, checks: Guard) -> Router {
     let checks = middleware::from_fn_with_state(Arc::new(checks), guard);
     routes(admin)
+        .route("/", page::from_root().fallback(wrong_method))
         .fallback(no_such_route)
         .layer(middleware::from_fn(places::take_place))
         .layer(checks)
@@ -40,7 +41,7 @@ pub(crate) fn embedded<S>(admin: &Admin, checks: Guard) -> Router<S> {
 }
 
 fn routes(admin: &Admin) -> Router<NodeHandle> {
-    let children = post(write::start).delete(write::stop);
+    let children = get(listing::children).post(write::start).delete(write::stop);
     let child = get(read::child).delete(write::stop_one);
     let mut router = Router::new();
     if let Some(render) = &admin.metrics {
@@ -50,6 +51,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .route("/v1/members", get(read::members))
         .route("/v1/hubs", get(read::hubs))
         .route("/v1/hubs/{hub}/registry", get(read::registry))
+        .route("/v1/hubs/{hub}/counts", get(listing::counts))
         .route("/v1/hubs/{hub}/events", get(events).layer(Extension(Streams::new(admin.stop.clone()))))
         .route("/v1/hubs/{hub}/children", children)
         .route("/v1/hubs/{hub}/children/{id}", child)
@@ -59,7 +61,8 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         )
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
-        .merge(steering())
+        .merge(steering().route_layer(middleware::from_fn_with_state(admin.node.clone(), steer::check_boot)))
+        .merge(page::routes())
         .merge(crate::durable::routes())
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
@@ -106,7 +109,7 @@ fn steering() -> Router<NodeHandle> {
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {
-    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/members, /v1/hubs; /registry, /events, /children, /steering, /settings, /plan, /cordon, \
+    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /events, /children, /steering, /settings, /plan, /cordon, \
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store under \
                 /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";

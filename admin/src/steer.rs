@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
-use axum::extract::{Path, Query, State};
+use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
+use axum::middleware::Next;
+use axum::response::Response;
 use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
 use process_hub_core::Difference;
 use process_hub_core::id::NodeId;
@@ -30,6 +32,22 @@ const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 
 type Named = Result<Path<String>, PathRejection>;
 type Body<T> = Result<Sent<T>, ApiError>;
+
+/// Middleware that rejects a request whose `process-hub-boot` header names another incarnation. Behind a load balancer,
+/// a drain could otherwise reach another node than the one that the operator has confirmed.
+pub(crate) async fn check_boot(
+    State(node): State<NodeHandle>,
+    request: Request,
+    next: Next,
+) -> Result<Response, ApiError> {
+    let member = node.member();
+    if request.headers().get("process-hub-boot").is_some_and(|boot| *boot != member.boot.to_string()) {
+        let message = format!("the request reached node `{}`, and was meant for another node or boot", member.node);
+        let hint = "use the node's own address, not a load balancer's; nothing was done";
+        return Err(ApiError::new(StatusCode::CONFLICT, "other_node", message, hint));
+    }
+    Ok(next.run(request).await)
+}
 
 pub(crate) async fn steering(State(node): State<NodeHandle>, path: Named) -> Result<Json<SteeringRow>, ApiError> {
     let Path(name) = path?;

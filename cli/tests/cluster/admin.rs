@@ -62,7 +62,16 @@ fn response_formats_match_the_manual() {
 fn every_error_is_json_with_a_code() {
     let node = Node::start("n1", &[]);
     let none = Value::Null;
-    is(&node.get("/"), 404, "unknown_route");
+    is(&node.get("/nothing"), 404, "unknown_route");
+    is(&node.post("/", &none), 405, "wrong_method");
+    is(&node.get(&format!("{CHILDREN}?sort=id")), 400, "malformed_query");
+    is(&node.get(&format!("{CHILDREN}?durable=tally&node=n1")), 400, "malformed_query");
+    is(&node.get(&format!("{CHILDREN}?durable=tally")), 404, "no_store");
+    is(
+        &raw("POST", &format!("{}/v1/hubs/demo/drain", node.admin), &[("process-hub-boot", "1")], None),
+        409,
+        "other_node",
+    );
     is(&node.get("/v1/hubs/demo/nothing"), 404, "unknown_route");
     is(&node.get("/v1/hubs/other/registry"), 404, "unknown_hub");
     is(&node.get(&format!("{CHILDREN}/nobody")), 404, "unknown_child");
@@ -164,6 +173,47 @@ fn missing_token_gets_a_bearer_challenge() {
     let node = Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]);
     let said = answer(&node, "GET /v1/members HTTP/1.1\r\nhost: localhost\r\n\r\n");
     assert!(said.starts_with("HTTP/1.1 401") && said.contains("\r\nwww-authenticate: Bearer"), "{said}");
+}
+
+#[test]
+fn the_page_needs_no_token_but_passes_the_other_checks() {
+    let dir = tempfile::tempdir().unwrap();
+    let file = dir.path().join("token");
+    std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
+    let (node, local) = (Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]), Node::start("n2", &[]));
+    // A connection without a place is closed, so requests for the page cannot keep operators out.
+    let page = "200 OK|content-security-policy: default-src 'none';|frame-ancestors 'none'|nosniff|connection: close";
+    for (node, request, headers, wanted) in [
+        (&node, "GET /", "localhost", "307 |location: v1/page/"),
+        (&node, "GET /v1/page", "localhost", "307 |location: page/"),
+        (&node, "GET /v1/page/", "localhost", page),
+        (&node, "GET /v1/page/main.js", "localhost", page),
+        (&node, "GET /v1/page/", "evil.example", "foreign_host"),
+        (&node, "GET /v1/page/", "localhost\r\norigin: http://evil.example", "foreign_origin"),
+        (&local, "GET /v1/page/", "localhost\r\nvia: 1.1 proxy", "proxied"),
+        (&node, "POST /v1/page/", "localhost", "unauthorized"),
+        (&node, "GET /v1/page/../hubs", "localhost", "unauthorized"),
+        (&node, "GET /v1/hubs/demo/children", "localhost", "unauthorized"),
+        (&node, "GET /v1/hubs/demo/counts", "localhost", "unauthorized"),
+    ] {
+        let said = answer(node, &format!("{request} HTTP/1.1\r\nhost: {headers}\r\n\r\n"));
+        assert!(wanted.split('|').all(|part| said.contains(part)), "{request} {headers}: {said}");
+    }
+}
+
+#[test]
+fn children_are_searched_and_counted() {
+    let node = Node::start("n1", &[]);
+    start_counters(&node, "c", 12);
+    let row = |id| json!({"id": id, "kind": "counter", "copies": [{"node": "n1", "role": "active"}]});
+    let page = json!({"children": [row("c10")], "next": "c10", "before": 1, "total": 3});
+    assert_eq!(node.get(&format!("{CHILDREN}?search=C1&after=c1&limit=1")), (200, page));
+    for (query, total) in [("search=count&node=n1", 12), ("node=n2", 0), ("running=false", 0), ("shards=true", 0)] {
+        let (_, page) = node.get(&format!("{CHILDREN}?{query}"));
+        assert_eq!((&page["total"], &page["next"]), (&json!(total), &Value::Null), "{query}");
+    }
+    let counts = json!({"children": {"total": 12, "running": 12}, "shards": {"total": 0, "running": 0}});
+    assert_eq!(node.get("/v1/hubs/demo/counts"), (200, counts));
 }
 
 /// The HTTP server rejects these requests before routing, so the responses have no JSON body.

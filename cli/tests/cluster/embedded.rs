@@ -121,6 +121,7 @@ async fn token_guards_only_the_admin_routes() {
     assert_eq!((ask("/metrics"), ask("/elsewhere")), ((200, json!(1)), (200, json!(2))));
     refused(&ask("/v1/hubs"), 401, "unauthorized");
     refused(&ask("/v1/hubs/shop/events"), 401, "unauthorized");
+    assert_eq!((ask("/"), ask("/v1/page/").0, ask("/open/v1/page").0), ((200, json!(2)), 200, 200));
     assert_eq!(ask("/open/v1/hubs").1[0]["name"], "shop");
 
     let file = tempfile::NamedTempFile::new().unwrap();

@@ -1,0 +1,130 @@
+// The operator's commands. Each asks for a confirmation, and acts on the hub, node and child that the question named.
+import { messageOf, request } from './api.js';
+import { nodesOf } from './cluster.js';
+import { byId, childName, h, nodeName, show } from './dom.js';
+import { own, state } from './state.js';
+import { refresh } from './sync.js';
+import { children, sentence } from './words.js';
+
+/** @typedef {import('./dom.js').Content} Content */
+
+const dialog = /** @type {HTMLDialogElement} */ (byId('confirm'));
+const yes = /** @type {HTMLButtonElement} */ (byId('confirm-yes'));
+let toastTimer = 0;
+let questions = 0;
+
+/**
+ * @param {string} tone
+ * @param {Content} content
+ */
+function toast(tone, content) {
+  show(byId('toast'), h('p', { class: tone }, content));
+  clearTimeout(toastTimer);
+  toastTimer = window.setTimeout(() => show(byId('toast')), tone === 'bad' ? 20_000 : 5_000);
+}
+
+/**
+ * @param {{verb: string, subject: Node, body: Content, isGrave?: boolean, isPossible?: boolean}} question
+ * @param {() => Promise<Content>} act Returns the report of its success.
+ */
+function confirm({ verb, subject, body, isGrave = false, isPossible = true }, act) {
+  const question = ++questions;
+  show(byId('confirm-title'), `${verb} `, subject, '?');
+  // The controls of an earlier question must not pass their values on.
+  byId('confirm-body').replaceChildren();
+  show(byId('confirm-body'), body);
+  show(byId('confirm-problem'));
+  show(byId('confirm-no'), 'Cancel');
+  show(yes, verb);
+  yes.className = isGrave ? 'danger' : 'primary';
+  yes.disabled = !isPossible;
+  yes.onclick = async () => {
+    yes.disabled = true;
+    // A request that was sent cannot be taken back.
+    show(byId('confirm-no'), 'Close');
+    byId('confirm-no').focus();
+    show(byId('confirm-problem'));
+    const isAsked = () => dialog.open && question === questions;
+    try {
+      toast('good', await act());
+      if (isAsked()) dialog.close();
+    } catch (error) {
+      const problem = sentence(messageOf(error));
+      if (!isAsked()) return toast('bad', problem);
+      show(byId('confirm-problem'), problem);
+      yes.disabled = false;
+    } finally {
+      refresh();
+    }
+  };
+  dialog.showModal();
+}
+
+/**
+ * Cordons or drains the node that serves the page, or undoes that.
+ * @param {string} action
+ */
+export function steer(action) {
+  if (!state.overview) return;
+  const { hub, self } = state.overview;
+  const running = children(own(hub.running, self.node) ?? 0);
+  const words = {
+    cordon: ['Cordon', `It keeps its ${running}, and gets no new ones.`, ' is cordoned.'],
+    uncordon: ['Uncordon', 'It gets new children again. Those placed elsewhere meanwhile stay there.', ' is uncordoned.'],
+    drain: ['Drain', `Its ${running} will move to the other nodes. It stays a member, and gets none until you undrain it.`, ' is draining.'],
+    undrain: ['Undrain', 'It takes its share of the children again, and they move back.', ' is undrained.'],
+  }[action];
+  if (!words) return;
+  const [verb, effect, done] = words;
+  const body = [h('p', {}, effect), action === 'drain' && restartNote()];
+  confirm({ verb, subject: nodeName(self.node), body, isGrave: action === 'drain' }, async () => {
+    // The drain continues after its timeout, and the node's card shows the progress.
+    const query = action === 'drain' ? { timeout_ms: 0 } : {};
+    await request(['hubs', hub.name, action], { method: 'POST', query, boot: self.boot });
+    return [nodeName(self.node), done];
+  });
+}
+
+function restartNote() {
+  const { migration } = state.settings;
+  const keepsState = !migration || /handover(?!=false)/.test(migration);
+  return !keepsState && h('p', { class: 'soft' }, 'This hub has no handover: a child that moves starts afresh, unless it is durable.');
+}
+
+export function migrate() {
+  const { overview, detail, selected, hub } = state;
+  const id = detail?.placed;
+  if (!overview || id === undefined) return;
+  const requires = detail?.child?.spec?.requires ?? [];
+  const targets = nodesOf(overview).filter(
+    (node) => node.isInHub && !node.draining && !detail?.why?.owners.includes(node.name) &&
+      requires.every((label) => node.labels.includes(label)),
+  );
+  const options = targets.map(({ name, running }) => h('option', { value: name }, `${name} (${children(running)})`));
+  const select = /** @type {HTMLSelectElement} */ (h('select', { id: 'target' }, options));
+  const stay = overview.steering.guided ? 'for good' : 'until that node drains, leaves or is lost';
+  const body = targets.length
+    ? [
+        h('label', { for: 'target' }, 'To the node'),
+        select,
+        h('p', {}, `It stays there ${stay}.`, selected?.durable && ' All durable children of this shard move with it.'),
+        !selected?.durable && restartNote(),
+      ]
+    : h('p', {}, 'No other node can take it: each one is down, drains, or lacks a required label.');
+  confirm({ verb: 'Migrate', subject: childName(id), body, isPossible: targets.length > 0 }, async () => {
+    const { node } = await request(['hubs', hub, 'children', id, 'migrate'], { method: 'POST', body: { to: select.value } });
+    return [childName(id), ' runs on ', nodeName(node), '.'];
+  });
+}
+
+export function stop() {
+  const { hub, selected } = state;
+  if (!selected) return;
+  const { id } = selected;
+  const body = h('p', {}, 'All its copies end, and the hub forgets its spec. This page cannot start it again.');
+  confirm({ verb: 'Stop', subject: childName(id), body, isGrave: true }, async () => {
+    const { errors } = await request(['hubs', hub, 'children'], { method: 'DELETE', body: { ids: [id] } });
+    if (errors.length) throw new Error(`the stop failed: ${errors[0].reason}`);
+    return [childName(id), ' was stopped.'];
+  });
+}

@@ -1,0 +1,225 @@
+// Keeps the state up to date. Cheap facts are polled; those that take a pass over the registry are read again when an
+// event arrives, and less often the longer the node takes.
+import { ApiError, follow, hasCode, messageOf, request } from './api.js';
+import { PAGE, changed, durableKind, ofHub, state } from './state.js';
+
+/** The least and the most time between two reads while events arrive, in milliseconds. */
+const SHORTEST_GAP = 300;
+const LONGEST_GAP = 3_000;
+
+/** Repeats a read, with at most one under way. */
+class Poll {
+  #timer = 0;
+  #reading = false;
+  #isDue = false;
+  #earliest = 0;
+  #abort = new AbortController();
+
+  /**
+   * @param {number} period The pause between reads, in milliseconds.
+   * @param {(signal: AbortSignal) => Promise<boolean | void>} read It must not change the state once `signal` is
+   *   aborted, and may return `false` if it has learnt nothing new.
+   * @param {(problem: string) => void} [failed]
+   */
+  constructor(period, read, failed) {
+    this.period = period;
+    this.read = read;
+    this.failed = failed;
+  }
+
+  stop() {
+    clearTimeout(this.#timer);
+    this.#abort.abort();
+    this.#reading = true;
+  }
+
+  /** Reads at once, and drops the answer to an earlier read. */
+  async now() {
+    this.stop();
+    if (state.needsToken) return;
+    const { signal } = (this.#abort = new AbortController());
+    const began = performance.now();
+    this.#isDue = false;
+    let isNew = true;
+    try {
+      isNew = (await this.read(signal)) !== false;
+    } catch (error) {
+      if (signal.aborted) return;
+      if (hasCode(error, 'unauthorized')) return askForToken();
+      this.failed?.(messageOf(error));
+    }
+    if (signal.aborted) return;
+    const ended = performance.now();
+    this.#earliest = ended + Math.min(Math.max(3 * (ended - began), SHORTEST_GAP), LONGEST_GAP);
+    this.#reading = false;
+    this.#after(document.hidden ? 10 * this.period : this.period);
+    if (this.#isDue) this.soon();
+    if (isNew) changed();
+  }
+
+  /** Reads as soon as that is fair to the node. */
+  soon() {
+    this.#isDue = true;
+    if (!this.#reading && !document.hidden) this.#after(this.#earliest - performance.now());
+  }
+
+  /** @param {number} delay */
+  #after(delay) {
+    clearTimeout(this.#timer);
+    this.#timer = window.setTimeout(() => this.now(), delay);
+  }
+}
+
+/** @param {AbortSignal} signal */
+async function readOverview(signal) {
+  const get = (/** @type {string[]} */ ...path) => request(path, { signal, timeout: 5_000 });
+  // All at once, to save a round trip. This one fails if the node has no such hub.
+  const steered = state.hub ? get('hubs', state.hub, 'steering') : undefined;
+  const [hubs, members, self] = await Promise.all([get('hubs'), get('members'), get('health'), steered?.catch(() => {})]);
+  const hub = hubs.find((/** @type {{name: string}} */ it) => it.name === state.hub);
+  signal.throwIfAborted();
+  if (!hub && hubs.length) return openHub(hubs[0].name);
+  if (!hub) throw new ApiError({ code: 'unknown_hub', message: `node \`${self.node}\` is in no hub` });
+  const overview = { self, members, hubs, hub, steering: await steered, at: Date.now() };
+  signal.throwIfAborted();
+  const before = state.overview;
+  if (before) state.activity.compare(before, overview);
+  const wasAway = !before || state.problem !== '';
+  Object.assign(state, { overview, problem: '' });
+  if (wasAway) for (const poll of ofTheHub) poll.now();
+  return wasAway || JSON.stringify({ ...before, at: 0 }) !== JSON.stringify({ ...overview, at: 0 });
+}
+
+/**
+ * Reads a route of the open hub.
+ * @param {AbortSignal} signal
+ * @param {string[]} path
+ * @param {import('./api.js').Options['query']} [query]
+ */
+async function read(signal, path, query) {
+  const answer = await request(['hubs', state.hub, ...path], { signal, query });
+  signal.throwIfAborted();
+  return answer;
+}
+
+/** @param {AbortSignal} signal */
+async function readSettings(signal) {
+  state.settings = (await read(signal, ['settings'])).effective;
+}
+
+/** @param {AbortSignal} signal */
+async function readCounts(signal) {
+  const counts = await read(signal, ['counts']);
+  state.counts = counts;
+  if (!counts.shards.total || state.kinds.length) return;
+  state.kinds = (await read(signal, ['durable'])).kinds;
+}
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {Promise<void>}
+ */
+async function readList(signal) {
+  const { search, place, tab, cursors } = state;
+  const durable = durableKind();
+  const node = place.match(/^on:(.+)/s)?.[1];
+  const filters = durable ? { durable } : { shards: tab === 'shards', node, running: place === 'nowhere' ? false : undefined };
+  const listing = await read(signal, ['children'], { limit: PAGE, after: cursors.at(-1), search, ...filters });
+  // The children of this page are gone.
+  if (!listing.children.length && cursors.pop() !== undefined) return readList(signal);
+  Object.assign(state, { listing, listProblem: '' });
+}
+
+/** @param {AbortSignal} signal */
+async function readDetail(signal) {
+  if (!state.selected) return;
+  const { id, durable } = state.selected;
+  /** @type {import('./state.js').Detail} */
+  const detail = { placed: durable ? undefined : id };
+  try {
+    if (durable) {
+      const [first] = (await read(signal, ['children'], { durable, search: id, limit: 1 })).children;
+      if (first?.id === id) detail.placed = first.shard;
+    }
+    if (detail.placed !== undefined) {
+      detail.child = await read(signal, ['children', detail.placed]);
+      detail.why = await read(signal, ['children', detail.placed, 'explain']);
+    }
+    if (durable) detail.stored = await read(signal, ['durable', durable, id]);
+  } catch (error) {
+    signal.throwIfAborted();
+    const isGone = !durable && hasCode(error, 'unknown_child');
+    detail.problem = isGone ? 'this child is not in the registry: it was stopped, or never started' : messageOf(error);
+    if (isGone) detail.placed = undefined;
+  }
+  state.detail = detail;
+}
+
+// A browser opens six connections to one node, and each stream takes one. So hidden tabs leave theirs to a visible one.
+const tabs = new BroadcastChannel('process-hub streams');
+let hasYielded = false;
+let wasInterrupted = false;
+
+/** @param {AbortSignal} signal */
+async function readEvents(signal) {
+  if (hasYielded && document.hidden) return;
+  hasYielded = false;
+  if (!document.hidden) tabs.postMessage('visible');
+  let isFirst = true;
+  await follow(state.hub, signal, (events) => {
+    const now = Date.now();
+    if (isFirst && wasInterrupted) state.activity.add({ what: 'gap' }, now);
+    [isFirst, wasInterrupted, state.streamProblem] = [false, true, ''];
+    for (const event of events) state.activity.receive(event, now);
+    if (events.some(({ event }) => event === 'settings_changed')) settings.soon();
+    for (const poll of [counts, list, detail]) poll.soon();
+    changed();
+  });
+}
+
+const overview = new Poll(300, readOverview, (problem) => (state.problem = problem));
+const settings = new Poll(10_000, readSettings);
+const counts = new Poll(5_000, readCounts);
+const events = new Poll(1_000, readEvents, (problem) => (state.streamProblem = problem));
+export const list = new Poll(5_000, readList, (listProblem) => {
+  // While the node is away, the page keeps its last picture.
+  if (!state.problem) Object.assign(state, { listProblem, listing: undefined });
+});
+export const detail = new Poll(2_000, readDetail);
+const ofTheHub = [settings, counts, list, detail, events];
+
+/** Reads everything again, but for the stream of events. */
+export function refresh() {
+  for (const poll of state.overview ? [overview, counts, list, detail] : [overview]) poll.now();
+}
+
+/**
+ * Shows a hub from the beginning, or the node's first hub if it has none of that name.
+ * @param {string} hub
+ * @param {Partial<typeof state>} [view]
+ */
+export function openHub(hub, view) {
+  for (const poll of ofTheHub) poll.stop();
+  wasInterrupted = false;
+  Object.assign(state, ofHub(), { hub }, view);
+  changed();
+  overview.now();
+}
+
+export function askForToken() {
+  for (const poll of [overview, ...ofTheHub]) poll.stop();
+  Object.assign(state, { needsToken: true, problem: '', overview: undefined });
+  changed();
+}
+
+tabs.addEventListener('message', () => {
+  if (!document.hidden) return;
+  hasYielded = true;
+  events.stop();
+});
+
+document.addEventListener('visibilitychange', () => {
+  if (document.hidden) return;
+  refresh();
+  if (hasYielded && state.overview) events.now();
+});
