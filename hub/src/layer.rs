@@ -142,6 +142,15 @@ impl Layer {
         self.0.shared().change_obstacles(|obstacles| obstacles.extension = why);
     }
 
+    /// When this node's right to serve ends unless a quorum renews it, by the clock of [`Runtime::now`]. The time has
+    /// passed while the hub is locked or has no lease yet. `None` if the hub serves without leases.
+    ///
+    /// Work that does not stall together with the node, such as another process, must end within `stop_timeout` of it.
+    #[must_use]
+    pub fn lease_end(&self) -> Option<Time> {
+        Some(self.0.shared().routes.until()).filter(|until| until.0 != u64::MAX)
+    }
+
     /// The output of `future`, or `None` if it takes longer than `limit`.
     pub async fn within<F: Future>(&self, limit: Duration, future: F) -> Option<F::Output> {
         let (mut future, mut timer) = (pin!(future), None);

@@ -71,6 +71,11 @@ impl Routes {
         }
     }
 
+    /// The time last passed to [`Routes::serve_until`].
+    pub(crate) fn until(&self) -> Time {
+        Time(self.until.load(Ordering::Acquire))
+    }
+
     /// Opens the route to a child that has none. Returns false while a [`Ticket`] prevents that.
     pub(crate) fn open(
         &self,
