@@ -1,5 +1,7 @@
 //! How many files and connections a node may have open at one time.
 
+use std::sync::LazyLock;
+
 use process_hub::LinkLimits;
 use process_hub_core::config::limits;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -9,10 +11,13 @@ use crate::admin;
 /// Descriptors that a node needs apart from its connections: for its log, data, flight record and runtime.
 const BESIDES: usize = 64;
 
+/// The limit on open files that this process was started with.
+pub(crate) static INHERITED: LazyLock<Rlimit> = LazyLock::new(|| getrlimit(Resource::Nofile));
+
 /// Raises the soft limit on open files to the hard limit. Many systems default to 1,024, for the sake of programs that
 /// cannot handle more.
 pub(crate) fn raise() {
-    let limit = getrlimit(Resource::Nofile);
+    let limit = *INHERITED;
     // If all fail, the old limit stays, and is logged below if it is too low.
     let _ = higher(limit).find(|current| setrlimit(Resource::Nofile, Rlimit { current: *current, ..limit }).is_ok());
     let needed = needed();

@@ -21,6 +21,7 @@ mod manifest;
 mod metrics;
 mod node;
 mod output;
+mod programs;
 mod ready;
 mod replay;
 mod secret;
@@ -40,11 +41,15 @@ use process_hub_admin::shared::{api, exact, size};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
+    if let Some(status) = programs::act_as_helper() {
+        return status;
+    }
     let command = args::parse();
     // A node prints only status lines to standard output, so a failed write there does not fail the command.
-    let is_node = matches!(command, Command::Node(_));
+    let is_node = matches!(command, Command::Node(_) | Command::Run(_));
     let outcome = match command {
         Command::Node(args) => node::run(&args),
+        Command::Run(args) => programs::run::node_args(args).and_then(|args| node::run(&args)),
         Command::Demo(args) => demo::run(&args),
         Command::Ready(args) => client::ready(&args),
         Command::Members(args) => client::members(&args),

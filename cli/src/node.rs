@@ -17,6 +17,7 @@ use crate::certificate;
 use crate::failure::{Failure, Outcome};
 use crate::leaving;
 use crate::manifest::{self, Manifest};
+use crate::programs::Programs;
 use crate::ready;
 use crate::secret;
 use crate::settings::{self, Settings};
@@ -73,7 +74,8 @@ struct Running {
 }
 
 async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome<Running> {
-    let Settings { hubs, membership } = settings::read(&args.strategies, &args.hub, USUAL_HUB)?;
+    let Settings { hubs, membership, programs } = settings::read(&args.strategies, &args.hub, USUAL_HUB)?;
+    let programs = Programs::new(programs, args, &hubs)?;
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
         manifest.check_for(hub)?;
     }
@@ -81,8 +83,9 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
     let node = start(args, membership).await?;
     let mut first = None;
     for hub in hubs {
-        let hub =
-            store::register(kinds::register(node.hub(hub)), store, args).start().await.map_err(Failure::failed)?;
+        let hub = programs.register(kinds::register(node.hub(hub)));
+        let hub = store::register(hub, store, args).start().await.map_err(Failure::failed)?;
+        programs.offer(&hub).await?;
         first.get_or_insert(hub);
     }
     for hub in node.hubs().into_iter().filter(|_| args.forget_leavers) {

@@ -12,6 +12,9 @@
 //!
 //! [membership]
 //! suspicion = "2s"
+//!
+//! [programs.billing]                        # a program that this node may run
+//! command = ["/opt/billing/worker", "--fast"]
 //! ```
 
 use std::collections::BTreeMap;
@@ -27,6 +30,7 @@ use toml::{Table, Value};
 
 use crate::failure::{Failure, Outcome};
 use crate::input;
+use crate::programs::allowed::AllowList;
 
 /// The strategies given on the command line.
 #[derive(Debug, Default, Args)]
@@ -50,11 +54,11 @@ pub(crate) struct Strategies {
     /// What happens during a network partition: divergence (both sides serve), static:N, dynamic:PERCENT or
     /// majority:N [default: divergence]
     #[arg(long, value_name = "STRATEGY")]
-    partition: Option<Partition>,
+    pub(crate) partition: Option<Partition>,
     /// Any other option of a hub, as under [hub] in a file, such as lease=2s; can be given several times
     #[arg(long, value_name = "OPTION=VALUE")]
     set: Vec<String>,
-    /// A TOML file with options of hubs and membership; command-line flags override it
+    /// A TOML file with options of hubs and membership, and programs; command-line flags override it
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
 }
@@ -69,6 +73,8 @@ struct File {
     hubs: BTreeMap<String, Table>,
     #[serde(default)]
     membership: Table,
+    #[serde(default)]
+    programs: AllowList,
 }
 
 /// A node's hub and membership configuration.
@@ -77,6 +83,7 @@ pub(crate) struct Settings {
     /// The node's hubs, at least one. Those named on the command line come first, in that order.
     pub(crate) hubs: Vec<HubConfig>,
     pub(crate) membership: MembershipConfig,
+    pub(crate) programs: AllowList,
 }
 
 /// Builds the configuration from the flags and the file. The node joins the hubs in `named` and those in the file, or
@@ -96,14 +103,14 @@ fn file(path: &Path) -> Outcome<File> {
     let name = input::name(path);
     let text = input::read(path).map_err(|problem| {
         Failure::usage(format!("--config: cannot read {name}: {problem}"))
-            .hint("name a file with [hub], [hubs.NAME] and [membership]")
+            .hint("name a file with [hub], [hubs.NAME], [membership] and [programs.NAME]")
     })?;
     let file: File = toml::from_str(&text).map_err(|error| {
         Failure::usage(format!("--config: {name} is invalid: {}", input::toml_problem(&text, &error)))
-            .hint("its tables are [hub], [hubs.NAME] and [membership]")
+            .hint("its tables are [hub], [hubs.NAME], [membership] and [programs.NAME]")
     })?;
     // An empty file may come from a template that had no values to fill in.
-    if file.hub.is_empty() && file.hubs.is_empty() && file.membership.is_empty() {
+    if file.hub.is_empty() && file.hubs.is_empty() && file.membership.is_empty() && file.programs.is_empty() {
         tracing::warn!(file = name, "the configuration file sets no option: all keep their defaults");
     }
     Ok(file)
@@ -126,11 +133,14 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
     if names.is_empty() {
         names.push(usual);
     }
-    let hubs = names.into_iter().map(|name| hub(strategies, file, name)).collect::<Result<_, _>>()?;
+    let hubs: Vec<_> = names.into_iter().map(|name| hub(strategies, file, name)).collect::<Result<_, _>>()?;
     let mut membership = MembershipConfig::default();
     fill("membership", &file.membership, |field, value| membership.set(field, value))?;
     membership.check().map_err(|error| Problem::File("[membership]".to_owned(), error.to_string()))?;
-    Ok(Settings { hubs, membership })
+    for (name, program) in &file.programs {
+        program.check(name, &hubs).map_err(|problem| Problem::File(format!("[programs.{name}]"), problem))?;
+    }
+    Ok(Settings { hubs, membership, programs: file.programs.clone() })
 }
 
 fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Problem> {

@@ -8,6 +8,9 @@
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
+#[path = "hosts/programs.rs"]
+mod programs;
+
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 

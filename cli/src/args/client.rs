@@ -91,7 +91,7 @@ pub(crate) struct StartArgs {
     /// The child's id, unique in the hub
     #[arg(required_unless_present = "file", conflicts_with = "file", requires = "kind")]
     pub(crate) id: Option<String>,
-    /// Its kind, such as `counter` or `echo`
+    /// Its kind, such as `counter`, `echo` or `program`
     #[arg(long, conflicts_with = "file")]
     pub(crate) kind: Option<String>,
     /// Its arguments, as JSON

@@ -5,6 +5,7 @@ mod durable;
 #[cfg(test)]
 mod manual;
 mod node;
+mod run;
 
 use std::path::PathBuf;
 
@@ -19,6 +20,7 @@ pub(crate) use client::{
 };
 pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest};
 pub(crate) use node::{LogFormat, NodeArgs};
+pub(crate) use run::RunArgs;
 
 /// Parses the command line. Exits the process on a usage error, or after printing the help.
 pub(crate) fn parse() -> Command {
@@ -67,6 +69,8 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run a node until SIGTERM or ctrl-c
     Node(NodeArgs),
+    /// Run a node, and keep a program running on at most one of the cluster's nodes
+    Run(RunArgs),
     /// Run a cluster on this machine for a few seconds: nodes start, join, crash and are replaced
     Demo(DemoArgs),
     /// Check whether a node has joined its hubs and accepts requests

@@ -113,6 +113,10 @@ pub(crate) struct NodeArgs {
     #[arg(long, value_name = "FORMAT", value_enum, default_value_t = LogFormat::Text, help_heading = "Log")]
     pub(crate) log_format: LogFormat,
 
+    /// The program that `process-hub run` keeps running.
+    #[arg(skip)]
+    pub(crate) job: Option<crate::programs::run::Job>,
+
     // Must come last: its help heading would also apply to any later field.
     #[command(flatten)]
     pub(crate) strategies: Strategies,

@@ -33,7 +33,7 @@ use serde_json::{Map, Value};
 
 use crate::api::{Mapping, NewChild};
 use crate::failure::{Failure, Outcome};
-use crate::{input, size};
+use crate::{input, programs, size};
 
 /// The largest `count` of an entry. A higher one is assumed to be a typo.
 const MOST: usize = 1_000_000;
@@ -119,14 +119,15 @@ fn check(child: &NewChild) -> Result<(), String> {
     match child.kind.as_str() {
         Counter::KIND => takes::<Counter>(&child.args),
         Echo::KIND => takes::<Echo>(&child.args),
-        other => Err(format!("unknown kind `{other}`: use {} or {}", Counter::KIND, Echo::KIND)),
+        programs::KIND => programs::check_args(&child.args),
+        other => Err(format!("unknown kind `{other}`: use {}, {} or {}", Counter::KIND, Echo::KIND, programs::KIND)),
     }
 }
 
 impl Manifest {
     /// A manifest with a single child and no source file.
     pub(crate) fn of(child: NewChild, mapping: Option<Mapping>) -> Self {
-        Self { children: vec![child], mapping, lines: Vec::new(), name: None }
+        Self { children: vec![programs::with_label(child)], mapping, lines: Vec::new(), name: None }
     }
 
     /// If the failure refers to a child of this manifest, prefixes it with that child's file name and line.
@@ -159,7 +160,7 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
             if !nodes.is_empty() {
                 mapping.insert(child.id.clone(), nodes.clone());
             }
-            children.push(child);
+            children.push(programs::with_label(child));
             lines.push(line);
         }
     }
@@ -351,7 +352,7 @@ mod tests {
     #[test]
     fn manifest_kinds_and_args_are_checked() {
         for (text, words) in [
-            ("kind = \"counter.\"", "unknown kind `counter.`: use counter or echo"),
+            ("kind = \"counter.\"", "unknown kind `counter.`: use counter, echo or program"),
             ("kind = \"counter\"\nargs = \"ten\"", "kind `counter` does not take these args"),
             ("kind = \"echo\"\nargs = 1", "kind `echo` does not take these args"),
             ("kind = \"counter\"\nargs = -3", ""),

@@ -30,6 +30,8 @@ mod numbers;
 mod old_files;
 mod partitions;
 mod probes;
+#[cfg(target_os = "linux")]
+mod programs;
 mod quorums;
 mod record;
 mod recovery;

@@ -222,7 +222,7 @@ async fn start_failure_is_logged_and_explained() {
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
     // Some children hash to n1, which cannot run them. They move there only when no other node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
-    let said = "unknown kind `foreign`, this node knows: `counter`, `echo`";
+    let said = "unknown kind `foreign`, this node knows: `counter`, `echo`, `program`";
     logs(&n1, &[" WARN ", "cannot read a child's spec", said]);
     n1.ready();
     let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);

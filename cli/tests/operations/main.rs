@@ -14,5 +14,7 @@ mod joining;
 mod lasting;
 mod locked_states;
 mod majorities;
+#[cfg(target_os = "linux")]
+mod programs;
 mod requests;
 mod shrinking;

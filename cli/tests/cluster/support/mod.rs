@@ -12,6 +12,9 @@ pub(crate) mod namespaces;
 #[path = "../../../src/demo/network.rs"]
 pub(crate) mod network;
 pub(crate) mod process;
+#[cfg(target_os = "linux")]
+#[allow(dead_code, reason = "each test program uses a part")]
+pub(crate) mod script;
 pub(crate) mod service;
 
 use std::fmt::Debug;

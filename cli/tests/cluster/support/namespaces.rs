@@ -129,6 +129,16 @@ impl Namespaces {
         self.middle.clone()
     }
 
+    /// Starts node number `at` with `start`, which receives its name, and its addresses and secrets followed by `args`.
+    pub(crate) fn start_with(&mut self, at: usize, args: &[&str], start: fn(&str, &[&str]) -> Node) -> Node {
+        let (secret, admin) = (self.secret.path().to_str().unwrap(), format!("{}:7501", host(1, at)));
+        let certificate = self.certificates.make(&self.names[at]);
+        let own = ["--listen", &self.addrs[at], "--tls", &certificate, "--cookie-file", secret];
+        let api = ["--admin", &admin, "--admin-token-file", secret];
+        let args = [&own[..], &api, &join(&self.addrs, at), args].concat();
+        self.hosts[at].within(|| start(&self.names[at], &args))
+    }
+
     /// Cuts the links between `left` and `right` in the given `way`.
     pub(crate) fn cut_by(&self, way: Way, left: &[&str], right: &[&str]) {
         if way == Way::Pulled {
@@ -160,12 +170,7 @@ impl Namespaces {
 
 impl Links for Namespaces {
     fn start(&mut self, at: usize, args: &[&str]) -> Node {
-        let (secret, admin) = (self.secret.path().to_str().unwrap(), format!("{}:7501", host(1, at)));
-        let certificate = self.certificates.make(&self.names[at]);
-        let own = ["--listen", &self.addrs[at], "--tls", &certificate, "--cookie-file", secret];
-        let api = ["--admin", &admin, "--admin-token-file", secret];
-        let args = [args, &own, &api, &join(&self.addrs, at)].concat();
-        self.hosts[at].within(|| Node::start(&self.names[at], &args))
+        self.start_with(at, args, Node::start)
     }
 
     /// Uses every [`Way`] once, in random order, before repeating any.

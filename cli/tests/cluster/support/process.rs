@@ -100,8 +100,18 @@ impl Node {
     }
 
     /// Like [`Node::start`], but appends the node's arguments to `command`, which must be or exec the program.
-    pub(crate) fn start_by(mut command: Command, name: &str, args: &[&str]) -> Node {
-        command.args(["node", "--name", name, "--log", "info,process_hub=debug"]);
+    pub(crate) fn start_by(command: Command, name: &str, args: &[&str]) -> Node {
+        Node::start_as(command, "node", name, args)
+    }
+
+    /// Like [`Node::start`], but with `process-hub run`.
+    #[allow(dead_code, reason = "only the slower test programs use it")]
+    pub(crate) fn run(name: &str, args: &[&str]) -> Node {
+        Node::start_as(Command::new(PROGRAM), "run", name, args)
+    }
+
+    fn start_as(mut command: Command, subcommand: &str, name: &str, args: &[&str]) -> Node {
+        command.args([subcommand, "--name", name, "--log", "info,process_hub=debug"]);
         for place in ["--listen", "--admin"].iter().filter(|place| !args.contains(place)) {
             command.args([place, "127.0.0.1:0"]);
         }

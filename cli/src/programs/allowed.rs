@@ -1,0 +1,256 @@
+//! The allow-list: the programs that a node may run, and the hubs that can run them.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::str::FromStr;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use process_hub::{Hub, HubConfig, HubId, Migration, Redundancy};
+use process_hub_core::config::Model;
+use serde::{Deserialize, Serialize};
+
+/// The tables `[programs.NAME]` of a node's configuration.
+pub(crate) type AllowList = BTreeMap<String, Allowed>;
+
+/// The variables that every program inherits, beside `LC_*`. Any other may hold a secret of the node.
+const INHERITED: [&str; 8] = ["PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "TZ", "LANG", "LANGUAGE"];
+/// The variables that the node sets for a program.
+pub(super) const OWN: [&str; 3] = ["PROCESS_HUB_ID", "PROCESS_HUB_TOKEN", "PROCESS_HUB_ARGS"];
+/// How long before `stop_timeout` a program is killed, so that its processes are gone by then.
+const KILL_MARGIN: Duration = Duration::from_millis(500);
+/// The longest name, in bytes. With its prefix it must fit into a label.
+const LONGEST_NAME: usize = 120;
+
+/// One entry of the allow-list.
+#[derive(Clone, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Allowed {
+    pub(super) command: Vec<String>,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, String>,
+    /// Further variables that the program inherits from the node.
+    #[serde(default)]
+    pub(super) inherit: Vec<String>,
+    #[serde(default)]
+    pub(super) stop_signal: StopSignal,
+    pub(super) grace: Option<Grace>,
+    #[serde(default)]
+    pub(super) messages: Messages,
+    /// Whether the program may start only in a hub with leases, as `process-hub run` promises.
+    #[serde(skip)]
+    pub(super) needs_lease: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ValueEnum)]
+#[serde(rename_all = "UPPERCASE")]
+#[value(rename_all = "UPPER")]
+pub(crate) enum StopSignal {
+    #[default]
+    Term,
+    Int,
+    Hup,
+    Quit,
+    Usr1,
+    Usr2,
+    Kill,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Messages {
+    /// Calls fail, and standard input is empty
+    #[default]
+    None,
+    /// JSON lines on standard input and output
+    Lines,
+}
+
+/// How long a program may take to stop.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(crate) struct Grace(Duration);
+
+impl FromStr for Grace {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        // The core reads durations only as values of settings.
+        let mut config = HubConfig::new(HubId::new("any").map_err(|error| error.to_string())?);
+        let read = config.set("stop_timeout", text).map(|()| Self(config.stop_timeout));
+        read.map_err(|_| format!("`{text}` is not a duration: write it as 2s or 500ms"))
+    }
+}
+
+impl TryFrom<String> for Grace {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        text.parse()
+    }
+}
+
+impl Allowed {
+    /// Fails unless the entry is valid, and at least one of `hubs` can run it.
+    pub(crate) fn check(&self, name: &str, hubs: &[HubConfig]) -> Result<(), String> {
+        super::check_system(std::env::consts::OS)?;
+        check_name(name)?;
+        if self.command.first().is_none_or(String::is_empty) {
+            return Err("the command is empty: name the program's file first, then its arguments".to_owned());
+        }
+        if self.command.iter().chain(self.env.values()).any(|text| text.contains('\0')) {
+            return Err("the command or a variable has a NUL character: remove it".to_owned());
+        }
+        for variable in self.env.keys().chain(&self.inherit) {
+            if variable.is_empty() || variable.contains(['=', '\0']) {
+                return Err(format!("`{variable}` is not a variable's name: use letters, digits and `_`"));
+            }
+            if OWN.contains(&variable.as_str()) {
+                return Err(format!("the node sets {variable} itself: remove it"));
+            }
+        }
+        if let Some(variable) = self.inherit.iter().find(|variable| std::env::var_os(variable).is_none()) {
+            return Err(format!("the node has no variable {variable} to pass on: set it, or give its value"));
+        }
+        let misfits: Option<Vec<String>> = hubs.iter().map(|hub| self.check_hub(hub).err()).collect();
+        misfits.map_or(Ok(()), |misfits| Err(misfits.join("; ")))
+    }
+
+    /// Fails if a node would not start the program in this hub.
+    pub(super) fn check_hub(&self, hub: &HubConfig) -> Result<(), String> {
+        self.check_shared(hub)?;
+        match self.grace {
+            Some(Grace(grace)) if grace > longest_grace(hub) => Err(format!(
+                "a grace of {grace:?} is too long for hub `{}`: give at most {:?}, or raise stop_timeout on all nodes, \
+                 which delays every takeover",
+                hub.id,
+                longest_grace(hub)
+            )),
+            _ => Ok(()),
+        }
+    }
+
+    /// Fails if, under the hub's strategies, the program could run beside its predecessor.
+    pub(super) fn check_shared(&self, hub: &HubConfig) -> Result<(), String> {
+        let HubConfig { id, migration, redundancy, partition, .. } = hub;
+        if !matches!(migration, Migration::ColdSwap { .. }) {
+            Err(format!("hub `{id}` would run a moving program twice, with migration `{migration}`: use cold"))
+        } else if matches!(redundancy, Redundancy::Replication { model: Model::ActivePassive, .. }) {
+            Err(format!("hub `{id}` has passive copies, and a program cannot stand by: use singularity"))
+        } else if self.needs_lease && *redundancy != Redundancy::Singularity {
+            Err(format!("hub `{id}` would run the program several times, with `{redundancy}`: use singularity"))
+        } else if self.needs_lease && !partition.is_leased() {
+            Err(format!("hub `{id}` would run the program twice in a partition, with `{partition}`: use majority:N"))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The program's grace in this hub. An operator may have lowered `stop_timeout` since the entry was checked.
+    pub(super) fn grace_in(&self, hub: &HubConfig) -> Duration {
+        self.grace.map_or(Duration::MAX, |Grace(grace)| grace).min(longest_grace(hub))
+    }
+
+    /// The program's environment, given the node's. It lacks the variables of [`OWN`].
+    pub(super) fn environment(&self, node: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<OsString, OsString> {
+        let passes = |name: &str| {
+            INHERITED.contains(&name) || name.starts_with("LC_") || self.inherit.iter().any(|named| named == name)
+        };
+        let inherited = node.filter(|(name, _)| name.to_str().is_some_and(passes));
+        inherited.chain(self.env.iter().map(|(name, value)| (name.into(), value.into()))).collect()
+    }
+}
+
+pub(super) fn check_name(name: &str) -> Result<(), String> {
+    let is_plain = name.chars().all(|c| c.is_ascii_alphanumeric() || "-_.".contains(c));
+    if is_plain && (1..=LONGEST_NAME).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(format!("`{name}` is not a program's name: use 1 to {LONGEST_NAME} letters, digits, `-`, `_` and `.`"))
+}
+
+fn longest_grace(hub: &HubConfig) -> Duration {
+    hub.stop_timeout - KILL_MARGIN.min(hub.stop_timeout / 2)
+}
+
+/// The hub's configuration with the shared settings in effect, which may differ from this node's own.
+pub(super) fn in_effect(hub: &Hub) -> HubConfig {
+    let mut config = hub.config().clone();
+    for (name, value) in &hub.operator().settings().effective {
+        // Only custom strategies cannot be set from text, and this program's nodes follow none.
+        let _ = config.set(name, value);
+    }
+    config
+}
+
+#[cfg(test)]
+#[cfg(target_os = "linux")]
+mod tests {
+    use super::*;
+
+    fn hub(settings: &str) -> HubConfig {
+        let mut hub = HubConfig::new(HubId::new("h").unwrap());
+        for (name, value) in settings.split(' ').filter_map(|pair| pair.split_once('=')) {
+            hub.set(name, value).unwrap();
+        }
+        hub
+    }
+
+    fn entry(more: &str) -> Result<Allowed, String> {
+        let command = if more.starts_with("command") { "" } else { "command = ['w']\n" };
+        toml::from_str(&format!("{command}{more}")).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn bad_entries_are_refused() {
+        for (more, settings, words) in [
+            ("command = []", "", "the command is empty"),
+            ("command = 'w --fast'", "", "expected a sequence"),
+            ("command = [\"w\\u0000\"]", "", "NUL"),
+            ("shell = true", "", "unknown field `shell`"),
+            ("env = { 'A=B' = 'c' }", "", "not a variable's name"),
+            ("env = { PROCESS_HUB_ID = 'c' }", "", "sets PROCESS_HUB_ID itself"),
+            ("inherit = ['NO_SUCH_VARIABLE']", "", "no variable NO_SUCH_VARIABLE"),
+            ("stop_signal = 'STOP'", "", "expected one of `TERM`"),
+            ("grace = 'long'", "", "not a duration"),
+            ("grace = '5s'", "", "at most 4.5s"),
+            ("", "migration=hot", "use cold"),
+            ("", "migration=autonomous", "use cold"),
+            ("", "redundancy=replication:2:active-passive", "cannot stand by"),
+        ] {
+            let problem = entry(more).and_then(|entry| entry.check("w", &[hub(settings)])).unwrap_err();
+            assert!(problem.contains(words), "{more} {settings}: {problem}");
+        }
+    }
+
+    #[test]
+    fn one_fitting_hub_is_enough() {
+        assert_eq!(entry("").unwrap().check("w", &[hub("migration=hot"), hub("")]), Ok(()));
+    }
+
+    #[test]
+    fn grace_ends_before_the_stop_timeout() {
+        for (more, timeout, ms) in [("", "5s", 4_500), ("", "400ms", 200), ("grace = '2s'", "5s", 2_000)] {
+            let grace = entry(more).unwrap().grace_in(&hub(&format!("stop_timeout={timeout}")));
+            assert_eq!(grace, Duration::from_millis(ms));
+        }
+        assert_eq!(entry("grace = '4s'").unwrap().grace_in(&hub("stop_timeout=2s")), Duration::from_millis(1_500));
+    }
+
+    #[test]
+    fn only_harmless_and_named_variables_pass() {
+        let node = ["PATH", "LC_ALL", "TZ", "URL", "PROCESS_HUB_STORE", "AWS_SECRET_ACCESS_KEY", "NOTIFY_SOCKET"];
+        let entry = entry("env = { TZ = 'own' }\ninherit = ['URL']").unwrap();
+        let passed = entry.environment(node.into_iter().map(|name| (name.into(), "node".into())));
+        let expected = [("LC_ALL", "node"), ("PATH", "node"), ("TZ", "own"), ("URL", "node")];
+        assert_eq!(passed, expected.into_iter().map(|(name, value)| (name.into(), value.into())).collect());
+    }
+
+    #[test]
+    fn the_entry_of_the_guide_is_read() {
+        let page = include_str!("../../../docs/programs.md");
+        let text = page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0;
+        let file: BTreeMap<String, AllowList> = toml::from_str(text).unwrap();
+        assert_eq!(file["programs"]["billing"].messages, Messages::Lines);
+    }
+}

@@ -1,0 +1,31 @@
+//! The first moments of a program's process. It asks Linux to kill it when the keeper dies, and then becomes the program.
+//! Doing that between `fork` and `exec` would need unsafe code.
+
+use std::io;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+
+use rustix::process::{
+    Resource, Rlimit, Signal, getppid, getrlimit, getsid, set_parent_process_death_signal, setrlimit,
+};
+
+use super::protocol::{PLAN, Plan};
+use crate::output::complain;
+
+/// Returns only if the program cannot be run, with the status that a shell would give.
+pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
+    set_parent_process_death_signal(Some(Signal::KILL))?;
+    // The keeper leads the session. Any other parent means that it died too early for the signal.
+    if getppid() != Some(getsid(None)?) {
+        return Err(io::Error::other("the keeper has ended"));
+    }
+    setrlimit(Resource::Nofile, Rlimit { current: plan.open_files, ..getrlimit(Resource::Nofile) })?;
+    let (file, args) = plan.command.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
+    let error = Command::new(file).args(args).env_remove(PLAN).exec();
+    let (status, remedy) = match error.kind() {
+        io::ErrorKind::NotFound => (127, "check its path, and the interpreter on its first line"),
+        _ => (126, "check that the node's user may execute it"),
+    };
+    complain(format_args!("cannot run `{file}`: {error}: {remedy}"));
+    Ok(ExitCode::from(status))
+}

@@ -1,0 +1,137 @@
+//! The keeper's decisions, without clocks or processes. Times are those of [`super::protocol::now`].
+
+use std::time::Duration;
+
+use super::protocol::{Cause, End, Exit};
+
+/// How often the keeper kills again. A process may have forked between the search for it and its death.
+const KILL_AGAIN: Duration = Duration::from_millis(20);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Input {
+    /// The program may run until `until`, and then take `grace` to stop.
+    Lease {
+        until: Duration,
+        grace: Duration,
+    },
+    /// The keeper has the child's lock file.
+    Locked,
+    /// The node or a signal asks for a stop.
+    Stop(Cause),
+    /// The node's end of the socket is closed.
+    NodeGone,
+    MainEnded(Exit),
+    /// No descendant of the keeper is left.
+    AllReaped,
+    /// No other input is pending. Only this starts the program, so a stop that has already arrived prevents the start.
+    Idle,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Action {
+    Spawn,
+    /// Send the stop signal to the program's process group.
+    Signal,
+    /// Kill all descendants.
+    Kill,
+    /// Report the end and exit.
+    Finish(End),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum State {
+    #[default]
+    Waiting,
+    Running,
+    Stopping {
+        kill_at: Duration,
+    },
+    Killing {
+        again_at: Duration,
+    },
+    Finished,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Machine {
+    state: State,
+    until: Duration,
+    grace: Duration,
+    has_lock: bool,
+    end: End,
+}
+
+impl Machine {
+    /// Takes one input. Deadlines come first: a renewal that arrives after the lease's end revives nothing.
+    pub(super) fn step(&mut self, now: Duration, input: Input) -> impl Iterator<Item = Action> + use<> {
+        let lapsed = (self.state == State::Running && now >= self.until).then(|| self.stop(self.until, Cause::Lapsed));
+        let is_due =
+            matches!(self.state, State::Stopping { kill_at: at } | State::Killing { again_at: at } if now >= at);
+        let overdue = is_due.then(|| {
+            self.end.outlasted_grace |= matches!(self.state, State::Stopping { .. });
+            self.kill(now)
+        });
+        [lapsed, overdue, self.take(now, input)].into_iter().flatten()
+    }
+
+    /// When [`Machine::step`] must be called at the latest.
+    pub(super) fn next_timeout(&self) -> Option<Duration> {
+        match self.state {
+            State::Waiting | State::Finished => None,
+            State::Running => Some(self.until),
+            State::Stopping { kill_at: at } | State::Killing { again_at: at } => Some(at),
+        }
+    }
+
+    fn take(&mut self, now: Duration, input: Input) -> Option<Action> {
+        match (self.state, input) {
+            (State::Finished, _) => None,
+            (State::Waiting | State::Running, Input::Lease { until, grace }) => {
+                // A locked hub has no lease at all. The grace then counts from now, which is within the previous lease.
+                (self.until, self.grace) = (until.max(now), grace);
+                None
+            }
+            (State::Waiting, Input::Locked) => {
+                self.has_lock = true;
+                None
+            }
+            (State::Waiting, Input::Idle) if self.has_lock && now < self.until => {
+                self.state = State::Running;
+                Some(Action::Spawn)
+            }
+            (State::Waiting, Input::Stop(cause)) => {
+                self.end.cause = cause;
+                Some(self.finish())
+            }
+            (State::Waiting, Input::NodeGone) => Some(self.finish()),
+            (State::Waiting, _) => None,
+            (State::Running, Input::Stop(cause)) => Some(self.stop(now, cause)),
+            // Without leases a successor may start at once, so there is no time for a grace.
+            (_, Input::NodeGone) => Some(self.kill(now)),
+            (_, Input::MainEnded(exit)) => {
+                self.end.exit = Some(exit);
+                Some(self.kill(now))
+            }
+            (_, Input::AllReaped) => Some(self.finish()),
+            (_, Input::Lease { .. } | Input::Locked | Input::Stop(_) | Input::Idle) => None,
+        }
+    }
+
+    fn stop(&mut self, since: Duration, cause: Cause) -> Action {
+        (self.state, self.end.cause) = (State::Stopping { kill_at: since.saturating_add(self.grace) }, cause);
+        Action::Signal
+    }
+
+    fn kill(&mut self, now: Duration) -> Action {
+        self.state = State::Killing { again_at: now + KILL_AGAIN };
+        Action::Kill
+    }
+
+    fn finish(&mut self) -> Action {
+        self.state = State::Finished;
+        Action::Finish(self.end)
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+use proptest::prelude::*;
+use proptest::test_runner::RngSeed;
+
+use super::Action::{Finish, Kill, Signal, Spawn};
+use super::Input::{AllReaped, Idle, Locked, MainEnded, NodeGone, Stop};
+use super::*;
+
+const GRACE: u64 = 4_500;
+
+fn ms(ms: u64) -> Duration {
+    Duration::from_millis(ms)
+}
+
+fn lease(until: u64) -> Input {
+    Input::Lease { until: ms(until), grace: ms(GRACE) }
+}
+
+fn end(cause: Cause, exit: Option<Exit>, outlasted_grace: bool) -> Action {
+    Finish(End { cause, exit, outlasted_grace })
+}
+
+fn play(machine: &mut Machine, steps: &[(u64, Input, &[Action])]) {
+    for (at, input, expected) in steps {
+        assert_eq!(Vec::from_iter(machine.step(ms(*at), *input)), *expected, "{input:?} at {at} ms");
+    }
+}
+
+/// Plays `steps` on a keeper whose program runs, with a lease until 3 s.
+fn running(steps: &[(u64, Input, &[Action])]) {
+    let mut machine = Machine::default();
+    play(&mut machine, &[(0, lease(3_000), &[]), (0, Locked, &[]), (0, Idle, &[Spawn])]);
+    play(&mut machine, steps);
+}
+
+#[test]
+fn start_needs_the_lock_and_a_lease() {
+    let no_lock = [(0, lease(100), &[][..]), (0, Idle, &[])];
+    let no_lease = [(100, Locked, &[][..]), (100, Idle, &[]), (200, lease(0), &[]), (200, Idle, &[])];
+    let both = [(300, lease(400), &[][..]), (300, Idle, &[Spawn])];
+    play(&mut Machine::default(), &[&no_lock[..], &no_lease, &both].concat());
+}
+
+#[test]
+fn pending_stop_prevents_the_start() {
+    let stopped = [end(Cause::Asked, None, false)];
+    let steps = [(0, lease(100), &[][..]), (0, Locked, &[]), (0, Stop(Cause::Asked), &stopped), (0, Idle, &[])];
+    play(&mut Machine::default(), &steps);
+}
+
+#[test]
+fn stop_signals_and_kills_after_the_grace() {
+    running(&[
+        (1_000, Stop(Cause::Asked), &[Signal]),
+        (2_000, lease(9_000), &[]),
+        (5_499, Idle, &[]),
+        (5_500, Idle, &[Kill]),
+        (5_501, MainEnded(Exit::Signal(9)), &[Kill]),
+        (5_502, AllReaped, &[end(Cause::Asked, Some(Exit::Signal(9)), true)]),
+    ]);
+}
+
+#[test]
+fn lost_node_kills_at_once() {
+    running(&[(1, NodeGone, &[Kill])]);
+    running(&[(1, Stop(Cause::Asked), &[Signal]), (2, NodeGone, &[Kill])]);
+}
+
+#[test]
+fn late_renewal_revives_nothing() {
+    running(&[
+        (2_999, lease(4_000), &[]),
+        (3_999, Idle, &[]),
+        (4_000, lease(9_000), &[Signal]),
+        (8_500, Idle, &[Kill]),
+    ]);
+}
+
+#[test]
+fn late_keeper_gives_no_extra_grace() {
+    running(&[(7_000, Idle, &[Signal]), (7_500, Idle, &[Kill])]);
+    running(&[(7_500, Idle, &[Signal, Kill])]);
+}
+
+#[test]
+fn withdrawn_lease_leaves_the_grace() {
+    running(&[(1_000, lease(0), &[]), (1_000, Idle, &[Signal]), (5_499, Idle, &[]), (5_500, Idle, &[Kill])]);
+}
+
+#[test]
+fn end_waits_for_all_descendants() {
+    running(&[
+        (10, MainEnded(Exit::Status(0)), &[Kill]),
+        (29, Idle, &[]),
+        (30, Idle, &[Kill]),
+        (31, AllReaped, &[end(Cause::Itself, Some(Exit::Status(0)), false)]),
+    ]);
+}
+
+fn inputs() -> impl Strategy<Value = Vec<(u64, Input)>> {
+    let input = prop_oneof![
+        6 => (0..20_000_u64).prop_map(lease),
+        6 => Just(Idle),
+        3 => Just(Locked),
+        1 => Just(Stop(Cause::Asked)),
+        1 => Just(NodeGone),
+        1 => Just(MainEnded(Exit::Status(1))),
+    ];
+    prop::collection::vec((0..2_000_u64, input), 0..30)
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    /// The keeper wakes only for inputs and for its own timeouts, and in the end the node falls silent.
+    #[test]
+    fn no_program_outlives_its_lease_and_grace(inputs in inputs()) {
+        let (mut machine, mut now, mut covered, mut spawns, mut runs) = (Machine::default(), ms(0), ms(0), 0, false);
+        for (wait, input) in inputs.into_iter().chain([(60_000, lease(0))]) {
+            let next = now + ms(wait);
+            loop {
+                let timeout = machine.next_timeout().filter(|at| runs && *at < next);
+                now = timeout.unwrap_or(next);
+                prop_assert!(!runs || now <= covered + ms(GRACE), "it runs at {now:?}");
+                if let (None, Input::Lease { until, .. }) = (timeout, input) && (spawns == 0 || now < covered) {
+                    covered = until.max(now);
+                }
+                for action in machine.step(now, timeout.map_or(input, |_| Idle)) {
+                    prop_assert!(action != Spawn || (now < covered && spawns == 0));
+                    spawns += u32::from(action == Spawn);
+                    runs = (runs || action == Spawn) && action != Kill;
+                }
+                if timeout.is_none() {
+                    break;
+                }
+            }
+        }
+        prop_assert!(!runs);
+    }
+}

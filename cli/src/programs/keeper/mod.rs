@@ -1,0 +1,223 @@
+//! The keeper: a process between a node and one program. A dead or stalled node cannot stop its programs, so the keeper
+//! does it when the node's socket closes or its lease ends.
+//!
+//! The keeper is this binary under another name, with one thread and a session of its own. As a subreaper it adopts the
+//! program's orphans, so it finds them all. While the program runs, it never blocks on a write.
+
+mod launcher;
+pub(super) mod lock;
+mod machine;
+pub(super) mod protocol;
+pub(super) mod tree;
+
+use std::future::poll_fn;
+use std::io::{self, ErrorKind, Write};
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::process::{Command, ExitCode};
+use std::task::Poll;
+use std::time::Duration;
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process_group, set_child_subreaper, setsid, wait};
+use tokio::signal::unix::{SignalKind, signal};
+
+use self::lock::Lock;
+use self::machine::{Action, Input, Machine};
+use self::protocol::{Cause, Exit, Order, PLAN, Plan, Report};
+use super::allowed::StopSignal;
+use crate::output::complain;
+
+/// The keeper's process name. It lacks `process-hub`, so that killing nodes by name leaves their keepers to clean up.
+pub(super) const KEEPER: &str = "ph-keeper";
+const LAUNCHER: &str = "ph-launcher";
+/// How often the keeper tries to take a lock that is held.
+const RETRY_LOCK: Duration = Duration::from_millis(20);
+
+/// Acts as a keeper or launcher if this process was started under one of their names.
+pub(crate) fn act_as_helper() -> Option<ExitCode> {
+    let name = std::env::args_os().next().filter(|name| name == KEEPER || name == LAUNCHER)?;
+    let act = || {
+        let plan = serde_json::from_str(&std::env::var(PLAN).map_err(io::Error::other)?)?;
+        if name == LAUNCHER {
+            return launcher::launch(&plan);
+        }
+        tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(keep(plan))
+    };
+    Some(act().unwrap_or_else(|error| {
+        complain(format_args!("{}: {error}", name.display()));
+        ExitCode::FAILURE
+    }))
+}
+
+/// A command that runs this very build under another name, even if an upgrade has replaced its file.
+pub(super) fn helper(name: &str) -> Command {
+    let mut command = Command::new("/proc/self/exe");
+    command.arg0(name);
+    command
+}
+
+/// Runs the program once. Fails only before the program has started.
+async fn keep(plan: Plan) -> io::Result<ExitCode> {
+    setsid()?;
+    set_child_subreaper(Some(getpid()))?;
+    // Only `ps` and `killall` read this name.
+    let _ = std::fs::write("/proc/self/comm", KEEPER);
+    let mut exits = signal(SignalKind::child())?;
+    // Handling these also undoes `nohup` and the like, so that the program does not ignore its stop signal.
+    let stops = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()];
+    let mut stops = stops.into_iter().map(signal).collect::<io::Result<Vec<_>>>()?;
+    let mut keeper = Keeper::new(plan)?;
+    let (mut machine, mut inputs) = (Machine::default(), Vec::new());
+    loop {
+        keeper.read_orders(&mut inputs);
+        keeper.try_lock(&mut inputs)?;
+        keeper.reap(&mut inputs);
+        for input in inputs.drain(..).chain([Input::Idle]) {
+            for action in machine.step(protocol::now(), input) {
+                match action {
+                    Action::Spawn => keeper.spawn()?,
+                    Action::Signal => keeper.signal_stop(),
+                    Action::Kill => keeper.kill(),
+                    Action::Finish(end) => {
+                        // Unlock first: the node may start the next keeper as soon as it has the report.
+                        keeper.lock = None;
+                        keeper.report(Report::Ended(end));
+                        return Ok(ExitCode::SUCCESS);
+                    }
+                }
+            }
+        }
+        let timeout = machine.next_timeout().map(|at| at.saturating_sub(protocol::now()));
+        let timeout = timeout.or(keeper.lock.is_none().then_some(RETRY_LOCK));
+        let stopped = poll_fn(|cx| {
+            if stops.iter_mut().any(|stop| stop.poll_recv(cx).is_ready()) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        tokio::select! {
+            _ = keeper.orders.readable(), if !keeper.is_orphaned => {}
+            _ = exits.recv() => {}
+            () = stopped => inputs.push(Input::Stop(Cause::Signalled)),
+            () = tokio::time::sleep(timeout.unwrap_or_default()), if timeout.is_some() => {}
+        }
+    }
+}
+
+/// The keeper's socket, lock and processes.
+struct Keeper {
+    plan: Plan,
+    orders: tokio::net::UnixStream,
+    /// The same socket, for writes that do not wait.
+    reports: UnixStream,
+    /// The beginning of an order whose rest has not arrived.
+    unread: Vec<u8>,
+    is_orphaned: bool,
+    lock: Option<Lock>,
+    has_waited: bool,
+    /// The program's standard input, until the program has started.
+    input: Option<OwnedFd>,
+    /// The main process, until it is reaped. Its id is that of the group, and may be reused afterwards.
+    main: Option<Pid>,
+}
+
+impl Keeper {
+    fn new(plan: Plan) -> io::Result<Self> {
+        let reports = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let input = Some(protocol::receive_input(&reports)?);
+        reports.set_nonblocking(true)?;
+        let orders = tokio::net::UnixStream::from_std(reports.try_clone()?)?;
+        let unread = Vec::new();
+        Ok(Self { plan, orders, reports, unread, is_orphaned: false, lock: None, has_waited: false, input, main: None })
+    }
+
+    fn read_orders(&mut self, inputs: &mut Vec<Input>) {
+        let mut bytes = [0; 4_096];
+        while !self.is_orphaned {
+            match self.orders.try_read(&mut bytes) {
+                Ok(read @ 1..) => self.unread.extend(&bytes[..read]),
+                Err(error) if error.kind() == ErrorKind::WouldBlock => break,
+                _ => {
+                    self.is_orphaned = true;
+                    inputs.push(Input::NodeGone);
+                }
+            }
+        }
+        while let Some(end) = self.unread.iter().position(|byte| *byte == b'\n') {
+            inputs.push(match serde_json::from_slice(self.unread.drain(..=end).as_slice()) {
+                Ok(Order::Lease { until, grace }) => Input::Lease { until, grace },
+                Ok(Order::Stop) | Err(_) => Input::Stop(Cause::Asked),
+            });
+        }
+    }
+
+    fn report(&self, report: Report) {
+        // The few reports fit into the socket's buffer, so this fails only if the node is gone.
+        let _ = (&self.reports).write_all(&protocol::line(&report));
+    }
+
+    fn try_lock(&mut self, inputs: &mut Vec<Input>) -> io::Result<()> {
+        if self.lock.is_some() {
+            return Ok(());
+        }
+        let path = &self.plan.lock;
+        let unusable = |error| io::Error::other(format!("cannot lock {}: {error}", path.display()));
+        self.lock = Lock::try_take(path).map_err(unusable)?;
+        if self.lock.is_some() {
+            inputs.push(Input::Locked);
+        } else if !std::mem::replace(&mut self.has_waited, true) {
+            self.report(Report::Waits);
+        }
+        Ok(())
+    }
+
+    fn spawn(&mut self) -> io::Result<()> {
+        let Some(input) = self.input.take() else { return Ok(()) };
+        // `reap` waits for the process.
+        let main = helper(LAUNCHER).stdin(input).process_group(0).spawn()?;
+        self.main = Some(Pid::from_child(&main));
+        self.report(Report::Started { pid: main.id() });
+        Ok(())
+    }
+
+    fn reap(&mut self, inputs: &mut Vec<Input>) {
+        loop {
+            match wait(WaitOptions::NOHANG) {
+                Ok(Some((pid, status))) if Some(pid) == self.main => {
+                    self.main = None;
+                    let killed = || Exit::Signal(status.terminating_signal().unwrap_or_default());
+                    inputs.push(Input::MainEnded(status.exit_status().map_or_else(killed, Exit::Status)));
+                }
+                Ok(Some(_)) | Err(Errno::INTR) => {}
+                Err(Errno::CHILD) => return inputs.push(Input::AllReaped),
+                Ok(None) | Err(_) => return,
+            }
+        }
+    }
+
+    fn signal_stop(&self) {
+        self.signal_group(match self.plan.stop_signal {
+            StopSignal::Term => Signal::TERM,
+            StopSignal::Int => Signal::INT,
+            StopSignal::Hup => Signal::HUP,
+            StopSignal::Quit => Signal::QUIT,
+            StopSignal::Usr1 => Signal::USR1,
+            StopSignal::Usr2 => Signal::USR2,
+            StopSignal::Kill => Signal::KILL,
+        });
+        // A stopped process would not handle the signal.
+        self.signal_group(Signal::CONT);
+    }
+
+    fn kill(&self) {
+        // The group comes first, because that takes no search.
+        self.signal_group(Signal::KILL);
+        tree::kill_below(getpid());
+    }
+
+    fn signal_group(&self, signal: Signal) {
+        if let Some(group) = self.main {
+            // The group is empty if the main process has left it. `kill` still finds that process.
+            let _ = kill_process_group(group, signal);
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! The exchange between a node and a keeper: JSON lines on a Unix socket, which is the keeper's standard input. The
+//! keeper's standard output and error are the program's, so it never handles output. Both sides are the same build.
+
+use std::io::{self, IoSlice, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage, SendFlags,
+    recvmsg, sendmsg,
+};
+use rustix::time::{ClockId, clock_gettime};
+use serde::{Deserialize, Serialize};
+
+use crate::programs::allowed::StopSignal;
+
+/// The variable that holds the [`Plan`]. In an argument, the command would make `pkill -f` mistake the keeper for the
+/// program.
+pub(crate) const PLAN: &str = "PROCESS_HUB_KEEPER";
+
+/// The time on the machine's monotonic clock. Unlike an `Instant`, another process can read it.
+pub(crate) fn now() -> Duration {
+    // This clock is never negative.
+    clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
+}
+
+/// A keeper's task.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Plan {
+    pub(crate) command: Vec<String>,
+    pub(crate) stop_signal: StopSignal,
+    pub(crate) lock: PathBuf,
+    /// The program's soft limit on open files. The node has raised its own, which not every program can handle.
+    pub(crate) open_files: Option<u64>,
+}
+
+/// From the node to the keeper.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Order {
+    Lease { until: Duration, grace: Duration },
+    Stop,
+}
+
+/// From the keeper to the node.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Report {
+    /// An earlier keeper of this child still has the lock file.
+    Waits,
+    Started {
+        pid: u32,
+    },
+    /// All processes of the program are gone.
+    Ended(End),
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct End {
+    pub(crate) cause: Cause,
+    /// How the main process ended. `None` if it never started.
+    pub(crate) exit: Option<Exit>,
+    pub(crate) outlasted_grace: bool,
+}
+
+/// Why a program ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Cause {
+    #[default]
+    Itself,
+    /// The node asked for it.
+    Asked,
+    /// The lease ended.
+    Lapsed,
+    /// Another process sent the keeper a signal.
+    Signalled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Exit {
+    Status(i32),
+    Signal(i32),
+}
+
+/// A message with its line end.
+pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
+    // Orders, reports and JSON values always serialize.
+    let mut line = serde_json::to_vec(message).unwrap_or_default();
+    line.push(b'\n');
+    line
+}
+
+/// Sends the program's standard input, before any order.
+pub(crate) fn send_input(socket: &UnixStream, input: impl AsFd) -> io::Result<()> {
+    let (mut space, passed) = ([MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))], [input.as_fd()]);
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(SendAncillaryMessage::ScmRights(&passed));
+    sendmsg(socket, &[IoSlice::new(b"\n")], &mut control, SendFlags::empty())?;
+    Ok(())
+}
+
+pub(super) fn receive_input(socket: &UnixStream) -> io::Result<OwnedFd> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let input = control.drain().find_map(|message| match message {
+        RecvAncillaryMessage::ScmRights(mut passed) => passed.next(),
+        _ => None,
+    });
+    input.ok_or_else(|| io::Error::other("the node sent no standard input"))
+}

@@ -1,0 +1,76 @@
+//! Finds and kills the processes of a program, also those that have left its process group.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use rustix::process::{Pid, Signal, kill_process};
+
+/// A process, as `/proc/PID/stat` describes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Process {
+    pid: i32,
+    parent: i32,
+    session: i32,
+    is_zombie: bool,
+}
+
+impl Process {
+    fn parse(stat: &str) -> Option<Self> {
+        // The name between the parentheses may hold any character.
+        let (pid, rest) = (stat.split_once(' ')?.0, stat.rsplit_once(')')?.1);
+        let [state, parent, _group, session, ..] = rest.split_whitespace().take(4).collect::<Vec<_>>()[..] else {
+            return None;
+        };
+        let (pid, parent, session) = (pid.parse().ok()?, parent.parse().ok()?, session.parse().ok()?);
+        Some(Self { pid, parent, session, is_zombie: state == "Z" })
+    }
+}
+
+/// Kills the processes below a keeper, but not the keeper. Returns how many of them were still alive.
+pub(crate) fn kill_below(keeper: Pid) -> usize {
+    let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
+    let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
+    let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
+    let all = stats.filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat))).collect();
+    let found = below(keeper.as_raw_pid(), all);
+    // Zombies are included, because a process whose first thread has ended looks like one.
+    for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
+        // The process may have ended since.
+        let _ = kill_process(pid, Signal::KILL);
+    }
+    found.iter().filter(|process| !process.is_zombie).count()
+}
+
+/// The keeper's descendants. If the keeper has died they have other parents, but most still belong to its session.
+fn below(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
+    rest.retain(|process| process.pid != keeper);
+    let (mut found, mut parents) = (Vec::new(), BTreeSet::from([keeper]));
+    while !parents.is_empty() {
+        let is_below = |process: &mut Process| process.session == keeper || parents.contains(&process.parent);
+        let children: Vec<_> = rest.extract_if(.., is_below).collect();
+        parents = children.iter().map(|process| process.pid).collect();
+        found.extend(children);
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn names_cannot_forge_fields() {
+        let process = Process::parse("7 (a) Z 1 1 1 (b) S 5 7 4 0 -1");
+        assert_eq!(process, Some(Process { pid: 7, parent: 5, session: 4, is_zombie: false }));
+        assert_eq!(Process::parse("7 (a) S 5"), None);
+    }
+
+    #[test]
+    fn descendants_and_orphans_are_found() {
+        // The node, its keeper, the program, a daemon and its child, an orphan, and another keeper's program.
+        let all = [(2, 1, 2), (10, 2, 10), (11, 10, 10), (12, 10, 12), (3, 12, 12), (14, 1, 10), (21, 20, 20)];
+        let all = all.map(|(pid, parent, session)| Process { pid, parent, session, is_zombie: false });
+        let found: Vec<_> = below(10, all.to_vec()).iter().map(|process| process.pid).collect();
+        assert_eq!(found, [11, 12, 14, 3]);
+    }
+}

@@ -1,0 +1,57 @@
+//! When the programs that have ended on this node may start again. The hub's own back-off is made for children that
+//! start in microseconds.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub::ChildId;
+use process_hub_core::Time;
+
+pub(super) const FIRST: Duration = Duration::from_secs(1);
+/// The longest delay. A program that has run for this long starts over at [`FIRST`].
+const LONGEST: Duration = Duration::from_secs(30);
+
+#[derive(Debug, Default)]
+pub(super) struct Backoff {
+    /// Each child's last delay and its end, until the child's next instance takes them.
+    delays: BTreeMap<ChildId, (Duration, Time)>,
+}
+
+impl Backoff {
+    /// Records the end of a program that ran for `ran`, after a delay of `waited`.
+    pub(super) fn ended(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
+        // Children that were removed or have moved leave their entries behind.
+        self.delays.retain(|_, (_, until)| now < *until + LONGEST);
+        let delay = if ran >= LONGEST { FIRST } else { (waited * 2).clamp(FIRST, LONGEST) };
+        self.delays.insert(id.clone(), (delay, now + delay));
+    }
+
+    /// The delay of the child's next instance, and when it ends.
+    pub(super) fn take(&mut self, id: &ChildId) -> Option<(Duration, Time)> {
+        self.delays.remove(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_double_until_a_long_run() {
+        let (mut backoff, id, mut waited) = (Backoff::default(), ChildId::new("a").unwrap(), Duration::ZERO);
+        let delays = [0, 0, 0, 0, 0, 0, 29, 30, 0].map(|ran| {
+            backoff.ended(Time::ZERO, &id, waited, Duration::from_secs(ran));
+            waited = backoff.take(&id).unwrap().0;
+            waited.as_secs()
+        });
+        assert_eq!(delays, [1, 2, 4, 8, 16, 30, 30, 1, 2]);
+    }
+
+    #[test]
+    fn old_entries_are_dropped() {
+        let (mut backoff, [a, b]) = (Backoff::default(), ["a", "b"].map(|id| ChildId::new(id).unwrap()));
+        backoff.ended(Time::ZERO, &a, Duration::ZERO, Duration::ZERO);
+        backoff.ended(Time::from_millis(31_000), &b, Duration::ZERO, Duration::ZERO);
+        assert_eq!((backoff.take(&a), backoff.take(&b)), (None, Some((FIRST, Time::from_millis(32_000)))));
+    }
+}

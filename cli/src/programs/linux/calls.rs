@@ -1,0 +1,134 @@
+//! Messages as JSON lines: `{"id":1,"message":…}` to the program, and `{"id":1,"reply":…}` back, in any order.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use process_hub::{ChildError, Responder};
+use process_hub_core::config::limits;
+use process_hub_tcp::kinds::AnyJson;
+use serde_json::{Map, Value};
+use tokio::io::AsyncWriteExt;
+use tokio::net::unix::pipe;
+use tokio::sync::Notify;
+
+/// The longest line with a reply, in bytes.
+pub(super) const LONGEST_REPLY: usize = limits::PAYLOAD + 64;
+/// How many bytes of messages may wait for the program to read them.
+const MOST_UNREAD: usize = 16 << 20;
+/// How many messages may wait for a reply. A cast looks like a call here, and a program need not answer it.
+const MOST_UNANSWERED: usize = 16_384;
+
+/// The messages of one instance.
+#[derive(Debug, Default)]
+pub(super) struct Calls {
+    state: Mutex<State>,
+    queued: Notify,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    last_id: u64,
+    unanswered: BTreeMap<u64, Responder<AnyJson>>,
+    /// The lines that are not yet being written.
+    unread: Vec<u8>,
+}
+
+impl Calls {
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Queues a message for the program.
+    pub(super) fn send(&self, message: &Value, responder: Responder<AnyJson>) {
+        let mut state = self.state();
+        if state.unread.len() >= MOST_UNREAD {
+            return responder.fail(ChildError::new("the program does not read its standard input fast enough"));
+        }
+        if state.unanswered.len() >= MOST_UNANSWERED
+            && let Some((_, oldest)) = state.unanswered.pop_first()
+        {
+            oldest.fail(ChildError::new("the program has left too many messages unanswered"));
+        }
+        state.last_id += 1;
+        let id = state.last_id;
+        state.unanswered.insert(id, responder);
+        state.unread.extend(format!("{{\"id\":{id},\"message\":{message}}}\n").bytes());
+        self.queued.notify_one();
+    }
+
+    /// Writes the queued messages to the program, for as long as this is polled.
+    pub(super) async fn feed(&self, mut input: pipe::Sender) {
+        loop {
+            let (lines, last_id) = {
+                let mut state = self.state();
+                (std::mem::take(&mut state.unread), state.last_id)
+            };
+            if lines.is_empty() {
+                self.queued.notified().await;
+            } else if input.write_all(&lines).await.is_err() {
+                // Each message is one line. The program may still answer earlier ones.
+                let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
+                (last_id + 1 - count..=last_id).for_each(|id| _ = self.fail(id, "the program has closed its input"));
+            }
+        }
+    }
+
+    /// Passes a line of the program's output on to its caller. Returns false if the line answers no open call.
+    pub(super) fn answer(&self, line: &[u8], is_cut: bool) -> bool {
+        if is_cut {
+            let why = format!("the program's reply is longer than {} KiB", limits::PAYLOAD >> 10);
+            return leading_id(line).is_some_and(|id| self.fail(id, &why));
+        }
+        let Some((id, reply)) = parse(line) else { return false };
+        let responder = self.state().unanswered.remove(&id);
+        responder.map(|responder| responder.send(AnyJson(reply))).is_some()
+    }
+
+    fn fail(&self, id: u64, why: &str) -> bool {
+        let responder = self.state().unanswered.remove(&id);
+        responder.map(|responder| responder.fail(ChildError::new(why))).is_some()
+    }
+
+    /// Fails all open calls, and drops their messages so that no later process receives them.
+    pub(super) fn fail_all(&self, why: &str) {
+        let mut state = self.state();
+        state.unread = Vec::new();
+        std::mem::take(&mut state.unanswered).into_values().for_each(|call| call.fail(ChildError::new(why)));
+    }
+}
+
+fn parse(line: &[u8]) -> Option<(u64, Value)> {
+    // Most lines of a log fail here, which is cheaper than an error of the parser.
+    line.trim_ascii_start().strip_prefix(b"{")?;
+    let mut fields: Map<String, Value> = serde_json::from_slice(line).ok()?;
+    Some((fields.get("id")?.as_u64()?, fields.remove("reply")?))
+}
+
+/// The id of a reply whose end is missing, if the id comes first.
+fn leading_id(line: &[u8]) -> Option<u64> {
+    let head: String = line.iter().take(64).filter(|byte| **byte != b' ').map(|byte| char::from(*byte)).collect();
+    head.strip_prefix(r#"{"id":"#)?.split_once(r#","reply":"#)?.0.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn replies_need_an_id_and_a_reply() {
+        assert_eq!(parse(br#" {"reply": null, "id": 7} "#), Some((7, Value::Null)));
+        assert_eq!(parse(b"{\"id\":1,\"reply\":[2]}\r"), Some((1, json!([2]))));
+        let deep = format!(r#"{{"id":1,"reply":{}"#, "[".repeat(100_000));
+        for line in ["", "text", "[1,2]", r#"{"id":1}"#, r#"{"id":"1","reply":2}"#, r#"{"id":-1,"reply":2}"#, &deep] {
+            assert_eq!(parse(line.as_bytes()), None);
+        }
+    }
+
+    #[test]
+    fn cut_reply_still_names_its_call() {
+        assert_eq!(leading_id(br#"{"id": 12, "reply": "aaa"#), Some(12));
+        assert_eq!(leading_id(br#"{"id":12,"event":"aaa"#), None);
+    }
+}

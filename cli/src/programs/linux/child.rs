@@ -1,0 +1,182 @@
+//! The kind `program`. An instance starts a keeper, and ends when its program does.
+
+use std::ffi::OsString;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use process_hub::layer::Layer;
+use process_hub::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
+use process_hub_core::Time;
+use process_hub_core::spec::Labels;
+use process_hub_tcp::kinds::AnyJson;
+use serde_json::Value;
+use tokio::sync::watch;
+
+use super::backoff::{self, Backoff};
+use super::calls::Calls;
+use super::link::{Ended, Launch};
+use crate::programs::allowed::{self, AllowList, Allowed, Messages};
+use crate::programs::keeper::protocol::{Cause, End, Exit};
+use crate::programs::{Args, KIND, label};
+
+/// How often an instance that backs off checks whether the hub still wants it.
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+/// The state that the programs of one hub share on this node.
+pub(super) struct Shared {
+    allowed: Arc<AllowList>,
+    backoff: Mutex<Backoff>,
+}
+
+impl Shared {
+    pub(super) fn new(allowed: Arc<AllowList>) -> Self {
+        Self { allowed, backoff: Mutex::default() }
+    }
+
+    fn backoff(&self) -> MutexGuard<'_, Backoff> {
+        self.backoff.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+pub(super) struct Program {
+    shared: Arc<Shared>,
+    /// The back-off before this instance.
+    waited: Duration,
+    calls: Option<Arc<Calls>>,
+    /// Asks the instance's task to stop the program. The task holds a receiver until the program is gone.
+    stop: watch::Sender<bool>,
+}
+
+impl Child for Program {
+    const KIND: &'static str = KIND;
+    type Args = Args;
+    type Message = AnyJson;
+    type Reply = AnyJson;
+
+    /// Succeeds before the program has started: after a failed first start, the hub would remove the child.
+    async fn start(Args { program: name, args }: Args, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
+        let (shared, label) = (ctx.resource::<Shared>()?, label(&name));
+        if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
+            return Err(ChildError::new(format!("its spec must require the label `{label}`: add it to `requires`")));
+        }
+        let Some(program) = shared.allowed.get(&name).cloned() else {
+            return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
+        };
+        program.check_shared(&allowed::in_effect(ctx.hub())).map_err(ChildError::new)?;
+        let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() == StartCause::Restarted);
+        let (waited, not_before) = delay.unwrap_or_default();
+        if delay.is_some() {
+            let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
+            tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
+            back_off(&hub, &id, not_before).await;
+        }
+        let calls = (program.messages == Messages::Lines).then(Arc::default);
+        let args = args.map_or(Value::Null, |AnyJson(args)| args);
+        // A timer fires only once the instance serves, and only then is its token final.
+        ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
+        Ok(Self { shared, waited, calls, stop: watch::Sender::new(false) })
+    }
+
+    async fn handle(&mut self, AnyJson(message): AnyJson, ctx: &mut Context<Self>) -> AnyJson {
+        let responder = ctx.reply_later();
+        match &self.calls {
+            Some(calls) => calls.send(&message, responder),
+            None => responder.fail(ChildError::new("the program takes no messages: set its `messages` to `lines`")),
+        }
+        AnyJson(Value::Null)
+    }
+
+    async fn stop(&mut self, _: StopCause, _: &mut Context<Self>) {
+        self.stop.send_replace(true);
+        self.stop.closed().await;
+    }
+}
+
+impl Program {
+    fn launch(&self, program: Allowed, args: &Value, not_before: Time, ctx: &mut Context<Self>) {
+        let mut environment = program.environment(std::env::vars_os());
+        let own = [ctx.id().to_string(), ctx.token().to_sortable_text(), args.to_string()];
+        environment.extend(allowed::OWN.map(OsString::from).into_iter().zip(own.map(OsString::from)));
+        let (hub, id, calls) = (ctx.hub().clone(), ctx.id().clone(), self.calls.clone());
+        let task = supervise(Launch { hub, id, program, environment, calls }, not_before, self.stop.subscribe());
+        ctx.spawn(task, |this, (ran, outcome), ctx| {
+            this.shared.backoff().ended(ctx.now(), ctx.id(), this.waited, ran);
+            match outcome {
+                Ok(()) => ctx.stop(),
+                Err(cause) => ctx.fail(ChildError::new(cause)),
+            }
+        });
+    }
+}
+
+/// Waits within `start`, so that the child does not count as running and `explain` shows its failure. A stop does not
+/// interrupt `start`, so this returns early if one seems to be coming. [`supervise`] waits for any rest.
+async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
+    let layer = Layer::of(hub);
+    while layer.now() < until && !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked)) {
+        let explained = hub.operator().explain(id).await;
+        let is_owner = explained.is_ok_and(|explained| explained.owners.contains(&hub.member().node));
+        if !is_owner || hub.child(id).lookup().is_none_or(|lookup| lookup.spec.is_none()) {
+            return;
+        }
+        layer.sleep_until(until.min(layer.now() + CHECK_EVERY)).await;
+    }
+}
+
+/// Runs the program until it exits or is stopped. Returns how long it ran, and the cause of a failure.
+async fn supervise(
+    launch: Launch,
+    mut not_before: Time,
+    mut stop: watch::Receiver<bool>,
+) -> (Duration, Result<(), String>) {
+    let (layer, hub, id) = (Layer::of(&launch.hub), launch.hub.id(), &launch.id);
+    loop {
+        tokio::select! {
+            biased;
+            _ = stop.wait_for(|stop| *stop) => return (Duration::ZERO, Ok(())),
+            () = layer.sleep_until(not_before) => {}
+        }
+        let ended = match launch.run(&mut stop).await {
+            Ok(ended) => ended,
+            Err(error) => return (Duration::ZERO, Err(format!("the program's keeper cannot be started: {error}"))),
+        };
+        let (text, end) = (describe(&ended), ended.end);
+        let is_clean = |end: End| match end.cause {
+            Cause::Itself => end.exit == Some(Exit::Status(0)),
+            Cause::Asked => !end.outlasted_grace,
+            Cause::Lapsed | Cause::Signalled => false,
+        };
+        if end.is_some_and(is_clean) {
+            tracing::info!(%hub, %id, "{text}");
+        } else {
+            tracing::warn!(%hub, %id, "{text}");
+        }
+        launch.calls.iter().for_each(|calls| calls.fail_all(&text));
+        if end.is_none_or(|end| end.cause != Cause::Lapsed) {
+            return (ended.ran, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
+        }
+        // The node has failed, not the program, so the restart rule does not apply. Usually the hub now stops this
+        // instance. If it does not, the instance still owns the child, and a new keeper waits for the next lease.
+        not_before = layer.now() + backoff::FIRST;
+    }
+}
+
+fn describe(Ended { end, last_line, .. }: &Ended) -> String {
+    let quote = if last_line.is_empty() { String::new() } else { format!("; its last error line: {last_line}") };
+    let Some(End { cause, exit, outlasted_grace }) = end else {
+        return format!("the program was killed, because its keeper has ended{quote}");
+    };
+    let how = match exit {
+        None => "did not start".to_owned(),
+        Some(_) if *outlasted_grace => "outlasted its grace and was killed".to_owned(),
+        Some(Exit::Status(status)) => format!("exited with status {status}"),
+        Some(Exit::Signal(signal)) => format!("was ended by signal {signal}"),
+    };
+    match cause {
+        Cause::Itself if *exit == Some(Exit::Status(0)) => format!("the program {how}"),
+        Cause::Itself => format!("the program {how}{quote}"),
+        Cause::Asked => format!("the node stopped the program, which {how}"),
+        Cause::Lapsed => format!("the node stalled or lost its lease, so the keeper stopped the program, which {how}"),
+        Cause::Signalled => format!("the keeper received a signal and stopped the program, which {how}"),
+    }
+}

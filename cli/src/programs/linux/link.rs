@@ -1,0 +1,189 @@
+//! One run of a program as its node sees it: starts a keeper, renews its deadline, and waits for its report.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::fs::File;
+use std::io;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
+use std::process::Child;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use process_hub::layer::Layer;
+use process_hub::{ChildId, Hub, Runtime};
+use rustix::process::Pid;
+use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
+use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::calls::Calls;
+use super::output::Stream;
+use crate::descriptors;
+use crate::programs::allowed::{self, Allowed};
+use crate::programs::keeper::protocol::{self, End, Order, PLAN, Plan, Report};
+use crate::programs::keeper::{self, KEEPER, lock, tree};
+
+/// In a hub without leases, a keeper stops its program after this long without word from the node.
+const SILENCE: Duration = Duration::from_secs(10);
+/// The bounds of the time between renewals. It shrinks as the lease runs out, so that the keeper gets a last renewal.
+const RENEW: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
+/// How long a program may wait for a lease before the node logs that.
+const LONG_WAIT: Duration = Duration::from_secs(5);
+/// How long the node waits for the output of a program that has ended.
+const LAST_OUTPUT: Duration = Duration::from_millis(250);
+
+/// Everything needed to run the program of one instance.
+pub(super) struct Launch {
+    pub(super) hub: Hub,
+    pub(super) id: ChildId,
+    pub(super) program: Allowed,
+    pub(super) environment: BTreeMap<OsString, OsString>,
+    /// `None` if the program takes no messages.
+    pub(super) calls: Option<Arc<Calls>>,
+}
+
+/// How a run ended.
+pub(super) struct Ended {
+    /// `None` if the keeper died.
+    pub(super) end: Option<End>,
+    pub(super) ran: Duration,
+    /// The last line of standard error. If the keeper or the launcher failed, it has the cause.
+    pub(super) last_line: String,
+}
+
+impl Launch {
+    /// Runs the program until all its processes are gone. Dropping the future kills them.
+    pub(super) async fn run(&self, stop: &mut watch::Receiver<bool>) -> io::Result<Ended> {
+        let (socket, theirs) = UnixStream::pair()?;
+        let input = if self.calls.is_some() {
+            let (reader, writer) = io::pipe()?;
+            protocol::send_input(&socket, reader)?;
+            Some(pipe::Sender::from_owned_fd(writer.into())?)
+        } else {
+            protocol::send_input(&socket, File::open("/dev/null")?)?;
+            None
+        };
+        socket.set_nonblocking(true)?;
+        let (reports, orders) = tokio::net::UnixStream::from_std(socket)?.into_split();
+        let ((stdout, their_stdout), (stderr, their_stderr)) = (io::pipe()?, io::pipe()?);
+        let stdout = tokio::spawn(self.stream("stdout", self.calls.clone()).drain(receiver(stdout)?));
+        let stderr = tokio::spawn(self.stream("stderr", None).drain(receiver(stderr)?));
+
+        let mut command = keeper::helper(KEEPER);
+        command.env_clear().envs(&self.environment).env(PLAN, serde_json::to_string(&self.plan())?);
+        command.stdin(OwnedFd::from(theirs)).stdout(their_stdout).stderr(their_stderr);
+        let mut keeper = tokio::task::spawn_blocking(move || command.spawn().map(Keeper::new)).await??;
+
+        let feed = async {
+            if let Some((calls, input)) = self.calls.as_ref().zip(input) {
+                calls.feed(input).await;
+            }
+        };
+        // These go on until the keeper has reported the end, which it may do without reading the last order.
+        let (mut orders, mut started) = (orders, None);
+        let send = async {
+            tokio::join!(self.send_orders(&mut orders, stop), feed);
+            std::future::pending().await
+        };
+        let end = tokio::select! {
+            end = self.read_reports(reports, &mut started) => end,
+            never = send => never,
+        };
+        while end.is_none() && tree::kill_below(keeper.pid) > 0 {
+            sleep(RENEW.0).await;
+        }
+        keeper.is_done = true;
+        let ran = started.as_ref().map_or(Duration::ZERO, Instant::elapsed);
+        // The program may have replied just before it exited.
+        let output = timeout(LAST_OUTPUT, async { tokio::join!(stdout, stderr) }).await;
+        Ok(Ended { end, ran, last_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default() })
+    }
+
+    fn plan(&self) -> Plan {
+        let (hub, layer) = (&self.hub, Layer::of(&self.hub));
+        Plan {
+            command: self.program.command.clone(),
+            stop_signal: self.program.stop_signal,
+            lock: lock::path([layer.cluster(), hub.id().as_str(), hub.member().node.as_str(), self.id.as_str()]),
+            open_files: descriptors::INHERITED.current,
+        }
+    }
+
+    fn stream(&self, name: &'static str, calls: Option<Arc<Calls>>) -> Stream {
+        Stream { hub: self.hub.id().clone(), id: self.id.clone(), name, calls }
+    }
+
+    /// Renews the keeper's deadline until the instance is to stop or the keeper is gone.
+    async fn send_orders(&self, orders: &mut OwnedWriteHalf, stop: &mut watch::Receiver<bool>) {
+        let (layer, mut waits_since) = (Layer::of(&self.hub), Some(Instant::now()));
+        while !*stop.borrow() {
+            // The keeper's clock is read first, so that a stall in between can only shorten the deadline.
+            let (shared, own) = (protocol::now(), layer.now());
+            let left = layer.lease_end().map_or(SILENCE, |end| end.since(own));
+            let grace = self.program.grace_in(&allowed::in_effect(&self.hub));
+            if orders.write_all(&protocol::line(&Order::Lease { until: shared + left, grace })).await.is_err() {
+                return;
+            }
+            if waits_since.take_if(|since| !left.is_zero() || since.elapsed() >= LONG_WAIT).is_some() && left.is_zero()
+            {
+                let (hub, id) = (self.hub.id(), &self.id);
+                tracing::warn!(%hub, %id, "the program waits until a quorum gives this node a lease: start more nodes");
+            }
+            if let Ok(Err(_)) = timeout((left / 8).clamp(RENEW.0, RENEW.1), stop.changed()).await {
+                break;
+            }
+        }
+        // If the keeper is gone, `read_reports` ends.
+        let _ = orders.write_all(&protocol::line(&Order::Stop)).await;
+    }
+
+    /// Returns the program's end, or `None` if the keeper died without reporting it.
+    async fn read_reports(&self, reports: OwnedReadHalf, started: &mut Option<Instant>) -> Option<End> {
+        let (hub, id, mut lines) = (self.hub.id(), &self.id, BufReader::new(reports).lines());
+        loop {
+            match serde_json::from_str(&lines.next_line().await.ok()??).ok()? {
+                Report::Waits => {
+                    let lock = self.plan().lock;
+                    tracing::info!(%hub, %id, ?lock, "the program waits until its previous run on this node has ended");
+                }
+                Report::Started { pid } => {
+                    *started = Some(Instant::now());
+                    tracing::info!(%hub, %id, pid, "the program has started");
+                }
+                Report::Ended(end) => return Some(end),
+            }
+        }
+    }
+}
+
+fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
+    pipe::Receiver::from_owned_fd(reader.into())
+}
+
+/// A keeper's process. It is reaped only when this is dropped, so until then its id cannot be reused.
+struct Keeper {
+    process: Option<Child>,
+    pid: Pid,
+    /// Whether all processes of the program are gone.
+    is_done: bool,
+}
+
+impl Keeper {
+    fn new(process: Child) -> Self {
+        Self { pid: Pid::from_child(&process), process: Some(process), is_done: false }
+    }
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        // The keeper does this too when its socket closes, but it may be stalled.
+        if !self.is_done {
+            tree::kill_below(self.pid);
+        }
+        if let Some((mut process, runtime)) = self.process.take().zip(tokio::runtime::Handle::try_current().ok()) {
+            runtime.spawn_blocking(move || process.wait());
+        }
+    }
+}

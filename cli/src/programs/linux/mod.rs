@@ -1,0 +1,111 @@
+//! The node's side of programs: the kind `program`, and its setup in each hub.
+
+mod backoff;
+mod calls;
+mod child;
+mod link;
+mod output;
+
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::layer::Layer;
+use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, SpecExt};
+use process_hub_core::spec::Labels;
+
+use self::child::{Program, Shared};
+use super::allowed::{AllowList, Allowed};
+use super::keeper::lock;
+use super::run::Job;
+use super::{Args, label};
+use crate::args::NodeArgs;
+use crate::failure::{Failure, Outcome};
+
+/// How long `process-hub run` waits for its child's start before it looks again.
+const DECLARE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The programs of a node.
+pub(crate) struct Programs {
+    allowed: Arc<AllowList>,
+    /// The program of `process-hub run`, and its hub.
+    job: Option<(Job, HubId)>,
+}
+
+impl Programs {
+    /// Adds the program of `process-hub run` to a checked allow-list, and checks the machine.
+    pub(crate) fn new(mut allowed: AllowList, args: &NodeArgs, hubs: &[HubConfig]) -> Outcome<Self> {
+        if let Some(job) = &args.job {
+            job.check(hubs)?;
+            if allowed.insert(job.id.to_string(), job.program.clone()).is_some() {
+                let problem = format!("the configuration also has [programs.{}]", job.id);
+                return Err(Failure::usage(problem).hint("remove that table, or choose another name"));
+            }
+        }
+        if !allowed.is_empty() {
+            let directory = lock::directory();
+            lock::prepare(&directory).map_err(|error| {
+                Failure::failed(format!("cannot keep the lock files of programs in {}: {error}", directory.display()))
+                    .hint("set TMPDIR to a writable directory, the same at every start")
+            })?;
+        }
+        // Without this, a node that stands by would show its problem only when it has to take over.
+        for (program, entry) in allowed.iter().filter(|(_, entry)| !is_installed(entry)) {
+            let file = entry.command.first();
+            tracing::warn!(program, file, "the program's file is missing or not executable: it will fail on this node");
+        }
+        let job = args.job.clone().zip(hubs.first().map(|hub| hub.id.clone()));
+        Ok(Self { allowed: Arc::new(allowed), job })
+    }
+
+    /// Adds the kind. A node that allows no program needs it too, to start and call the programs of other nodes.
+    pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
+        let hub = hub.resource(Shared::new(self.allowed.clone()));
+        // Every node of `process-hub run` declares the child again, so it is not lost when the last one ends.
+        let is_only_job = self.job.is_some() && self.allowed.len() == 1;
+        if is_only_job { hub.stateless_child::<Program>() } else { hub.child::<Program>() }
+    }
+
+    /// Offers the labels of the programs that fit the hub, and begins to keep the child of `process-hub run` declared.
+    pub(crate) async fn offer(&self, hub: &Hub) -> Outcome {
+        let mut labels = Vec::new();
+        for (program, entry) in self.allowed.iter() {
+            match entry.check_hub(hub.config()) {
+                Ok(()) => labels.push(label(program)),
+                Err(why) => tracing::info!(program, "the program cannot run in one of the node's hubs: {why}"),
+            }
+        }
+        if !labels.is_empty() {
+            let offered = Layer::of(hub).offer_labels(Labels::from_iter(labels), true).await;
+            offered.map_err(|error| Failure::usage(error).after("each program takes one of the node's labels"))?;
+        }
+        if let Some((job, _)) = self.job.clone().filter(|(_, id)| id == hub.id()) {
+            let program = job.id.to_string();
+            let spec = ChildSpec::of::<Program>(&program, Args { program: program.clone(), args: None });
+            let (spec, hub) = (spec.map_err(Failure::usage)?.requires([label(&program)]), hub.clone());
+            let declare = {
+                let hub = hub.clone();
+                move || declare(hub.clone(), spec.clone())
+            };
+            tokio::spawn(async move { job.keep_declared(&hub, declare).await });
+        }
+        Ok(())
+    }
+}
+
+/// Declares the child. It is declared once, even if all nodes do this together.
+async fn declare(hub: Hub, spec: ChildSpec) -> Result<(), String> {
+    hub.get_or_start_spec::<Program>(spec, DECLARE_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// Whether the program's file exists and is executable.
+fn is_installed(entry: &Allowed) -> bool {
+    let runs = |path: &Path| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
+    let Some(file) = entry.command.first() else { return false };
+    if file.contains('/') {
+        return runs(Path::new(file));
+    }
+    let path = entry.environment(std::env::vars_os()).remove(std::ffi::OsStr::new("PATH"));
+    std::env::split_paths(&path.unwrap_or_else(|| "/bin:/usr/bin".into())).any(|dir| runs(&dir.join(file)))
+}

@@ -1,0 +1,165 @@
+//! A program's output: always drained, split into lines, and logged within a budget.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub::{ChildId, HubId};
+use tokio::io::AsyncReadExt;
+use tokio::net::unix::pipe;
+use tokio::time::Instant;
+
+use super::calls::{Calls, LONGEST_REPLY};
+
+/// The longest logged line, in bytes.
+const LONGEST_LINE: usize = 8 << 10;
+/// How much of the last line goes into the cause of a failure, in bytes.
+const LONGEST_QUOTE: usize = 300;
+/// In each window, a stream may log this many lines and bytes. A flood would crowd the node's own lines out of the log.
+const WINDOW: Duration = Duration::from_secs(5);
+const LINES: usize = 5_000;
+const BYTES: usize = 1 << 20;
+/// The pause after a read whose lines were dropped, so that a flood does not take a whole core from the node.
+const PAUSE: Duration = Duration::from_millis(2);
+
+/// One output stream of a program.
+pub(super) struct Stream {
+    pub(super) hub: HubId,
+    pub(super) id: ChildId,
+    pub(super) name: &'static str,
+    /// The calls that lines of this stream may answer.
+    pub(super) calls: Option<Arc<Calls>>,
+}
+
+impl Stream {
+    /// Reads the stream to its end. Returns the beginning of the last line that was not blank.
+    pub(super) async fn drain(self, mut pipe: pipe::Receiver) -> String {
+        let mut lines = Splitter::new(if self.calls.is_some() { LONGEST_REPLY } else { LONGEST_LINE });
+        let (mut bytes, mut last) = (vec![0; 32 << 10], Vec::new());
+        let (mut budget, mut window_end) = (Budget::default(), Instant::now() + WINDOW);
+        loop {
+            let read = tokio::select! {
+                read = pipe.read(&mut bytes) => Some(read.unwrap_or(0)),
+                () = tokio::time::sleep_until(window_end), if budget.dropped > 0 => None,
+            };
+            if Instant::now() >= window_end {
+                self.log_dropped(&std::mem::take(&mut budget));
+                window_end = Instant::now() + WINDOW;
+            }
+            let Some(read) = read else { continue };
+            let dropped = budget.dropped;
+            lines.push(&bytes[..read], |line, is_cut| {
+                if line.trim_ascii().is_empty() || self.calls.as_ref().is_some_and(|calls| calls.answer(line, is_cut)) {
+                    return;
+                }
+                line[..line.len().min(LONGEST_QUOTE)].clone_into(&mut last);
+                let shown = &line[..line.len().min(LONGEST_LINE)];
+                if budget.admits(shown.len()) {
+                    let (text, cut) = (String::from_utf8_lossy(shown), is_cut || shown.len() < line.len());
+                    let (hub, id, stream, cut) = (&self.hub, &self.id, self.name, cut.then_some(true));
+                    tracing::info!(target: "program", %hub, %id, stream, cut, "{}", text.trim_end());
+                }
+            });
+            if read == 0 {
+                self.log_dropped(&budget);
+                return String::from_utf8_lossy(&last).trim().to_owned();
+            }
+            if budget.dropped > dropped || lines.is_cut {
+                tokio::time::sleep(PAUSE).await;
+            } else {
+                tokio::task::yield_now().await;
+            }
+        }
+    }
+
+    fn log_dropped(&self, budget: &Budget) {
+        if budget.dropped > 0 {
+            let (hub, id, stream, lines) = (&self.hub, &self.id, self.name, budget.dropped);
+            tracing::warn!(%hub, %id, stream, lines, "the program writes too much, so lines were dropped from the log");
+        }
+    }
+}
+
+/// The lines of one window.
+#[derive(Debug, Default)]
+struct Budget {
+    lines: usize,
+    bytes: usize,
+    dropped: u64,
+}
+
+impl Budget {
+    fn admits(&mut self, bytes: usize) -> bool {
+        let fits = self.lines < LINES && self.bytes < BYTES;
+        if fits {
+            (self.lines, self.bytes) = (self.lines + 1, self.bytes + bytes);
+        } else {
+            self.dropped += 1;
+        }
+        fits
+    }
+}
+
+/// Splits bytes into lines of at most `limit` bytes.
+struct Splitter {
+    limit: usize,
+    line: Vec<u8>,
+    /// The line was too long. Its beginning has been passed on, and the rest is skipped.
+    is_cut: bool,
+}
+
+impl Splitter {
+    fn new(limit: usize) -> Self {
+        Self { limit, line: Vec::new(), is_cut: false }
+    }
+
+    /// Calls `each` with the lines that `bytes` complete, and whether they were cut. No bytes mean the stream's end.
+    fn push(&mut self, bytes: &[u8], mut each: impl FnMut(&[u8], bool)) {
+        if bytes.is_empty() && !self.line.is_empty() {
+            each(&std::mem::take(&mut self.line), false);
+        }
+        for part in bytes.split_inclusive(|byte| *byte == b'\n') {
+            let (text, ends) = part.strip_suffix(b"\n").map_or((part, false), |text| (text, true));
+            if !self.is_cut {
+                let room = self.limit - self.line.len();
+                self.line.extend_from_slice(&text[..text.len().min(room)]);
+                self.is_cut = text.len() > room;
+                if ends || self.is_cut {
+                    each(&self.line, self.is_cut);
+                    self.line.clear();
+                }
+            }
+            self.is_cut &= !ends;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+    use proptest::test_runner::RngSeed;
+
+    use super::*;
+
+    #[test]
+    fn budget_counts_dropped_lines() {
+        for (length, logged) in [(1, LINES), (LONGEST_LINE, 128)] {
+            let mut budget = Budget::default();
+            assert_eq!((0..6_000).filter(|_| budget.admits(length)).count(), logged);
+            assert_eq!(budget.dropped, 6_000 - logged as u64);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+        #[test]
+        fn lines_do_not_depend_on_reads(text in "[ab\n]{0,40}", size in 1..9_usize) {
+            let (mut splitter, mut lines) = (Splitter::new(4), Vec::new());
+            for bytes in text.as_bytes().chunks(size).chain([&[][..]]) {
+                splitter.push(bytes, |line, is_cut| lines.push((line.to_vec(), is_cut)));
+            }
+            let expected = text.lines().map(|line| (line.bytes().take(4).collect(), line.len() > 4));
+            prop_assert_eq!(lines, expected.collect::<Vec<(Vec<u8>, bool)>>());
+        }
+    }
+}

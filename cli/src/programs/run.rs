@@ -1,0 +1,135 @@
+//! `process-hub run`: a node under a majority quorum that allows one program, and keeps its child declared.
+
+use std::time::Duration;
+
+use process_hub::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
+use process_hub_core::steering::Obstacle;
+
+use super::allowed::{self, Allowed};
+use crate::args::{NodeArgs, RunArgs};
+use crate::failure::{Failure, Outcome};
+
+/// How often a node checks that the child is declared, and where it runs.
+const EVERY: Duration = Duration::from_millis(250);
+
+/// The program of `process-hub run`. It runs in the node's first hub.
+#[derive(Clone, Debug)]
+pub(crate) struct Job {
+    pub(super) id: ChildId,
+    pub(super) program: Allowed,
+    nodes: u32,
+}
+
+/// The arguments of the node that runs the program.
+pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
+    let RunArgs { program: name, command, nodes, env, stop_signal, grace, messages, mut node } = args;
+    super::check_system(std::env::consts::OS).and_then(|()| allowed::check_name(&name)).map_err(Failure::usage)?;
+    if node.name.is_empty() {
+        let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
+        let unknown = |error| Failure::usage(format!("cannot read the host's name: {error}")).hint("give --name NAME");
+        node.name = host.map_err(unknown)?.trim().to_owned();
+    }
+    let majority = Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
+    node.strategies.partition.get_or_insert(majority);
+    let inherit = env.iter().filter(|variable| !variable.contains('=')).cloned().collect();
+    let env = env.iter().filter_map(|pair| pair.split_once('=')).map(|(name, value)| (name.into(), value.into()));
+    let program = Allowed { command, env: env.collect(), inherit, stop_signal, grace, messages, needs_lease: true };
+    node.job = Some(Job { id: ChildId::new(name).map_err(Failure::usage)?, program, nodes });
+    Ok(node)
+}
+
+impl Job {
+    /// Fails unless the first of `hubs` runs the program at most once. Warns of a cluster that cannot fail over.
+    pub(super) fn check(&self, hubs: &[HubConfig]) -> Outcome {
+        let (Self { id, program, nodes }, Some(hub)) = (self, hubs.first()) else { return Ok(()) };
+        let refused = |problem: String| Failure::usage(problem).hint("see process-hub run --help");
+        let partition = &hub.partition;
+        if !matches!(partition, Partition::MajorityQuorum { initial_cluster_size: size, .. } if size == nodes) {
+            return Err(refused(format!(
+                "--nodes {nodes} means majority:{nodes}: leave the strategy `{partition}` out"
+            )));
+        }
+        if hub.distribution == Distribution::Guided {
+            return Err(refused("a guided child waits for its lost node: leave that distribution out".to_owned()));
+        }
+        program.check(id.as_str(), &hubs[..1]).map_err(refused)?;
+        if *nodes < 3 {
+            tracing::warn!(nodes, "the program stops if any node is lost: it takes three nodes to survive a loss");
+        }
+        Ok(())
+    }
+
+    /// Calls `declare` whenever the child is not declared, and logs where it runs or why it waits. Ends with the hub.
+    pub(super) async fn keep_declared<F: Future<Output = Result<(), String>>>(
+        &self,
+        hub: &Hub,
+        declare: impl Fn() -> F,
+    ) {
+        let (mut seen, mut logged, mut has_served) = (None, None, false);
+        while hub.is_alive() && hub.readiness() != Err(NotReady::Leaving) {
+            has_served |= hub.readiness().is_ok();
+            let status = Some(self.status(hub, has_served, &declare).await);
+            // Most states pass at once, so log only one that two checks in a row have found.
+            if status == seen && status != logged {
+                match &status {
+                    Some(Ok(node)) => tracing::info!(id = %self.id, %node, "the program runs"),
+                    Some(Err(why)) => tracing::info!(id = %self.id, "the program waits: {why}"),
+                    None => {}
+                }
+                logged.clone_from(&status);
+            }
+            seen = status;
+            tokio::time::sleep(EVERY).await;
+        }
+    }
+
+    /// The node on which the program runs, or why it waits.
+    async fn status<F: Future<Output = Result<(), String>>>(
+        &self,
+        hub: &Hub,
+        has_served: bool,
+        declare: &impl Fn() -> F,
+    ) -> Result<String, String> {
+        let config = allowed::in_effect(hub);
+        let takeover = (config.lease + config.stop_timeout + config.pause_bound).as_secs_f32();
+        match (hub.readiness(), hub.operator().lock_cause()) {
+            (Ok(()) | Err(NotReady::NeededForQuorum), _) => {}
+            (Err(NotReady::Locked | NotReady::Joining), Some(lock @ (Lock::TooFewNodes(_) | Lock::Restarting(_))))
+                if !has_served =>
+            {
+                let first = format!("A new cluster starts once all {} nodes have been up for {takeover} s", self.nodes);
+                return Err(format!("the hub is locked: {lock}. {first}"));
+            }
+            (Err(NotReady::Locked), Some(lock)) => return Err(format!("the hub is locked: {lock}")),
+            (Err(why), _) => return Err(why.to_string()),
+        }
+        self.program.check_shared(&config)?;
+        let explained = hub.operator().explain(&self.id).await.ok();
+        let (copies, obstacles) = explained.map(|it| (it.copies, it.obstacles)).unwrap_or_default();
+        let Some(ChildLookup { spec: Some(spec), placements, .. }) = hub.child(&self.id).lookup() else {
+            // An instance that backs off notices its stop only while the child is not declared.
+            if let Some(copy) = copies.first() {
+                return Err(format!("it is stopping on {}", copy.pid.node));
+            }
+            declare().await?;
+            return Err("it is starting".to_owned());
+        };
+        if spec.kind.as_str() != super::KIND {
+            return Err(format!("a child of kind `{}` has its name: stop that child", spec.kind));
+        }
+        if let Some(placement) = placements.first() {
+            return Ok(placement.pid.node.to_string());
+        }
+        let reason = |obstacle: &Obstacle| match obstacle {
+            Obstacle::Failed { node, reason, .. } => Some(format!("it backs off on {node}, where {reason}")),
+            Obstacle::ViewIncomplete(_) => Some(format!("a lost node may still run it, for up to {takeover} s")),
+            Obstacle::Occupied(node) => Some(format!("it is stopping on {node}")),
+            Obstacle::Starting(node) if *node != hub.member().node => {
+                Some(format!("it starts or backs off on {node}: see that node's log"))
+            }
+            Obstacle::NoOwner => Some("no node that takes children allows it".to_owned()),
+            _ => None,
+        };
+        Err(obstacles.iter().find_map(reason).unwrap_or_else(|| format!("see `process-hub explain {}`", self.id)))
+    }
+}

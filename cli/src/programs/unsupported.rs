@@ -1,0 +1,29 @@
+//! Systems without a keeper. Their nodes have no kind `program`, and their settings allow no program.
+
+use std::process::ExitCode;
+
+use process_hub::{Hub, HubBuilder, HubConfig};
+
+use super::allowed::AllowList;
+use crate::args::NodeArgs;
+use crate::failure::Outcome;
+
+pub(crate) fn act_as_helper() -> Option<ExitCode> {
+    None
+}
+
+pub(crate) struct Programs;
+
+impl Programs {
+    pub(crate) fn new(_: AllowList, args: &NodeArgs, hubs: &[HubConfig]) -> Outcome<Self> {
+        args.job.iter().try_for_each(|job| job.check(hubs)).map(|()| Self)
+    }
+
+    pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
+        hub
+    }
+
+    pub(crate) async fn offer(&self, _: &Hub) -> Outcome {
+        Ok(())
+    }
+}

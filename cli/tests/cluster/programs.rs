@@ -1,0 +1,70 @@
+//! Programs as children. Their faults are tested in `operations` and `hosts`.
+
+use serde_json::json;
+
+use crate::support::cluster::{CHILDREN, call};
+use crate::support::process::{Node, run, says};
+use crate::support::script::Script;
+use crate::support::{until, when};
+
+const START: [&str; 6] = ["start", "w", "--kind", "program", "--args", r#"{"program":"worker","args":{"n":1}}"#];
+
+#[test]
+fn program_answers_in_lines_and_ends_on_stop() {
+    let script = Script::new(
+        r#"echo "$PROCESS_HUB_ID $PROCESS_HUB_ARGS ${SECRET-hidden} ${PROCESS_HUB_KEEPER-hidden}" >>"$LOG"
+        setsid sleep 60 &
+        while read -r line; do echo 'not a reply'; echo "$line" | sed s/message/reply/; done"#,
+    );
+    let config = script.config("messages = 'lines'");
+    let node = Node::start_in(&script.node_name(), &["--config", &config], &[("SECRET", "s")]);
+    node.ready();
+    says(&node, &START, "1 started");
+    for message in [json!({"a": [1, "b c"]}), json!([null])] {
+        assert_eq!(call(&node, "w", &message), (200, message));
+    }
+    assert_eq!(script.await_lines(1), [r#"w {"n":1} hidden hidden"#]);
+    let is_output = |line: &String| line.contains("not a reply") && line.contains("id=w");
+    until("the other line is logged", || when(node.log().iter().any(is_output), ()));
+    says(&node, &["stop", "w"], "w stopped");
+    let left = script.processes();
+    assert!(left.iter().all(|process| process.is_keeper), "{left:?}");
+    script.await_gone();
+}
+
+#[test]
+fn specs_name_only_allowed_programs() {
+    let script = Script::new(r#"echo ran >>"$LOG""#);
+    let node = Node::start("n1", &["--config", &script.config(""), "--label", "program:other"]);
+    node.ready();
+    for (args, requires, words) in [
+        (json!({"program": "worker", "command": ["true"]}), "program:worker", "unknown field `command`"),
+        (json!({"program": "other"}), "program:other", "add [programs.other]"),
+        (json!({"program": "worker"}), "program:other", "must require the label `program:worker`"),
+    ] {
+        let child = json!({"id": "w", "kind": "program", "args": args, "requires": [requires]});
+        let answer = node.post(CHILDREN, &json!({"children": [child]})).1.to_string();
+        assert!(answer.contains(words), "{answer}");
+    }
+    assert_eq!(script.log(), [""; 0]);
+}
+
+#[test]
+fn run_refuses_settings_that_break_its_promise() {
+    for (flags, words) in [
+        ("w", "--nodes"),
+        ("./w --nodes 3", "not a program's name"),
+        ("w --nodes 3 --partition divergence", "means majority:3"),
+        ("w --nodes 3 --set partition=majority:1", "means majority:3"),
+        ("w --nodes 3 --migration hot", "use cold"),
+        ("w --nodes 3 --migration autonomous", "use cold"),
+        ("w --nodes 3 --redundancy replication:2", "use singularity"),
+        ("w --nodes 3 --distribution guided", "waits for its lost node"),
+        ("w --nodes 3 --grace 5s", "at most 4.5s"),
+    ] {
+        let line = format!("run {flags} --listen 127.0.0.1:0 --admin off -- true");
+        let output = run(&line.split(' ').collect::<Vec<_>>());
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && error.contains(words), "{flags}: {error}");
+    }
+}

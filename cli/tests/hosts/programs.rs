@@ -1,0 +1,92 @@
+//! `process-hub run` on three hosts. Each round kills, stalls or cuts off the node that runs the program.
+//! `PROGRAM_ROUNDS` sets their number.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::Signal;
+
+use crate::support::links::Links;
+use crate::support::namespaces::{Namespaces, Way};
+use crate::support::process::Node;
+use crate::support::script::Script;
+use crate::support::{until, when};
+
+const NAMES: [&str; 3] = ["h1", "h2", "h3"];
+/// The promise of docs/programs.md: 9 s after the last grant. A node that can send but not receive is granted leases
+/// until its links close, 1.5 s later.
+const TAKEOVER: Duration = Duration::from_secs(11);
+const CUTS: [Way; 5] = [Way::Dropped, Way::Pulled, Way::Reset, Way::Muted, Way::Deaf];
+
+/// The worst case: all processes ignore SIGTERM, and one leaves the session. Each logs its token ten times a second.
+const WORKER: &str = r#"trap '' TERM
+beat='while :; do echo "$PROCESS_HUB_TOKEN" >>"$LOG"; sleep 0.1; done'
+(sh -c "$beat" & wait) &
+(setsid sh -c "$beat" &)
+eval "$beat""#;
+
+/// The token of each run, in the order of the log. Tokens only grow, so a line of a replaced run breaks that order.
+fn runs(script: &Script) -> Vec<String> {
+    let mut tokens = script.log();
+    tokens.dedup();
+    assert!(tokens.is_sorted(), "two ran at once: {tokens:#?}");
+    tokens
+}
+
+/// Waits until all nodes count for the quorum, and the program runs on its owner. Returns the owner and the token.
+fn settled(nodes: &[Node], script: &Script) -> (usize, String) {
+    until("the cluster settles", || {
+        for node in nodes {
+            let hubs = node.get("/v1/hubs").1;
+            when(hubs[0]["quorum"]["margin"] == 1 && hubs[0]["locked"] != true, hubs)?;
+        }
+        let places: Vec<_> = nodes.iter().map(|node| node.get("/v1/hubs/demo/children/worker/explain").1).collect();
+        let first = &places[0];
+        let agree = places.iter().all(|place| place["copies"] == first["copies"] && place["obstacles"][0].is_null());
+        let owner = NAMES.iter().position(|name| first["owners"][0] == *name).filter(|_| agree);
+        let is_alive = |token: &String| script.processes().iter().any(|it| it.token == *token && !it.is_keeper);
+        owner.zip(runs(script).pop().filter(is_alive)).ok_or_else(|| first.clone())
+    })
+}
+
+#[test]
+fn program_never_runs_twice() {
+    let rounds = std::env::var("PROGRAM_ROUNDS").map_or(3, |rounds| rounds.parse().unwrap());
+    let Some(mut network) = Namespaces::or_skipped(&NAMES) else { return };
+    let script = Script::new(WORKER);
+    let args = ["worker", "--nodes", "3", "--env", &script.variable, "--", &script.path];
+    network.callers().within(|| {
+        let mut nodes: Vec<_> = (0..NAMES.len()).map(|at| network.start_with(at, &args, Node::run)).collect();
+        for round in 0..rounds {
+            let (at, old) = settled(&nodes, &script);
+            let others: Vec<_> = NAMES.into_iter().filter(|name| *name != NAMES[at]).collect();
+            let (began, way) = (Instant::now(), CUTS[round / 3 % CUTS.len()]);
+            let fault = [Some(Signal::KILL), Some(Signal::STOP), None][round % 3];
+            match fault {
+                Some(signal) => nodes[at].signal(signal),
+                None => network.cut_by(way, &NAMES[at..=at], &others),
+            }
+            let mut gone = None;
+            let took = until("another node takes over", || {
+                let (is_replaced, now) = (script.log().last() != Some(&old), began.elapsed());
+                let left: Vec<_> = script.processes().into_iter().filter(|process| process.token == old).collect();
+                assert!(!is_replaced || left.is_empty(), "round {round} left {left:?}");
+                gone = gone.or(left.is_empty().then_some(now));
+                when(is_replaced, now)
+            });
+            let name = fault.map_or_else(|| format!("{way:?}"), |signal| format!("signal {}", signal.as_raw()));
+            println!(
+                "round {round}, {name}: the program was gone after {:.2?}, and back after {took:.2?}",
+                gone.unwrap()
+            );
+            assert!(took <= TAKEOVER, "round {round}, {name}: {took:?}");
+            match fault {
+                Some(Signal::KILL) => nodes[at] = network.start_with(at, &args, Node::run),
+                Some(_) => nodes[at].signal(Signal::CONT),
+                None => network.heal(),
+            }
+        }
+        settled(&nodes, &script);
+    });
+    script.await_gone();
+    println!("{} runs wrote {} lines", runs(&script).len(), script.log().len());
+}

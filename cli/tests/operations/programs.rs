@@ -1,0 +1,178 @@
+//! Programs that misbehave, and the faults of their keepers and nodes.
+
+use std::time::{Duration, Instant};
+
+use rustix::process::{Pid, Signal, kill_process};
+use serde_json::json;
+
+use crate::support::cluster::call;
+use crate::support::process::{Node, client, says};
+use crate::support::script::Script;
+use crate::support::{until, when};
+
+/// Ignores SIGTERM, as does its child.
+const STUBBORN: &str = r#"trap '' TERM; sleep 100 & echo $$ >>"$LOG"; wait"#;
+
+/// `process-hub run` on a cluster of one.
+fn run(script: &Script, flags: &[&str]) -> Node {
+    let own = ["worker", "--nodes", "1", "--set", "first_start=true", "--env", &script.variable];
+    Node::run(&script.node_name(), &[&own, flags, &["--", &script.path]].concat())
+}
+
+/// A node without leases, on which the script runs as the child `id`.
+fn allowing(script: &Script, more: &str, id: &str, restart: &str) -> Node {
+    let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
+    node.ready();
+    let args = r#"{"program":"worker"}"#;
+    says(&node, &["start", id, "--kind", "program", "--args", args, "--restart", restart], "1 started");
+    node
+}
+
+fn await_log(node: &Node, words: &str) -> String {
+    until(words, || node.log().into_iter().find(|line| line.contains(words)).ok_or("not logged"))
+}
+
+fn keeper(script: &Script) -> Pid {
+    script.processes().iter().find(|process| process.is_keeper).unwrap().pid
+}
+
+/// The id of the first run's main process, for scripts that log it.
+fn first_main(script: &Script) -> Pid {
+    Pid::from_raw(script.await_lines(1)[0].parse().unwrap()).unwrap()
+}
+
+fn await_end(script: &Script, pid: Pid) {
+    until("the process ends", || when(script.processes().iter().all(|process| process.pid != pid), ()));
+}
+
+#[test]
+fn crashing_program_backs_off_with_its_cause() {
+    let script = Script::new(r#"setsid sleep 100 & echo ran >>"$LOG"; echo 'no database' >&2; exit 3"#);
+    let began = Instant::now();
+    let node = run(&script, &[]);
+    await_log(&node, "seconds=4");
+    assert!(began.elapsed() >= Duration::from_secs(3));
+    assert_eq!(script.log().len(), 3);
+    script.await_gone();
+    until("the cause is shown", || {
+        let (_, explained) = client(&node, &["explain", "worker"]);
+        when(explained.contains("exited with status 3; its last error line: no database"), explained)
+    });
+}
+
+#[test]
+fn stop_ends_a_back_off() {
+    let script = Script::new(r#"echo ran >>"$LOG"; exit 1"#);
+    let node = run(&script, &["--set", "stop_timeout=60s"]);
+    await_log(&node, "seconds=8");
+    let began = Instant::now();
+    says(&node, &["stop", "worker"], "worker stopped");
+    script.await_lines(5);
+    assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+}
+
+#[test]
+fn missing_program_starts_once_it_exists() {
+    let script = Script::new(STUBBORN);
+    let aside = format!("{}.aside", script.path);
+    std::fs::rename(&script.path, &aside).unwrap();
+    let node = run(&script, &[]);
+    await_log(&node, "is missing or not executable");
+    assert!(await_log(&node, "exited with status 127").contains("No such file"));
+    std::fs::rename(&aside, &script.path).unwrap();
+    script.await_lines(1);
+}
+
+#[test]
+fn finished_job_is_removed() {
+    let script = Script::new(r#"echo ran >>"$LOG""#);
+    let node = allowing(&script, "", "job", "transient");
+    until("the job is removed", || when(client(&node, &["get", "job"]).0 == 1, ()));
+    assert_eq!(script.log(), ["ran"]);
+}
+
+#[test]
+fn flood_is_drained_and_counted() {
+    let script = Script::new(r#"head -c 3000000 /dev/zero; seq 200000; echo drained >>"$LOG""#);
+    let node = allowing(&script, "", "flood", "temporary");
+    script.await_lines(1);
+    await_log(&node, "the program exited with status 0");
+    let count = |line: &String| line.split_once(" lines=").map(|(_, count)| count.parse::<usize>().unwrap());
+    let log = node.log();
+    let logged = log.iter().filter(|line| line.contains(" program: ")).count();
+    assert_eq!(logged + log.iter().filter_map(count).sum::<usize>(), 200_000);
+    assert!(logged <= 20_000 && log.iter().any(|line| line.ends_with("cut=true")), "{logged}");
+}
+
+#[test]
+fn interrupt_stops_the_program_with_its_signal() {
+    let script = Script::new(r#"trap 'echo usr1 >>"$LOG"; exit' USR1; echo ran >>"$LOG"; sleep 100 & wait"#);
+    let node = run(&script, &["--stop-signal", "USR1"]);
+    script.await_lines(1);
+    assert!(call(&node, "worker", &json!(1)).1.to_string().contains("takes no messages"));
+    node.signal(Signal::INT);
+    let (status, log) = node.ended();
+    assert!(status.success(), "{log:#?}");
+    assert_eq!(script.log(), ["ran", "usr1"]);
+    script.await_gone();
+}
+
+#[test]
+fn stubborn_program_is_killed_and_declared_again() {
+    let script = Script::new(STUBBORN);
+    let node = run(&script, &["--grace", "1s"]);
+    let (main, began) = (first_main(&script), Instant::now());
+    says(&node, &["stop", "worker"], "worker stopped");
+    assert!(began.elapsed() >= Duration::from_secs(1));
+    assert!(script.processes().iter().all(|process| process.pid != main));
+    await_log(&node, "outlasted its grace");
+    script.await_lines(2);
+}
+
+#[test]
+fn node_cleans_up_after_a_dead_keeper() {
+    let script = Script::new(STUBBORN);
+    let node = allowing(&script, "", "orphan", "temporary");
+    script.await_lines(1);
+    kill_process(keeper(&script), Signal::KILL).unwrap();
+    await_log(&node, "its keeper has ended");
+    script.await_gone();
+}
+
+#[test]
+fn main_process_dies_with_node_and_keeper() {
+    let script = Script::new(STUBBORN);
+    let node = allowing(&script, "", "both", "permanent");
+    let main = first_main(&script);
+    node.signal(Signal::STOP);
+    kill_process(keeper(&script), Signal::KILL).unwrap();
+    node.kill();
+    await_end(&script, main);
+}
+
+#[test]
+fn restarted_node_waits_for_its_old_keeper() {
+    let script = Script::new(STUBBORN);
+    let node = allowing(&script, "", "restarted", "permanent");
+    let (main, old) = (first_main(&script), keeper(&script));
+    kill_process(old, Signal::STOP).unwrap();
+    node.kill();
+    let node = allowing(&script, "", "restarted", "permanent");
+    await_log(&node, "waits until its previous run");
+    assert_eq!(script.log().len(), 1);
+    kill_process(old, Signal::CONT).unwrap();
+    script.await_lines(2);
+    assert!(script.processes().iter().all(|process| process.pid != main));
+}
+
+#[test]
+fn silence_stops_a_program_without_ending_its_child() {
+    let script = Script::new(r#"echo $$ >>"$LOG"; exec sleep 100"#);
+    let node = allowing(&script, "", "silent", "temporary");
+    let main = first_main(&script);
+    node.signal(Signal::STOP);
+    await_end(&script, main);
+    node.signal(Signal::CONT);
+    await_log(&node, "the node stalled or lost its lease");
+    script.await_lines(2);
+}
