@@ -117,9 +117,9 @@ async fn own_name_to_join_is_no_news_in_a_cluster() {
     network.name("first", &["a"]);
     let nodes = [network.node("a", "first").await, network.node("b", "first").await];
     until("they meet", || nodes.iter().all(|node| sees(node, 2))).await;
-    let before = log::about("resolves only to this node").len();
+    assert_eq!(log::about("resolves only to this node").len(), 1, "a was alone at first");
     tokio::time::sleep(Duration::from_secs(300)).await;
-    assert_eq!(log::about("resolves only to this node").len(), before);
+    assert_eq!(log::about("resolves only to this node").len(), 0);
 }
 
 /// Two separate clusters merge once a name resolves to nodes of both.
