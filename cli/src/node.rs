@@ -28,7 +28,7 @@ use crate::watched::Watched;
 const USUAL_HUB: &str = "demo";
 /// How many children of a manifest are started at a time.
 const BATCH: usize = 10_000;
-/// How long to wait for one batch to start before logging its remaining children as failed.
+/// How long to wait for one batch to start before logging its remaining children as late.
 const BATCH_LIMIT: Duration = Duration::from_secs(60);
 /// How long a node that ends waits for the tasks that use its store.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
@@ -228,7 +228,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             return;
         }
     };
-    let (mut started, mut existed, mut failed) = (0, 0, 0);
+    let (mut started, mut existed, mut failed, mut late) = (0, 0, 0, 0);
     for batch in specs.chunks(BATCH) {
         let mut start =
             hub.start_children(batch.iter().cloned()).check_existing(false).wait_for_quorum(true).timeout(BATCH_LIMIT);
@@ -240,8 +240,11 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
             Ok(result) => {
                 started += result.started.len();
                 for failure in result.errors {
-                    if failure.reason == ChildFailure::AlreadyStarted {
+                    if matches!(failure.reason, ChildFailure::AlreadyStarted | ChildFailure::Superseded) {
                         existed += 1;
+                    } else if failure.reason == ChildFailure::Timeout {
+                        late += 1;
+                        tracing::warn!(id = %failure.id, "a start was not confirmed in time: the child stays declared, and may run");
                     } else {
                         failed += 1;
                         tracing::warn!(id = %failure.id, reason = %failure.reason, "a child of the manifest does not run");
@@ -255,7 +258,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
         }
     }
     manifest::fit::warn_of_changes(&hub, &specs);
-    tracing::info!(hub = %hub.id(), started, existed, failed, "the manifest's children were started");
+    tracing::info!(hub = %hub.id(), started, existed, failed, late, "the manifest's children were started");
 }
 
 /// Waits until another member is up and has joined the hub.

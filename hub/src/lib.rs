@@ -14,6 +14,7 @@
 extern crate self as process_hub;
 
 mod blocks;
+mod checkup;
 mod child;
 mod codec;
 mod compat;
@@ -51,6 +52,7 @@ mod view;
 mod wait;
 mod watch;
 
+pub use checkup::{Checkup, HubCheckup};
 pub use child::{Child, ChildError, StartCause, StopCause};
 pub use codec::{CodecError, Encoding, OldArgs};
 #[doc(hidden)]

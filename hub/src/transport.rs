@@ -4,6 +4,8 @@ use std::fmt;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, Ipv6Addr};
+use std::ops::Range;
+use std::time::SystemTime;
 
 use process_hub_core::id::{Addr, NodeId};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -52,6 +54,12 @@ pub trait Transport: Send + Sync + 'static {
     /// peer may reject this node's credentials after [`Transport::connect`] has returned. Default: `None`.
     fn explain(&self, broken: &io::Error) -> Option<String> {
         let _ = broken;
+        None
+    }
+
+    /// When peers accept this node's current certificate, for metrics and `process-hub doctor`. Must not block.
+    /// Default: `None`, for a transport without certificates.
+    fn certificate_validity(&self) -> Option<Range<SystemTime>> {
         None
     }
 }

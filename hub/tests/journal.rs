@@ -7,7 +7,9 @@ use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::Obstacle;
 use process_hub::{Hub, SpecExt};
 
-use crate::support::{Ask, Counter, Network, cluster, cluster_with, config, hub, hub_with, id, log, node, until};
+use crate::support::{
+    Ask, Counter, Network, Slow, cluster, cluster_of, cluster_with, config, hub, hub_with, id, log, node, until,
+};
 
 fn counter(name: &str, start: i64) -> ChildSpec {
     ChildSpec::of::<Counter>(name, start).unwrap()
@@ -183,4 +185,36 @@ async fn quorum_loss_and_recovery_are_logged() {
     until("it is unlocked", || !hub.is_locked()).await;
     until("that is logged", || log::about("the hub is unlocked").iter().any(|line| line.starts_with("INFO"))).await;
     assert!(first.is_alive());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_start_is_not_logged_as_failed() {
+    log::listen();
+    let (_node, hub) = cluster_of::<Slow>(&Network::default(), 1, config()).await.remove(0);
+    let late = ChildSpec::of::<Slow>("tardy", Some(2_000)).unwrap();
+    hub.start_children([late]).timeout(Duration::from_secs(1)).await.unwrap();
+    let lines = log::about("tardy");
+    assert!(matches!(&lines[..], [line] if line.contains("the child stays declared, and may run")), "{lines:#?}");
+    until("it runs", || hub.child(&id("tardy")).pid().is_some()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_lasting_absence_makes_a_child_down() {
+    let (node, hub) = cluster_of::<Slow>(&Network::default(), 1, config()).await.remove(0);
+    let down = async || {
+        let hub = node.checkup().await.unwrap().hubs.remove(0);
+        (hub.down_children, hub.down_child)
+    };
+    let start = |name: String, ms| hub.start_children([ChildSpec::of::<Slow>(&name, Some(ms)).unwrap()]).initiate();
+    // At any moment, ten children are starting.
+    for number in 0..100 {
+        start(format!("quick{number}"), 3_000).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(300)).await;
+        assert_eq!(down().await, (0, None));
+    }
+    start("slow".to_owned(), 60_000).await.unwrap();
+    tokio::time::sleep(Duration::from_secs(25)).await;
+    assert_eq!(down().await, (1, Some(id("slow"))));
+    tokio::time::sleep(Duration::from_secs(50)).await;
+    assert_eq!((down().await, node.checkup().await.unwrap().stalls), ((0, None), 0));
 }

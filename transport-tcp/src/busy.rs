@@ -2,9 +2,10 @@
 //! the rest of a remote call, above all in a virtual machine.
 
 use std::io;
+use std::ops::Range;
 use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 
 use process_hub::{ConnectError, Connection, Transport};
 use process_hub_core::id::Addr;
@@ -51,6 +52,10 @@ impl<T: Transport> Transport for Busy<T> {
 
     fn explain(&self, broken: &io::Error) -> Option<String> {
         self.inner.explain(broken)
+    }
+
+    fn certificate_validity(&self) -> Option<Range<SystemTime>> {
+        self.inner.certificate_validity()
     }
 }
 

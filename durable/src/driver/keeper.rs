@@ -77,6 +77,7 @@ impl Node {
                 }
                 _ => {}
             }
+            self.report_gauges();
             self.sleep(interval).await;
             if !hub.is_alive() {
                 return;
@@ -135,10 +136,17 @@ impl Node {
         survey
     }
 
+    /// For how long the oldest record of any kind has been due.
+    pub(crate) fn overdue(&self) -> Duration {
+        let of = |kind| lock(&self.state.machine).host.gauges(self.now(), kind).1;
+        (0..self.state.kinds.len()).map(of).max().unwrap_or_default()
+    }
+
     fn report_gauges(&self) {
+        let is_store_up = lock(&self.state.health).failure().is_none();
         for kind in 0..self.state.kinds.len() {
             let (awake, overdue) = lock(&self.state.machine).host.gauges(self.now(), kind);
-            self.state.reporter.gauges(kind, awake, overdue);
+            self.state.reporter.gauges(kind, awake, overdue, is_store_up);
         }
     }
 }

@@ -100,8 +100,8 @@ impl Reporter {
         }
     }
 
-    pub(super) fn gauges(&self, kind: usize, awake: usize, overdue: Duration) {
-        self.meters[kind].gauges(awake, overdue);
+    pub(super) fn gauges(&self, kind: usize, awake: usize, overdue: Duration, is_store_up: bool) {
+        self.meters[kind].gauges(awake, overdue, is_store_up);
     }
 }
 
@@ -115,6 +115,7 @@ struct Meters {
     write_time: Histogram,
     awake: Gauge,
     overdue: Gauge,
+    store_up: Gauge,
 }
 
 #[cfg(feature = "metrics")]
@@ -131,6 +132,7 @@ impl Meters {
             write_time: histogram!("process_hub_durable_write_duration_seconds", labels.iter()),
             awake: gauge!("process_hub_durable_awake", labels.iter()),
             overdue: gauge!("process_hub_durable_overdue_seconds", labels.iter()),
+            store_up: gauge!("process_hub_durable_store_up", labels.iter()),
         }
     }
 
@@ -142,7 +144,8 @@ impl Meters {
         self.write_time.record(took);
     }
 
-    fn gauges(&self, awake: usize, overdue: Duration) {
+    fn gauges(&self, awake: usize, overdue: Duration, is_store_up: bool) {
+        self.store_up.set(u8::from(is_store_up));
         self.awake.set(awake as f64);
         self.overdue.set(overdue);
     }
@@ -161,5 +164,5 @@ impl Meters {
 
     fn wrote(&self, _: Duration) {}
 
-    fn gauges(&self, _: usize, _: Duration) {}
+    fn gauges(&self, _: usize, _: Duration, _: bool) {}
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 use std::fmt;
+use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub::{ChildId, Runtime};
@@ -11,7 +12,7 @@ use crate::driver::{Node, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::{Record, RecordInfo};
-use crate::store::{Key, Listing, Loaded, Read, StateStore, Version, Write, Written};
+use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version, Write, Written};
 use crate::wire::{Refusal, Why};
 
 /// The most ids that one request takes from the store.
@@ -57,6 +58,18 @@ impl Durables {
     #[must_use]
     pub fn kinds(&self) -> &[&'static str] {
         self.0.as_ref().map_or(&[], |node| &node.state.names)
+    }
+
+    /// Why this node's last probe of the store has failed. `None` if the store has answered, or the hub has none.
+    #[must_use]
+    pub fn store_failure(&self) -> Option<StoreError> {
+        lock(&self.0.as_ref()?.state.health).failure().cloned()
+    }
+
+    /// For how long the oldest alarm or unsent message of this node's children has been due.
+    #[must_use]
+    pub fn overdue(&self) -> Duration {
+        self.0.as_ref().map_or(Duration::ZERO, Node::overdue)
     }
 
     /// Up to `limit` ids after `after`, in the order of their bytes; at most 10,000. Deleted children are left out.

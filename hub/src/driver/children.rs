@@ -46,6 +46,8 @@ struct Instance {
     /// `ChildDataAlter` hook handler may change the spec.
     kind: u32,
     started: bool,
+    /// The counter of its fencing token.
+    counter: u64,
     /// The handover attempt for which the instance is frozen. Cleared when it serves again.
     frozen: Option<u32>,
     /// Set once the instance was asked to stop.
@@ -166,6 +168,7 @@ impl Children {
             mailbox: mailbox.clone(),
             kind: shared.kinds.position(&spec.kind),
             started: false,
+            counter: token.counter,
             frozen: None,
             ending: None,
         };
@@ -202,10 +205,17 @@ impl Children {
         }
     }
 
+    /// The counter of an instance's token, if it has come up and was not asked to stop.
+    pub(crate) fn token_counter(&self, hub: &HubId, sequence: u64) -> Option<u64> {
+        let instance = self.hubs.get(hub)?.instances.get(&sequence)?;
+        (instance.started && instance.ending.is_none()).then_some(instance.counter)
+    }
+
     /// Sends an instance its new role and fencing token.
     pub(crate) fn set_role(&mut self, hub: &HubId, sequence: u64, role: Role, token: Token) {
         self.close_route(hub, sequence);
         if let Some(instance) = self.instance(hub, sequence) {
+            instance.counter = token.counter;
             instance.mailbox.set_role(role, token);
         }
     }
@@ -235,7 +245,7 @@ impl Children {
     /// Lets a standby or frozen instance handle messages.
     pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
         if let Some(instance) = self.instance(hub, sequence) {
-            instance.frozen = None;
+            (instance.frozen, instance.counter) = (None, token.counter);
             instance.mailbox.serve(token);
         }
     }

@@ -58,6 +58,9 @@ impl Driver {
                 if why == StopReason::Leaving {
                     self.count_unplaced(now, &hub, &id);
                 }
+                if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence)) {
+                    self.journal.stopping(core, &id, why, counter);
+                }
                 self.children.stop(&hub, id, sequence, why, now, deadline);
             }
             Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),

@@ -1,7 +1,7 @@
 //! Reports a node's metrics to the recorder of the `metrics` crate, once a second and on request.
 
 use std::collections::HashMap;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use metrics::{Key, Label, Level, Metadata, Unit, with_recorder};
 use process_hub_core::id::{HubId, NodeId};
@@ -122,6 +122,7 @@ impl Driver {
                 _ => sheet.count(metric, None, total),
             }
         }
+        self.measure_condition(&mut sheet);
         for hub in self.node.hubs() {
             let id = &hub.config().id;
             let mut sheet = meter.sheet(me, Some(id));
@@ -134,8 +135,27 @@ impl Driver {
         self.meter = meter;
     }
 
+    fn measure_condition(&self, sheet: &mut Sheet<'_>) {
+        sheet.show_by("process_hub_build_info", Some(("version", env!("CARGO_PKG_VERSION"))), 1.0);
+        sheet.count("process_hub_stalls_total", None, self.journal.stalls.count);
+        sheet.count("process_hub_stalled_seconds_total", None, self.journal.stalls.total.as_secs());
+        // Comparisons with NaN are false, so a node without a certificate raises no alert.
+        let seconds = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
+        let validity = self.dialler.certificate_validity();
+        let [start, end] = validity.map_or([f64::NAN; 2], |valid| [valid.start, valid.end].map(seconds));
+        sheet.show("process_hub_certificate_expiry_timestamp_seconds", end);
+        sheet.show("process_hub_certificate_lifetime_seconds", end - start);
+    }
+
     fn measure_hub(&self, sheet: &mut Sheet<'_>, hub: &Hub) {
         sheet.show("process_hub_locked", f64::from(u8::from(hub.is_locked())));
+        let shared = self.children.hub(&hub.config().id);
+        let is_ready = shared.is_some_and(|shared| shared.readiness().is_ok());
+        sheet.show("process_hub_ready", f64::from(u8::from(is_ready)));
+        let is_paused = shared.is_some_and(|shared| shared.operator().steering().paused);
+        sheet.show("process_hub_paused", f64::from(u8::from(is_paused)));
+        sheet.show("process_hub_protocol", f64::from(hub.protocol()));
+        sheet.show_count("process_hub_down_children", None, self.journal.down(&hub.config().id).0);
         let margin = hub.margin();
         // Without a quorum there is no margin. Zero would raise an alert, and comparisons with NaN raise none.
         let spare = margin.as_ref().and_then(|margin| i32::try_from(margin.spare()).ok());
@@ -168,6 +188,7 @@ impl Driver {
         sheet.count("process_hub_restarts_total", None, counts.restarted);
         sheet.count("process_hub_locks_total", None, counts.locks);
         sheet.count("process_hub_lost_states_total", None, counts.lost_states);
+        sheet.count("process_hub_duplicates_total", None, counts.duplicates);
         let (into, out) = (Some(("direction", "in")), Some(("direction", "out")));
         sheet.count("process_hub_moves_total", into, counts.came);
         sheet.count("process_hub_moves_total", out, counts.went);
@@ -205,6 +226,13 @@ fn describe() {
             Unit::Seconds,
             "The longest time in which the node did not get to its timers",
         ),
+        ("process_hub_build_info", Unit::Count, "Always 1; the label has the version of ProcessHub"),
+        ("process_hub_certificate_expiry_timestamp_seconds", Unit::Seconds, "When the certificate expires, since 1970"),
+        ("process_hub_certificate_lifetime_seconds", Unit::Seconds, "For how long the certificate is valid in all"),
+        ("process_hub_ready", Unit::Count, "1 while this node is ready in the hub, else 0"),
+        ("process_hub_paused", Unit::Count, "1 while an operator has paused rebalancing, else 0"),
+        ("process_hub_protocol", Unit::Count, "The protocol version that the hub uses"),
+        ("process_hub_down_children", Unit::Count, "Declared children that have run nowhere for about ten seconds"),
         ("process_hub_locked", Unit::Count, "1 while the hub has no quorum on this node, else 0"),
         ("process_hub_quorum_margin", Unit::Count, "How many more nodes may fail before the hub loses its quorum"),
         ("process_hub_quorum_absent_nodes", Unit::Count, "Nodes that count in the quorum's size and are not connected"),
@@ -231,6 +259,9 @@ fn describe() {
         ("process_hub_restarts_total", "Instances that came up after the one before them had ended by itself"),
         ("process_hub_locks_total", "Times that the hub has lost its quorum on this node"),
         ("process_hub_lost_states_total", "States of children with handover that this node has had to drop"),
+        ("process_hub_duplicates_total", "Instances that ended here because their child served on another node too"),
+        ("process_hub_stalls_total", "Times that this node has stood still for a second or more"),
+        ("process_hub_stalled_seconds_total", "The length of all these stalls"),
         ("process_hub_moves_total", "Children that came to this node from others, and went to others"),
         ("process_hub_handover_bytes_total", "States that children here were given, and gave"),
         ("process_hub_save_failures_total", "Attempts to save the hub that failed"),

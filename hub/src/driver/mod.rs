@@ -3,7 +3,9 @@
 
 mod blocked;
 mod cancel;
+mod checkup;
 mod children;
+mod dialler;
 mod effects;
 mod id_map;
 mod inbox;
@@ -33,13 +35,14 @@ use std::time::Duration;
 use process_hub_core::config::{HubOptions, NodeConfig};
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::{Addr, Boot, HubId, RequestId};
+use process_hub_core::id::{Boot, HubId, RequestId};
 use process_hub_core::wire::record::Beginning;
 use process_hub_core::{Node, Time};
 use tokio::sync::{mpsc, oneshot};
 use tracing::Instrument;
 
 use crate::driver::children::Children;
+use crate::driver::dialler::{Dial, Dialler};
 use crate::driver::id_map::IdMap;
 use crate::driver::inbox::{Inbox, Woken};
 use crate::driver::journal::Journal;
@@ -147,22 +150,6 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     runtime.spawn(session::accept(links, listener, stopped).instrument(span.clone()));
     runtime.spawn(driver.run(inbox).instrument(span));
     Ok(shared)
-}
-
-/// Opens links. Hides the runtime and transport types from the driver.
-trait Dial: Send {
-    fn dial(&self, addr: Addr);
-}
-
-struct Dialler<R, T> {
-    links: Arc<session::Links<R, T>>,
-    span: tracing::Span,
-}
-
-impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
-    fn dial(&self, addr: Addr) {
-        self.links.runtime.spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
-    }
 }
 
 /// Makes a boot number from the wall clock, so that it exceeds this node's earlier ones. The high bits are
@@ -301,6 +288,7 @@ impl Driver {
             let wake = if self.restores.is_empty() { wake } else { Some(Time::ZERO) };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, wake).await;
             (self.maintained_at, self.steps) = (self.now(), 0);
+            self.journal.stalls.woke(self.maintained_at, wake);
             match woken {
                 Woken::Inputs => self.take(&mut inbox).await,
                 Woken::Time => {}
@@ -321,6 +309,7 @@ impl Driver {
     fn maintain(&mut self) {
         let now = self.now();
         self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
+        self.journal.stalls.ran(now);
         self.handle_urgent();
         if now.since(self.heard) >= LIVENESS_PERIOD {
             self.heard = now;
@@ -464,6 +453,7 @@ impl Driver {
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
+            Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
             Command::Save { hub, answer } => self.save(now, hub, answer),
             Command::Open { hub, answer } => self.open(now, hub, answer),
             Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),

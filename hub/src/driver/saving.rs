@@ -89,7 +89,6 @@ impl Saver {
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.
-    #[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "for metrics alone"))]
     pub(super) fn saves(&self, hub: &HubId, now: Time) -> Option<Saves> {
         let HubSaveState { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
         let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));

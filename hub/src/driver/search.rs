@@ -17,11 +17,14 @@ const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
 pub(super) struct SearchLog {
     why: Option<NotReady>,
     trouble: Trouble,
+    /// Whether the node has an address to join.
+    pub(super) has_seeds: bool,
 }
 
 impl Driver {
     /// Reports the seeds as unresolved. This must precede the opening of any hub.
     pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
+        self.search_log.has_seeds = !seeds.is_empty();
         for seed in seeds {
             self.handle(self.now(), Input::Search(SearchEvent::LookingUp { seed: seed.clone() }));
         }
@@ -35,7 +38,7 @@ impl Driver {
             return;
         }
         if self.search_log.why != Some(why) {
-            self.search_log = SearchLog { why: Some(why), trouble: Trouble::default() };
+            (self.search_log.why, self.search_log.trouble) = (Some(why), Trouble::default());
         }
         if self.search_log.trouble.happened(now).is_some() {
             let hint = why.search_hint().unwrap_or_default();

@@ -244,10 +244,15 @@ async fn start_static(hub: Hub, children: Vec<ChildSpec>, min_nodes: usize) {
     let started = start.disable_logging(true).await;
     match started {
         Ok(result) => {
-            let failed = |failure: &&Failure| failure.reason != ChildFailure::AlreadyStarted;
-            for failure in result.errors.iter().filter(failed) {
-                let (id, reason) = (&failure.id, &failure.reason);
-                tracing::error!(hub = %hub.id(), %id, reason = reason.to_string(), "a static child does not run");
+            for failure @ Failure { id, reason, .. } in &result.errors {
+                match reason {
+                    // Other nodes declare the same children.
+                    ChildFailure::AlreadyStarted | ChildFailure::Superseded => {}
+                    ChildFailure::Timeout => super::start::log_failure(&hub, failure, false),
+                    _ => {
+                        tracing::error!(hub = %hub.id(), %id, reason = reason.to_string(), "a static child does not run")
+                    }
+                }
             }
         }
         Err(error) => {

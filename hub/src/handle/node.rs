@@ -9,6 +9,7 @@ use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Addr, HubId, Member};
 use process_hub_core::{LastCopies, MemberInfo, Stayed};
 
+use crate::checkup::Checkup;
 use crate::error::{Closed, LeaveError, NodeFailure};
 use crate::handle::{HubBuilder, WatchMembers};
 use crate::shared::{Command, Hub, NodeShared, ask, last_copies};
@@ -157,6 +158,16 @@ impl NodeHandle {
     #[must_use]
     pub fn stats(&self) -> StatsSnapshot {
         self.0.stats.snapshot()
+    }
+
+    /// The node's report on itself, which `process-hub doctor` reads.
+    ///
+    /// # Errors
+    /// When the node was shut down.
+    pub async fn checkup(&self) -> Result<Checkup, Closed> {
+        let (answer, report) = tokio::sync::oneshot::channel();
+        self.0.commands.send(Command::Checkup { answer }).await.map_err(|_| Closed)?;
+        crate::shared::answered(&self.0.commands, report).await
     }
 
     /// Updates this node's values in the recorder of the `metrics` crate, as the node itself does once a second.

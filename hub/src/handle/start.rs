@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{ChildId, NodeId};
-use process_hub_core::request::{OnFailure, StartError as Refusal, StartOptions, StartOutcome, StartResult};
+use process_hub_core::request::{
+    ChildFailure, Failure, OnFailure, StartError as Refusal, StartOptions, StartOutcome, StartResult,
+};
 use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};
@@ -168,6 +170,18 @@ fn outcome(reply: Reply) -> Result<StartResult, StartError> {
     }
 }
 
+/// Logs a start that has not succeeded. Its child may run all the same, unless the batch was rolled back.
+pub(super) fn log_failure(hub: &Hub, failure: &Failure, rollback: bool) {
+    let text = match failure.reason {
+        ChildFailure::Timeout if !rollback => {
+            "a start was not confirmed in time: the child stays declared, and may run"
+        }
+        ChildFailure::Superseded if !rollback => "a concurrent start of the child has won",
+        _ => "a child was not started",
+    };
+    tracing::warn!(hub = %hub.id(), id = %failure.id, reason = failure.reason.to_string(), "{text}");
+}
+
 impl IntoFuture for StartChildren {
     type Output = Result<StartResult, StartError>;
     type IntoFuture = BoxFuture<Self::Output>;
@@ -177,9 +191,7 @@ impl IntoFuture for StartChildren {
             let (hub, silent, durability) = (self.hub.clone(), self.silent, self.durability()?);
             let result = outcome(self.ask().await?)?;
             if !silent {
-                for failure in &result.errors {
-                    tracing::warn!(hub = %hub.id(), id = %failure.id, reason = failure.reason.to_string(), "a child was not started");
-                }
+                result.errors.iter().for_each(|failure| log_failure(&hub, failure, result.rollback));
             }
             durability.wait(&hub).await?;
             Ok(result)

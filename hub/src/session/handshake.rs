@@ -39,6 +39,10 @@ impl Credentials {
         Ok(this)
     }
 
+    pub(crate) fn has_previous_cookie(&self) -> bool {
+        self.previous.is_some()
+    }
+
     /// The configuration for one handshake. `member` must have the node's current boot.
     fn config(&self, member: &Member, channel: Channel) -> Result<HandshakeConfig, ConfigError> {
         let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current)?;

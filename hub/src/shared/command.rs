@@ -29,6 +29,8 @@ pub(crate) enum Command {
     Measure { answer: oneshot::Sender<()> },
     /// List the children that would be lost if this node left.
     LastCopies { answer: oneshot::Sender<Vec<LastCopies>> },
+    /// Report the condition of the node.
+    Checkup { answer: oneshot::Sender<crate::Checkup> },
     /// Shut the node down at once.
     Shutdown,
 }

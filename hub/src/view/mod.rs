@@ -26,7 +26,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub use lookup::{ChildList, ChildLookup};
 pub use page::{RegistryPage, RegistryRow};
 
-const SHARDS: usize = 64;
+pub(crate) const SHARDS: usize = 64;
 
 /// A declared child, and the node that serves it.
 type Selected = (Arc<ChildSpec>, Option<NodeId>);
@@ -337,6 +337,15 @@ impl ReadView {
         });
         children.sort_unstable_by(|(one, _), (other, _)| one.id.cmp(&other.id));
         (children, stale)
+    }
+
+    /// Calls `each` with the name and hash of every declared child in `shards` that runs nowhere.
+    pub(crate) fn each_down(&self, shards: impl Iterator<Item = usize>, mut each: impl FnMut(&ChildId, u64)) {
+        for shard in shards {
+            let shard = self.shards[shard].read().unwrap_or_else(PoisonError::into_inner);
+            let down = shard.iter().filter(|row| row.spec.is_some() && row.live().next().is_none());
+            down.for_each(|row| each(&row.id, self.hash(&row.id)));
+        }
     }
 
     pub(crate) fn dump(&self) -> BTreeMap<ChildId, ChildLookup> {

@@ -1,10 +1,11 @@
 //! Loads the node's certificate, key and trusted authorities from files, which may be replaced while the node runs.
 
+use std::ops::Range;
 #[cfg(unix)]
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use tokio_rustls::rustls::client::Resumption;
 use tokio_rustls::rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -15,7 +16,9 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName,
 use tokio_rustls::rustls::server::danger::ClientCertVerifier;
 use tokio_rustls::rustls::server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier};
 use tokio_rustls::rustls::version::TLS13;
-use tokio_rustls::rustls::{ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme};
+use tokio_rustls::rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, ServerConfig, SignatureScheme,
+};
 
 use super::{ALPN, TlsError};
 
@@ -128,6 +131,23 @@ impl Configs {
         let at = UnixTime::since_unix_epoch(at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default());
         self.dialled.check(own, between, at)?;
         self.dialling.verify_client_cert(own, between, at).map(|_| ())
+    }
+
+    /// When peers would accept this node's certificate, which an intermediate one may limit.
+    pub(super) fn validity(&self) -> Range<SystemTime> {
+        /// The last second of the year 9999, which X.509 cannot exceed.
+        const LATEST: Duration = Duration::from_secs(253_402_300_799);
+        // The verifier names the bound that a time violates. Each certificate of the chain moves it at most once.
+        let bound = |from: Duration| {
+            self.own.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.would_serve(at) {
+                Err(Error::InvalidCertificate(
+                    CertificateError::ExpiredContext { not_after: bound, .. }
+                    | CertificateError::NotValidYetContext { not_before: bound, .. },
+                )) => SystemTime::UNIX_EPOCH + Duration::from_secs(bound.as_secs()),
+                _ => at,
+            })
+        };
+        bound(Duration::ZERO)..bound(LATEST)
     }
 }
 

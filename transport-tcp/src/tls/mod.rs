@@ -4,6 +4,7 @@ mod files;
 mod identity;
 
 use std::io;
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -49,6 +50,7 @@ struct Inner {
 #[derive(Debug)]
 struct Loaded {
     configs: Configs,
+    validity: Range<SystemTime>,
     /// The stamp of the files at the time when `configs` was loaded.
     stamp: Stamp,
     /// The last reload error that was logged, so that it is not logged again.
@@ -57,8 +59,14 @@ struct Loaded {
     warned: Option<SystemTime>,
 }
 
-/// The interval of the background check for changed files.
-const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
+impl Loaded {
+    fn new(configs: Configs, stamp: Stamp) -> Self {
+        Self { validity: configs.validity(), configs, stamp, complaint: String::new(), warned: None }
+    }
+}
+
+/// The interval of the background check for changed files. Metrics show a renewed certificate after it.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long before the certificate expires the warnings start. They repeat every `AGAIN`.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3_600);
 const AGAIN: Duration = Duration::from_secs(24 * 3_600);
@@ -77,7 +85,7 @@ impl Tls {
     }
 
     fn with(files: TlsFiles, identity: Identity, configs: Configs, stamp: Stamp) -> Self {
-        let loaded = Mutex::new(Loaded { configs, stamp, complaint: String::new(), warned: None });
+        let loaded = Mutex::new(Loaded::new(configs, stamp));
         Self(Arc::new(Inner { files, identity, loaded, looking: AtomicBool::new(false) }))
     }
 
@@ -120,11 +128,11 @@ impl Inner {
     fn renew(&self) {
         let stamp = self.files.stamp();
         if self.loaded().stamp != stamp {
-            let read = load(&self.files, &self.identity);
+            let read = load(&self.files, &self.identity).map(|configs| Loaded::new(configs, stamp));
             let mut loaded = self.loaded();
             match read {
-                Ok(configs) => {
-                    *loaded = Loaded { configs, stamp, complaint: String::new(), warned: None };
+                Ok(read) => {
+                    *loaded = read;
                     tracing::info!("the files for TLS were reloaded");
                 }
                 Err(error) => {
@@ -142,26 +150,25 @@ impl Inner {
         self.warn();
     }
 
-    /// Logs a warning, at most once a day, if the certificate has expired or will expire soon.
+    /// Logs a warning when the certificate expires, and once a day after and shortly before that.
     fn warn(&self) {
         let now = SystemTime::now();
         let mut loaded = self.loaded();
-        let is_due = loaded.warned.is_none_or(|warned| now.duration_since(warned).is_ok_and(|since| since > AGAIN));
-        if !is_due {
+        let Range { start, end } = loaded.validity;
+        let is_due = |warned| warned + AGAIN < now || (warned <= end && end < now);
+        if !loaded.warned.is_none_or(is_due) {
             return;
         }
-        let serves = |at| loaded.configs.would_serve(at).is_ok();
-        // A short-lived certificate is always close to expiry, so warn only in its last two check intervals.
-        let is_short_lived = !serves(now - SOON) && serves(now + 2 * CHECK_INTERVAL);
-        let when = match [now, now + SOON].map(serves) {
-            [true, true] => return,
-            [true, false] if is_short_lived => return,
-            [true, false] => "less than two weeks from now no node will take",
-            [false, _] => "no node takes",
+        // A short-lived certificate is always close to expiry, so warn only in its last quarter.
+        let notice = SOON.min(end.duration_since(start).unwrap_or_default() / 4);
+        let when = match end.duration_since(now) {
+            Ok(left) if left >= notice => return,
+            Ok(left) => format!("expires in {} hours", left.as_secs() / 3_600),
+            Err(_) => "has expired, so a link that breaks stays down".to_owned(),
         };
         loaded.warned = Some(now);
         let path = self.files.certificate.display();
-        tracing::warn!("{when} the certificate in {path}: replace it, no restart is needed");
+        tracing::warn!("the certificate in {path} {when}: replace it, no restart is needed");
     }
 }
 
@@ -193,7 +200,7 @@ fn load(files: &TlsFiles, identity: &Identity) -> Result<Configs, TlsError> {
 fn why(error: &Error) -> String {
     use CertificateError::{Expired, ExpiredContext, NotValidYet, NotValidYetContext, UnknownIssuer};
     match error {
-        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the certificate is over".to_owned(),
+        Error::InvalidCertificate(Expired | ExpiredContext { .. }) => "the certificate has expired".to_owned(),
         Error::InvalidCertificate(NotValidYet | NotValidYetContext { .. }) => {
             "the certificate is not valid yet, or a clock is wrong".to_owned()
         }
@@ -262,6 +269,10 @@ impl Transport for Tls {
     fn explain(&self, broken: &io::Error) -> Option<String> {
         let error = broken.get_ref()?.downcast_ref()?;
         matches!(error, Error::AlertReceived(_)).then(|| why(error))
+    }
+
+    fn certificate_validity(&self) -> Option<Range<SystemTime>> {
+        Some(self.0.loaded().validity.clone())
     }
 }
 
@@ -482,6 +493,29 @@ mod tests {
         let inner = Arc::downgrade(&n1.0);
         drop(n1);
         assert!(inner.upgrade().is_none(), "the background check must not keep the transport alive");
+    }
+
+    #[test]
+    fn validity_is_that_of_the_whole_chain() {
+        let year = |year| rcgen::date_time_ymd(year, 1, 1);
+        let span = |from, to| Some(SystemTime::from(year(from))..year(to).into());
+        let root = Authority::new();
+        let dates: Change = |params| {
+            (params.not_before, params.not_after) = (rcgen::date_time_ymd(2001, 1, 1), rcgen::date_time_ymd(3000, 1, 1))
+        };
+        assert_eq!(Tls::new(root.files("n1", dates), identity("n1")).unwrap().certificate_validity(), span(2001, 3000));
+
+        let mut params = CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
+        params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        (params.not_before, params.not_after) = (year(2010), year(2900));
+        let issuer = CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), &root.0).unwrap();
+        let between = Authority(issuer, tempfile::tempdir().unwrap());
+        let files = between.files("n1", dates);
+        let chain = std::fs::read_to_string(&files.certificate).unwrap() + &between.0.pem();
+        std::fs::write(&files.certificate, chain).unwrap();
+        std::fs::write(&files.authority, root.0.pem()).unwrap();
+        assert_eq!(Tls::new(files, identity("n1")).unwrap().certificate_validity(), span(2010, 2900));
     }
 
     /// Rewrites a file until its modification time changes.

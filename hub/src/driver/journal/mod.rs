@@ -1,7 +1,10 @@
 //! Log lines and counters for the events in a node's hubs.
 
+mod down;
+mod duplicates;
 mod failing;
 mod moving;
+mod stalls;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,12 +14,15 @@ use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId};
 use process_hub_core::request::ChildFailure;
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Hub, Node, StateUse, Time};
+use process_hub_core::{ExitReason, Hub, Node, StateUse, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::driver::children::Children;
+use crate::driver::journal::down::Down;
+use crate::driver::journal::duplicates::Duplicates;
 use crate::driver::journal::failing::Failing;
 use crate::driver::journal::moving::Moving;
+use crate::driver::journal::stalls::Stalls;
 use crate::log_backoff::Trouble;
 
 /// How often the journal checks for finished moves and recovered children.
@@ -29,12 +35,15 @@ pub(super) struct Journal {
     /// Peers whose send queue has overflowed.
     slow: BTreeMap<NodeId, Trouble>,
     looked: Time,
+    pub(super) stalls: Stalls,
 }
 
 /// The journal's state for one hub.
 #[derive(Default)]
 struct HubLog {
     failing: Failing,
+    down: Down,
+    duplicates: Duplicates,
     moving: Option<Moving>,
     /// When each instance that is frozen for a handover was frozen, by sequence.
     paused: BTreeMap<u64, Time>,
@@ -65,11 +74,13 @@ pub(super) struct Counts {
     pub(super) locks: u64,
     /// States that this node has dropped.
     pub(super) lost_states: u64,
+    /// Instances that were stopped because their child served on another node too.
+    pub(super) duplicates: u64,
 }
 
 impl Journal {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO }
+        Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
     }
 
     fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
@@ -79,7 +90,7 @@ impl Journal {
     /// Logs and counts a hook event.
     pub(super) fn hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
         let id = &hub.config().id;
-        let me = self.me.clone();
+        let (me, stall) = (self.me.clone(), self.stalls.recent(now));
         let hub_log = self.hub_log(id);
         match event {
             HookEvent::ChildStartFailed { id: child, reason } => {
@@ -112,8 +123,12 @@ impl Journal {
                 let children = hub.local_len();
                 // The same step may have unlocked the hub again.
                 let lock = hub.lock_cause();
-                let why = lock.as_ref().map(|lock| format!(": {lock}; {}", lock.remedy())).unwrap_or_default();
-                let cause = lock.as_ref().map(process_hub_core::Lock::code);
+                // After a stall the core sees only silent peers, and its remedy would send the operator to them.
+                let (cause, why) = match (stall, &lock) {
+                    (Some(stall), _) => (Some("stalled"), format!(": this node has stalled for {} s", seconds(stall))),
+                    (None, Some(lock)) => (Some(lock.code()), format!(": {lock}; {}", lock.remedy())),
+                    (None, None) => (None, String::new()),
+                };
                 tracing::warn!(hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
             }
             // A move that merely failed is reported by the same event, and loses nothing.
@@ -176,6 +191,15 @@ impl Journal {
                 hub_log.counts.bytes_out += state.len() as u64
             }
             _ => {}
+        }
+    }
+
+    /// Counts a running instance that is being stopped, if it is a duplicate. `counter` is that of its token.
+    pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64) {
+        if let Some(other) = duplicates::rival(hub, child, why, counter) {
+            let hub_log = self.hub_log(&hub.config().id);
+            hub_log.counts.duplicates += 1;
+            hub_log.duplicates.ended(child, other);
         }
     }
 
@@ -249,6 +273,10 @@ impl Journal {
             let Some(hub) = node.hub(id) else { continue };
             hub_log.failing.look(now, id);
             hub_log.log_losses(id);
+            hub_log.duplicates.log(id);
+            if let Some(hub) = children.hub(id) {
+                hub_log.down.look(now, &hub.shared().view);
+            }
             if let Some(moving) = hub_log.moving.take_if(|moving| moving.is_over(now, hub)) {
                 let took = moving.log(id);
                 if let Some((took, hub)) = took.zip(children.hub(id)) {
@@ -265,7 +293,11 @@ impl Journal {
         }
     }
 
-    #[cfg(feature = "metrics")]
+    /// How many children of a hub have run nowhere for a while, and one of them.
+    pub(super) fn down(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
+        self.hubs.get(hub).map(|hub_log| hub_log.down.found()).unwrap_or_default()
+    }
+
     pub(super) fn counts(&self, hub: &HubId) -> Counts {
         self.hubs.get(hub).map(|hub_log| hub_log.counts).unwrap_or_default()
     }
@@ -282,6 +314,7 @@ impl HubLog {
 
     fn finish(mut self, hub: &HubId) {
         self.log_losses(hub);
+        self.duplicates.log(hub);
         if let Some(moving) = self.moving {
             let _ = moving.log(hub);
         }

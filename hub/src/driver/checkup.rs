@@ -1,0 +1,39 @@
+//! Collects a node's report on itself.
+
+use std::time::{Duration, SystemTime};
+
+use process_hub_core::{Hub, Time};
+
+use crate::checkup::{Checkup, HubCheckup};
+use crate::driver::Driver;
+
+impl Driver {
+    pub(super) fn checkup(&self, now: Time) -> Checkup {
+        Checkup {
+            clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),
+            certificate: self.dialler.certificate_validity(),
+            joins: self.search_log.has_seeds,
+            has_previous_cookie: self.dialler.has_previous_cookie(),
+            has_data_dir: self.shared.has_store,
+            stalls: self.journal.stalls.count,
+            longest_stall: self.journal.stalls.longest,
+            hubs: self.node.hubs().map(|hub| self.hub_checkup(now, hub)).collect(),
+        }
+    }
+
+    fn hub_checkup(&self, now: Time, hub: &Hub) -> HubCheckup {
+        let id = &hub.config().id;
+        let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.saves(id, now)));
+        let (down_children, down_child) = self.journal.down(id);
+        HubCheckup {
+            id: id.clone(),
+            locks: counts.locks,
+            lost_states: counts.lost_states,
+            duplicates: counts.duplicates,
+            down_children,
+            down_child: down_child.cloned(),
+            unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved),
+            crowded: hub.crowded().map(|crowded| crowded.to_string()),
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! The driver's access to the transport.
+
+use std::ops::Range;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+use process_hub_core::id::Addr;
+use tracing::Instrument;
+
+use crate::runtime::Runtime;
+use crate::session;
+use crate::transport::Transport;
+
+/// Opens links, and describes their credentials. Hides the runtime and transport types from the driver.
+pub(super) trait Dial: Send {
+    fn dial(&self, addr: Addr);
+
+    fn certificate_validity(&self) -> Option<Range<SystemTime>>;
+
+    fn has_previous_cookie(&self) -> bool;
+}
+
+pub(super) struct Dialler<R, T> {
+    pub(super) links: Arc<session::Links<R, T>>,
+    pub(super) span: tracing::Span,
+}
+
+impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
+    fn dial(&self, addr: Addr) {
+        self.links.runtime.spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
+    }
+
+    fn certificate_validity(&self) -> Option<Range<SystemTime>> {
+        self.links.transport.certificate_validity()
+    }
+
+    fn has_previous_cookie(&self) -> bool {
+        self.links.credentials.has_previous_cookie()
+    }
+}

@@ -1,0 +1,47 @@
+//! Recognises and logs children that have served twice. A node can tell only when the two instances meet.
+
+use process_hub_core::config::Redundancy;
+use process_hub_core::id::{ChildId, HubId, NodeId};
+use process_hub_core::{Hub, StopReason};
+
+/// The duplicates that have ended since the last log line.
+#[derive(Debug, Default)]
+pub(super) struct Duplicates {
+    count: u64,
+    /// The last of them, and the node of the instance that stays.
+    last: Option<(ChildId, NodeId)>,
+}
+
+/// The node on which `child` has served beside the local instance that is being stopped. `counter` is that of the
+/// local instance's token.
+pub(super) fn rival(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -> Option<NodeId> {
+    let config = hub.config();
+    let highest = match why {
+        // Replicas serve side by side on purpose.
+        _ if config.redundancy != Redundancy::Singularity => return None,
+        StopReason::Superseded => u64::MAX,
+        // Hot swap ends a duplicate like a copy that has moved, but a successor would have a higher counter. Under
+        // leases a duplicate ends by a lock instead, and counters may begin again.
+        StopReason::Moved if !config.partition.is_leased() => counter,
+        _ => return None,
+    };
+    let others = hub.registry().lookup(child)?.placements;
+    others.into_iter().find(|other| other.token.counter <= highest).map(|other| other.pid.node)
+}
+
+impl Duplicates {
+    pub(super) fn ended(&mut self, child: &ChildId, other: NodeId) {
+        (self.count, self.last) = (self.count + 1, Some((child.clone(), other)));
+    }
+
+    pub(super) fn log(&mut self, hub: &HubId) {
+        let Self { count, last: Some((id, also_on)) } = std::mem::take(self) else { return };
+        tracing::warn!(
+            %hub,
+            children = count,
+            %id,
+            %also_on,
+            "children have run twice, as in a partition or a stall, and their instances here end; a quorum prevents that"
+        );
+    }
+}

@@ -1,0 +1,77 @@
+//! Notices when the node has stood still: its process was stopped or starved, or user code blocked its thread.
+
+use std::time::Duration;
+
+use process_hub_core::Time;
+
+use super::seconds;
+use crate::log_backoff::Trouble;
+
+/// The shortest delay that counts as a stall. It is the default `pause_bound`.
+const STALL: Duration = Duration::from_secs(1);
+/// For how long a stall explains a lock. Peers that have given up on this node need a moment to show it.
+const AFTERMATH: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(in crate::driver) struct Stalls {
+    /// When the driver last ran.
+    ran: Option<Time>,
+    /// The end and the length of the last stall.
+    last: Option<(Time, Duration)>,
+    trouble: Trouble,
+    pub(in crate::driver) count: u64,
+    pub(in crate::driver) total: Duration,
+    pub(in crate::driver) longest: Duration,
+}
+
+impl Stalls {
+    /// Records that the driver runs, after it has worked without a break.
+    pub(in crate::driver) fn ran(&mut self, now: Time) {
+        self.woke(now, Some(Time::ZERO));
+    }
+
+    /// Records that the driver runs, after it meant to sleep until `wake` at the latest.
+    pub(in crate::driver) fn woke(&mut self, now: Time, wake: Option<Time>) {
+        let Some((ran, wake)) = self.ran.replace(now).zip(wake) else { return };
+        let late = now.since(ran.max(wake));
+        if late < STALL {
+            return;
+        }
+        self.last = Some((now, late));
+        (self.count, self.total, self.longest) = (self.count + 1, self.total + late, self.longest.max(late));
+        if let Some(times) = self.trouble.happened(now) {
+            tracing::warn!(
+                seconds = seconds(late),
+                times,
+                "this node has stalled, so others may take it for dead: look for CPU limits, swapping, a paused \
+                 machine or a child that blocks its thread"
+            );
+        }
+    }
+
+    /// The length of a stall that has just ended.
+    pub(super) fn recent(&self, now: Time) -> Option<Duration> {
+        self.last.filter(|(ended, _)| now.since(*ended) <= AFTERMATH).map(|(_, lasted)| lasted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unplanned_delays_are_stalls() {
+        let (mut stalls, at) = (Stalls::default(), Time::from_millis);
+        stalls.woke(at(5_000), Some(at(0)));
+        stalls.woke(at(15_900), Some(at(15_000)));
+        stalls.woke(at(16_000), Some(at(30_000)));
+        stalls.woke(at(40_000), None);
+        assert_eq!((stalls.count, stalls.recent(at(40_000))), (0, None));
+
+        stalls.woke(at(44_000), Some(at(41_000)));
+        stalls.ran(at(44_001));
+        stalls.ran(at(45_001));
+        assert_eq!((stalls.count, stalls.total.as_secs(), stalls.longest.as_secs()), (2, 4, 3));
+        assert_eq!([47_000, 48_000].map(|ms| stalls.recent(at(ms))), [Some(STALL), None]);
+    }
+}
