@@ -16,6 +16,7 @@
 #![forbid(unsafe_code)]
 
 mod body;
+mod checkup;
 mod connections;
 mod departure;
 mod durable;

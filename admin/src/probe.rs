@@ -97,14 +97,17 @@ async fn ready(
         return Err(error);
     }
     let place = if marks.get::<Unauthenticated>().is_some() { String::new() } else { place };
-    let hint = match why {
+    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint(why)))
+}
+
+pub(crate) fn hint(why: NotReady) -> &'static str {
+    match why {
         NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
         NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
         NotReady::Leaving => "ask another node",
         NotReady::OtherStore => "give it the store of the others: the log names both",
         _ => why.search_hint().unwrap_or("ask again soon"),
-    };
-    Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), format!("{place}{why}"), hint))
+    }
 }
 
 fn yes(node: &NodeHandle, marks: &Extensions) -> Response {

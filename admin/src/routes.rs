@@ -48,6 +48,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         router = router.route("/metrics", get(metrics).layer(Extension(render.clone())));
     }
     router
+        .route("/v1/checkup", get(crate::checkup::checkup))
         .route("/v1/members", get(read::members))
         .route("/v1/hubs", get(read::hubs))
         .route("/v1/hubs/{hub}/registry", get(read::registry))
@@ -109,7 +110,7 @@ fn steering() -> Router<NodeHandle> {
 }
 
 async fn no_such_route(uri: Uri) -> ApiError {
-    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /events, /children, /steering, /settings, /plan, /cordon, \
+    let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/checkup, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /events, /children, /steering, /settings, /plan, /cordon, \
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store under \
                 /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";

@@ -65,6 +65,15 @@ impl Failure {
         Self::new(Exit::Unreachable, "unreachable", message)
     }
 
+    pub(crate) fn code(&self) -> &str {
+        &self.code
+    }
+
+    /// The hint, if there is one.
+    pub(crate) fn remedy(&self) -> Option<&str> {
+        self.hint.as_deref()
+    }
+
     /// The description of the problem, without the hint.
     pub(crate) fn message(&self) -> &str {
         &self.message

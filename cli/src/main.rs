@@ -54,6 +54,7 @@ fn main() -> ExitCode {
         Command::Ready(args) => client::ready(&args),
         Command::Members(args) => client::members(&args),
         Command::Hubs(args) => client::hubs(&args),
+        Command::Doctor(args) => client::doctor(&args),
         Command::Ls(args) => client::ls(&args),
         Command::Get(args) => client::get(&args),
         Command::Start(args) => client::start(&args),

@@ -58,6 +58,18 @@ pub(crate) struct ReadyArgs {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct DoctorArgs {
+    /// The admin APIs of further nodes. Only a node itself knows its version, certificate, disk and flags
+    #[arg(value_name = "ADDRESS")]
+    pub(crate) others: Vec<String>,
+    /// Also ask every member that is up, at the host that it advertises and the port of --admin. They get the token
+    #[arg(long)]
+    pub(crate) all: bool,
+    #[command(flatten)]
+    pub(crate) client: ClientArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct LsArgs {
     /// Only children whose metadata has this `tag`
     #[arg(long)]

@@ -14,9 +14,9 @@ use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 use crate::failure::Failure;
 use crate::output;
 pub(crate) use client::{
-    CallArgs, ClientArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs, LabelsArgs,
-    LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs, SettingsArgs,
-    StartArgs, StopArgs, WatchArgs, WeightArgs,
+    CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
+    LabelsArgs, LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs,
+    SettingsArgs, StartArgs, StopArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest};
 pub(crate) use node::{LogFormat, NodeArgs};
@@ -79,6 +79,8 @@ pub(crate) enum Command {
     Members(ClientArgs),
     /// List a node's hubs, with the weight, labels, cordon and drain of each of their nodes
     Hubs(ClientArgs),
+    /// Check a running cluster for faults and risky settings, and show the remedies; fails on errors and warnings
+    Doctor(DoctorArgs),
     /// List the children of a hub, and where they run
     Ls(LsArgs),
     /// Show one child

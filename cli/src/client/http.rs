@@ -98,6 +98,16 @@ impl Client {
         Client { agent: config.build().into(), base, token, idempotency_key: None }
     }
 
+    /// A client of another node, with the same token and authority.
+    pub(crate) fn of_peer(&self, address: &str) -> Outcome<Client> {
+        let target = address::target(address)?;
+        if target.port_is_guessed || target.is_tls != self.base.starts_with("https:") {
+            return Err(Failure::usage(format!("{address} names no port, or another scheme than {}", self.base))
+                .hint("give all nodes as HOST:PORT, or all as https://HOST:PORT"));
+        }
+        Ok(Client { base: target.url, ..self.clone() })
+    }
+
     /// A client that sends this key with its requests.
     pub(crate) fn with_idempotency_key(&self, key: Option<&str>) -> Client {
         Client { idempotency_key: key.map(str::to_owned), ..self.clone() }

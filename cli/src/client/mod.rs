@@ -1,6 +1,7 @@
 //! The commands that call a running node.
 
 mod authority;
+mod doctor;
 mod durable;
 mod durable_export;
 mod follow;
@@ -26,6 +27,7 @@ use crate::args::{CallArgs, ClientArgs, GetArgs, HubArgs, LsArgs, StopArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{complain, is_json, line};
 use crate::{exact, input};
+pub(crate) use doctor::doctor;
 pub(crate) use durable::durable;
 pub(crate) use follow::{events, watch};
 use http::{Client, segment};

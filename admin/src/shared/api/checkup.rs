@@ -1,0 +1,60 @@
+//! The JSON of `GET /v1/checkup`. A missing field takes its default, so that `doctor` can read other releases.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+/// A node's report on itself. Times are milliseconds since 1970, and counts begin with the node's start.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CheckupRow {
+    pub version: String,
+    /// The highest protocol version of the release, whatever `--max-protocol` allows.
+    pub protocol: u16,
+    pub clock_ms: u64,
+    pub listen: String,
+    /// The address of each member that is up.
+    pub addresses: BTreeMap<String, String>,
+    pub certificate: Option<CertificateRow>,
+    /// Whether the node has an address to join.
+    pub joins: bool,
+    pub previous_cookie: bool,
+    pub data_dir: bool,
+    pub stalls: u64,
+    pub longest_stall_ms: u64,
+    pub timeout_factor: u64,
+    pub blocked_children: u64,
+    pub hubs: BTreeMap<String, HubCheckupRow>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct CertificateRow {
+    pub from_ms: u64,
+    pub until_ms: u64,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HubCheckupRow {
+    pub not_ready: Option<NotReadyRow>,
+    pub first_start: bool,
+    pub locks: u64,
+    pub lost_states: u64,
+    pub duplicates: u64,
+    pub down_children: usize,
+    /// One of the children that are down.
+    pub down_child: Option<String>,
+    pub unsaved_ms: u64,
+    /// The warning of a hub that remembers many nodes.
+    pub crowded: Option<String>,
+    pub store_failure: Option<String>,
+    /// For how long the oldest alarm of a durable child has been due.
+    pub overdue_ms: u64,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub struct NotReadyRow {
+    pub code: String,
+    pub message: String,
+    pub hint: String,
+}

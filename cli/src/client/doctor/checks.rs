@@ -1,0 +1,215 @@
+//! The checks of the cluster and its nodes, as a pure function of their answers.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+use process_hub_admin::shared::is_loopback;
+use process_hub_core::MemberState;
+
+use super::findings::Level::{Error, Note, Warning};
+use super::findings::{About, Finding, Findings, list};
+use super::{Node, hub_checks};
+use crate::api::checkup::{CertificateRow, CheckupRow};
+use crate::failure::Failure;
+
+const HOUR_MS: u64 = 3_600_000;
+/// A certificate needs renewal in its last two weeks, or in the last quarter of a shorter validity.
+const NOTICE_MS: u64 = 14 * 24 * HOUR_MS;
+/// Clocks that differ by more are not synchronized at all.
+const SKEW_MS: i128 = 5_000;
+/// A node that is late now and then doubles its timeouts for a second.
+const CALM_FACTOR: u64 = 2;
+
+/// Checks the nodes that have answered. `failures` has the addresses that have not.
+pub(super) fn check(nodes: &[Node], failures: &[(String, Failure)]) -> Vec<Finding> {
+    let mut findings = Findings::default();
+    let cluster = &mut findings.about(None, None);
+    for (address, failure) in failures {
+        let remedy = failure.remedy().unwrap_or("name the node's admin API: process-hub doctor HOST:PORT");
+        cluster.add(Error, "no_answer", format!("{address} was not checked: {}", failure.message()), remedy);
+    }
+    coverage(nodes, cluster);
+    identities(nodes, cluster);
+    versions(nodes, cluster);
+    clocks(nodes, cluster);
+    for node in nodes {
+        let name = Some(node.health.node.as_str());
+        let about = &mut findings.about(None, name);
+        members(node, about);
+        match &node.checkup {
+            Some(checkup) => {
+                security(checkup, about);
+                process(node, checkup, about);
+            }
+            None => about.add(
+                Note,
+                "old_release",
+                "the release does not report its certificate, disk and flags",
+                "upgrade the node, and check again",
+            ),
+        }
+        for hub in &node.hubs {
+            hub_checks::check(nodes, node, hub, &mut findings.about(Some(&hub.row.name), name));
+        }
+    }
+    findings.sorted()
+}
+
+fn coverage(nodes: &[Node], about: &mut About<'_>) {
+    let up = nodes.iter().flat_map(|node| &node.members).filter(|member| member.state == MemberState::Up);
+    let unchecked: BTreeSet<&String> =
+        up.map(|member| &member.name).filter(|name| nodes.iter().all(|node| node.health.node != **name)).collect();
+    if !unchecked.is_empty() {
+        about.add(
+            Note,
+            "unchecked",
+            format!("the versions, certificates, disks and flags of {} were not checked", list(unchecked)),
+            "name their admin APIs: process-hub doctor ADDRESS...; or add --all if they have the same port",
+        );
+    }
+}
+
+/// The names of the nodes, by a property of theirs.
+fn grouped<'a>(nodes: &'a [Node], by: impl Fn(&'a Node) -> Option<&'a str>) -> BTreeMap<&'a str, Vec<&'a str>> {
+    let mut groups = BTreeMap::<_, Vec<_>>::new();
+    for (key, node) in nodes.iter().filter_map(|node| Some((by(node)?, node))) {
+        groups.entry(key).or_default().push(node.health.node.as_str());
+    }
+    groups
+}
+
+fn describe(groups: &BTreeMap<&str, Vec<&str>>) -> String {
+    Vec::from_iter(groups.iter().map(|(key, names)| format!("{key} on {}", list(names)))).join("; ")
+}
+
+fn identities(nodes: &[Node], about: &mut About<'_>) {
+    let clusters = grouped(nodes, |node| Some(&node.health.cluster));
+    if clusters.len() > 1 {
+        let message = format!("the nodes have different cluster names: {}", describe(&clusters));
+        about.add(Error, "other_cluster", message, "give all the same --cluster, or check each cluster by itself");
+    }
+    for (name, all) in grouped(nodes, |node| Some(&node.health.node)).into_iter().filter(|(_, all)| all.len() > 1) {
+        about.add(
+            Error,
+            "same_name",
+            format!("{} processes have the name {name}", all.len()),
+            "give each its own --name",
+        );
+    }
+}
+
+fn versions(nodes: &[Node], about: &mut About<'_>) {
+    let versions = grouped(nodes, |node| Some(node.checkup.as_ref().map_or("an older release", |it| &it.version)));
+    if versions.len() > 1 {
+        let message = format!("the nodes run different versions: {}", describe(&versions));
+        about.add(Warning, "mixed_versions", message, "finish the upgrade, or go back, node by node");
+    }
+    let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
+    let members = nodes.iter().flat_map(|node| &node.members);
+    let older: BTreeSet<&String> =
+        members.filter(|member| member.protocol.is_some_and(|it| it < highest)).map(|member| &member.name).collect();
+    if !older.is_empty() {
+        about.add(
+            Note,
+            "old_protocol",
+            format!("the features of protocol {highest} are off, for the sake of {}", list(older)),
+            "once you rule out going back, upgrade them and drop --max-protocol",
+        );
+    }
+}
+
+fn clocks(nodes: &[Node], about: &mut About<'_>) {
+    let bounds = || nodes.iter().filter_map(|node| Some((node.ahead_ms?, &node.health.node)));
+    let ahead = bounds().map(|([least, _], name)| (least, name)).max();
+    let behind = bounds().map(|([_, most], name)| (most, name)).min();
+    if let Some(((least, ahead), (most, behind))) = ahead.zip(behind)
+        && least - most > SKEW_MS
+    {
+        about.add(
+            Warning,
+            "clocks_differ",
+            format!("the clock of {ahead} is {} s ahead of that of {behind}", (least - most) / 1_000),
+            "synchronize the clocks: alarms and certificates depend on them",
+        );
+    }
+}
+
+fn members(node: &Node, about: &mut About<'_>) {
+    let with = |state| list(node.members.iter().filter(|member| member.state == state).map(|member| &member.name));
+    let (down, suspect) = (with(MemberState::Down), with(MemberState::Suspect));
+    if !down.is_empty() {
+        let remedy = "restart or reconnect them; remove one that is gone for good with `process-hub forget NAME`";
+        about.add(Error, "node_down", format!("nodes are down: {down}"), remedy);
+    }
+    if !suspect.is_empty() {
+        let remedy = "look for stalls in their logs; if nodes must stall, raise `suspicion`";
+        about.add(Warning, "node_suspect", format!("nodes do not answer probes: {suspect}"), remedy);
+    }
+}
+
+fn security(checkup: &CheckupRow, about: &mut About<'_>) {
+    const RENEW: &str =
+        "write a new one into the node's --tls directory (`process-hub certificate`); no restart is needed";
+    match checkup.certificate {
+        Some(CertificateRow { from_ms, until_ms }) => match until_ms.checked_sub(checkup.clock_ms) {
+            None => {
+                let message = "the certificate has expired, so a link that breaks stays down";
+                about.add(Error, "certificate_expired", message, RENEW);
+            }
+            Some(left) if left < NOTICE_MS.min(until_ms.saturating_sub(from_ms) / 4) => {
+                let message = format!("the certificate expires in {} hours", left / HOUR_MS);
+                about.add(Warning, "certificate_expiring", message, RENEW);
+            }
+            Some(_) => {}
+        },
+        None if checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen)) => about.add(
+            Note,
+            "plaintext",
+            "links have no TLS, so others on the network can read and change them",
+            "give all nodes --tls, unless the network itself is encrypted",
+        ),
+        None => {}
+    }
+    if checkup.previous_cookie {
+        about.add(
+            Warning,
+            "previous_cookie",
+            "the previous cookie still admits nodes",
+            "once all nodes have the new one, remove the second line of the cookie file, and restart node by node",
+        );
+    }
+}
+
+fn process(node: &Node, checkup: &CheckupRow, about: &mut About<'_>) {
+    if !checkup.joins && node.members.iter().any(|member| member.name != node.health.node) {
+        about.add(
+            Warning,
+            "no_join",
+            "the node has no address to join: after a restart it may begin a cluster of its own",
+            "give it --join with the addresses of other nodes",
+        );
+    }
+    if checkup.timeout_factor > CALM_FACTOR {
+        let message = format!("the node is so busy that it notices failures {} times later", checkup.timeout_factor);
+        about.add(Warning, "overloaded", message, "give it more processor time, or fewer children");
+    }
+    if checkup.stalls > 0 {
+        about.add(
+            Note,
+            "stalls",
+            format!(
+                "stalls since the node started: {}, the longest of {} ms",
+                checkup.stalls, checkup.longest_stall_ms
+            ),
+            "look for CPU limits, swapping and paused machines; under a quorum, keep `pause_bound` above the longest",
+        );
+    }
+    if checkup.blocked_children > 0 {
+        about.add(
+            Warning,
+            "blocked_children",
+            format!("instances that blocked their thread beyond `stop_timeout`: {}", checkup.blocked_children),
+            "the log names them: move their blocking work to a thread of its own",
+        );
+    }
+}

@@ -1,0 +1,79 @@
+//! The results of the checks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::Serialize;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Level {
+    /// Something is broken now.
+    Error,
+    /// The next fault or restart may do harm.
+    Warning,
+    /// A choice with a cost, or a past event. It does not fail the command.
+    Note,
+}
+
+#[derive(Debug, PartialEq, Eq, Serialize)]
+pub(super) struct Finding {
+    pub(super) level: Level,
+    /// The name of the check, for programs.
+    pub(super) check: &'static str,
+    pub(super) hub: Option<String>,
+    /// The nodes that report it.
+    pub(super) nodes: BTreeSet<String>,
+    pub(super) message: String,
+    pub(super) remedy: String,
+}
+
+/// The level, the check, the hub, the message and the remedy.
+type Key = (Level, &'static str, Option<String>, String, String);
+
+/// Collects findings, and merges those that several nodes report alike.
+#[derive(Default)]
+pub(super) struct Findings(BTreeMap<Key, BTreeSet<String>>);
+
+/// Adds findings about one hub or node.
+pub(super) struct About<'a> {
+    findings: &'a mut Findings,
+    hub: Option<&'a str>,
+    node: Option<&'a str>,
+}
+
+impl Findings {
+    pub(super) fn about<'a>(&'a mut self, hub: Option<&'a str>, node: Option<&'a str>) -> About<'a> {
+        About { findings: self, hub, node }
+    }
+
+    /// The findings, the gravest first.
+    pub(super) fn sorted(self) -> Vec<Finding> {
+        let finding =
+            |((level, check, hub, message, remedy), nodes)| Finding { level, check, hub, nodes, message, remedy };
+        self.0.into_iter().map(finding).collect()
+    }
+}
+
+impl About<'_> {
+    pub(super) fn add(
+        &mut self,
+        level: Level,
+        check: &'static str,
+        message: impl Into<String>,
+        remedy: impl Into<String>,
+    ) {
+        let key = (level, check, self.hub.map(str::to_owned), message.into(), remedy.into());
+        self.findings.0.entry(key).or_default().extend(self.node.map(str::to_owned));
+    }
+}
+
+/// The first few names, for a message.
+pub(super) fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
+    const MOST: usize = 8;
+    let mut names = names.into_iter();
+    let first = Vec::from_iter(names.by_ref().take(MOST).map(|name| name.as_ref().to_owned())).join(", ");
+    match names.count() {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}

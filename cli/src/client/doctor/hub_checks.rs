@@ -1,0 +1,215 @@
+//! The checks of one hub, as one node sees it.
+
+use process_hub_core::config::{Migration, Partition};
+
+use super::findings::Level::{Error, Note, Warning};
+use super::findings::{About, list};
+use super::{Hub, Node};
+use crate::api::HubRow;
+use crate::api::checkup::HubCheckupRow;
+use crate::api::steering::{NodeRow, SettingsRow, SteeringRow};
+use crate::client::table::differences;
+
+/// A save takes a second or two, even with a million children.
+const UNSAVED_MS: u64 = 10_000;
+/// With S3, an alarm whose node has died can be a minute late.
+const OVERDUE_MS: u64 = 120_000;
+
+pub(super) fn check(all: &[Node], node: &Node, hub: &Hub, about: &mut About<'_>) {
+    let Hub { row, settings, steering } = hub;
+    let effective = |name| settings.as_ref()?.effective.get(name);
+    // A custom strategy does not parse, and is not judged.
+    let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
+    view(all, row, about);
+    quorum(row, about);
+    if let Some(partition) = &partition {
+        partition_strategy(partition, row.nodes.len(), about);
+    }
+    if effective("migration").and_then(|text| text.parse::<Migration>().ok()).is_some_and(|it| !it.hands_over())
+        && effective("redundancy").is_some_and(|it| it == "singularity")
+        && row.nodes.len() > 1
+    {
+        let message = "ordinary children lose their state whenever they move, as in each rolling restart";
+        about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");
+    }
+    settings.iter().for_each(|settings| shared_settings(settings, about));
+    steering.iter().for_each(|steering| operators(steering, about));
+    let Some((checkup, own)) = node.checkup.as_ref().and_then(|it| Some((it, it.hubs.get(&row.name)?))) else { return };
+    if own.first_start && row.nodes.len() > 1 {
+        about.add(
+            Warning,
+            "first_start",
+            "the node has `first_start`: if it restarts while cut off, it may serve beside the others",
+            "remove it from the node's flags or file before the next restart",
+        );
+    }
+    if !checkup.data_dir {
+        let (level, message) = match partition {
+            Some(partition) if partition.is_leased() => {
+                (Warning, "no data directory: if most nodes restart together, the hub stays locked until all are back")
+            }
+            _ => (Note, "no data directory: if all nodes stop, the children and operators' decisions are lost"),
+        };
+        about.add(level, "no_data_dir", message, "give each node a --data-dir");
+    }
+    condition(own, about);
+    history(own, about);
+}
+
+fn view(all: &[Node], row: &HubRow, about: &mut About<'_>) {
+    let in_hub = all.iter().filter(|node| node.hubs.iter().any(|hub| hub.row.name == row.name));
+    let names = in_hub.map(|node| &node.health.node);
+    let unseen = list(names.filter(|name| !row.nodes.contains(name) && !row.other_settings.contains_key(*name)));
+    if !unseen.is_empty() {
+        about.add(
+            Error,
+            "split",
+            format!("nodes run, but are not in this view of the hub: {unseen}"),
+            "unless they have just started, check the network, --join and --advertise, and read their logs",
+        );
+    }
+    for (other, differs) in &row.other_settings {
+        let message = format!("{other} does not share the hub: {}", differences(differs));
+        about.add(Error, "other_settings", message, "restart it with the strategies and the release of the others");
+    }
+}
+
+fn quorum(row: &HubRow, about: &mut About<'_>) {
+    if row.locked {
+        let (message, remedy) = match &row.lock {
+            Some(lock) => (lock.message.as_str(), lock.hint.as_str()),
+            None => ("it lacks its quorum", "start or reconnect the other nodes"),
+        };
+        return about.add(Error, "locked", format!("the hub is locked: {message}"), remedy);
+    }
+    let Some(quorum) = &row.quorum else { return };
+    if quorum.margin < 1 {
+        let message = format!("the next failure locks the hub: it needs {} nodes, and has no more", quorum.needed);
+        about.add(Warning, "no_margin", message, "bring absent nodes back, or add nodes, before you restart any");
+    }
+    if !quorum.absent.is_empty() {
+        about.add(
+            Warning,
+            "absent_nodes",
+            format!("the quorum's size includes absent nodes: {}", list(&quorum.absent)),
+            "start them, or remove those that are gone for good with `process-hub forget NAME`",
+        );
+    }
+}
+
+fn partition_strategy(partition: &Partition, nodes: usize, about: &mut About<'_>) {
+    let majority = format!("give all nodes --partition majority:{}, and restart them node by node", nodes.max(3));
+    let admits_two = |quorum: u32| u64::from(quorum) * 2 <= nodes as u64;
+    match *partition {
+        Partition::Divergence if nodes > 1 => {
+            let message = "in a partition or a long stall, children run twice";
+            about.add(Note, "no_quorum", message, format!("if they must not: {majority}"));
+        }
+        Partition::DynamicQuorum { quorum_size: ..=50, .. } => {
+            about.add(Warning, "weak_quorum", "both halves of a split cluster keep this dynamic quorum", majority);
+        }
+        Partition::DynamicQuorum { .. } => {
+            let message = "a dynamic quorum takes a slow loss for a smaller cluster, so children can run twice";
+            about.add(Note, "weak_quorum", message, format!("if they must not: {majority}"));
+        }
+        Partition::StaticQuorum { quorum_size, .. } if admits_two(quorum_size) => {
+            about.add(Warning, "weak_quorum", format!("{nodes} nodes can form two quorums of {quorum_size}"), majority);
+        }
+        Partition::StaticQuorum { quorum_size, startup_confirm: false } => about.add(
+            Warning,
+            "weak_quorum",
+            "a node that starts while cut off serves without a quorum",
+            format!("give all nodes --partition static:{quorum_size}:startup-confirm"),
+        ),
+        Partition::MajorityQuorum { initial_cluster_size: size, .. } if admits_two(size / 2 + 1) => {
+            let message = format!("the majority is set for a size of {size}: nodes that start apart can form two");
+            about.add(Warning, "weak_quorum", message, majority);
+        }
+        _ => {}
+    }
+}
+
+fn shared_settings(settings: &SettingsRow, about: &mut About<'_>) {
+    for (node, wishes) in &settings.waiting {
+        let wishes = list(wishes.iter().map(|(name, value)| format!("{name}={value}")));
+        about.add(
+            Warning,
+            "settings_wait",
+            format!("{node} is configured with {wishes}, which is not in effect"),
+            "configure all nodes alike; `process-hub settings` on that node shows why the change waits",
+        );
+    }
+    if !settings.overridden.is_empty() {
+        let (names, nodes) = (list(&settings.ordered), list(settings.overridden.keys()));
+        about.add(
+            Warning,
+            "settings_overridden",
+            format!("an order for {names} overrides the flags of {nodes}, which apply again if it is lost"),
+            "put the ordered values into the flags, or withdraw the order with `process-hub settings --unset NAME`",
+        );
+    }
+}
+
+fn operators(steering: &SteeringRow, about: &mut About<'_>) {
+    if steering.paused {
+        about.add(Warning, "paused", "rebalancing is paused", "process-hub resume");
+    }
+    let with = |is: fn(&NodeRow) -> bool| list(steering.nodes.iter().filter(|(_, row)| is(row)).map(|(name, _)| name));
+    for (check, nodes, undo) in
+        [("cordoned", with(|row| row.cordoned), "uncordon"), ("drained", with(|row| row.draining), "undrain")]
+    {
+        if !nodes.is_empty() {
+            let remedy = format!("after the maintenance, on each: process-hub {undo} NAME");
+            about.add(Warning, check, format!("nodes are {check}, and take no new children: {nodes}"), remedy);
+        }
+    }
+}
+
+fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
+    // Locks and other settings have checks of their own.
+    if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
+        let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
+        about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
+    }
+    if own.down_children > 0 {
+        let id = own.down_child.as_deref().unwrap_or_default();
+        about.add(
+            Error,
+            "children_down",
+            format!("children that run nowhere: {}, such as {id}", own.down_children),
+            "`process-hub ls --not-running` lists them, and `process-hub explain ID` shows the obstacle",
+        );
+    }
+    if own.unsaved_ms > UNSAVED_MS {
+        let message = format!("changes have not been saved for {} s", own.unsaved_ms / 1_000);
+        about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
+    }
+    if let Some(failure) = &own.store_failure {
+        about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
+    }
+    if own.overdue_ms > OVERDUE_MS {
+        let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
+        about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");
+    }
+    if let Some(crowded) = &own.crowded {
+        let (message, remedy) = crowded.split_once(": ").unwrap_or((crowded, "`forget` the nodes that are gone"));
+        about.add(Warning, "many_names", format!("the hub remembers many nodes: {message}"), remedy);
+    }
+}
+
+fn history(own: &HubCheckupRow, about: &mut About<'_>) {
+    for (check, count, text, remedy) in [
+        ("past_locks", own.locks, "losses of the quorum", "the log lines `the hub is locked` name the causes"),
+        (
+            "lost_states",
+            own.lost_states,
+            "lost states",
+            "the log lines `children have lost their states` name the causes",
+        ),
+        ("duplicates", own.duplicates, "children that ran twice", "check their effects; a quorum prevents that"),
+    ] {
+        if count > 0 {
+            about.add(Note, check, format!("{text} since the node started: {count}"), remedy);
+        }
+    }
+}

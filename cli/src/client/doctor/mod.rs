@@ -1,0 +1,150 @@
+//! `process-hub doctor`: asks the nodes of a cluster, and prints what [`checks`] finds. It changes nothing.
+
+mod checks;
+mod findings;
+mod hub_checks;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::ToSocketAddrs;
+use std::thread;
+use std::time::{SystemTime, UNIX_EPOCH};
+
+use serde_json::json;
+use ureq::http::Uri;
+
+use super::http::{Client, segment};
+use super::print_json;
+use crate::api::checkup::CheckupRow;
+use crate::api::steering::{SettingsRow, SteeringRow};
+use crate::api::{Health, HubRow, MemberRow};
+use crate::args::DoctorArgs;
+use crate::failure::{Failure, Outcome};
+use crate::output::line;
+use findings::{Finding, Level, list};
+
+/// How many nodes are asked at once.
+const AT_ONCE: usize = 32;
+
+/// The answers of one node.
+#[derive(Debug)]
+struct Node {
+    health: Health,
+    members: Vec<MemberRow>,
+    hubs: Vec<Hub>,
+    /// `None` for a release without that route.
+    checkup: Option<CheckupRow>,
+    /// The least and the most by which its clock can be ahead of this machine's, in milliseconds.
+    ahead_ms: Option<[i128; 2]>,
+}
+
+/// One hub, as one node sees it. Older releases lack the optional parts.
+#[derive(Debug)]
+struct Hub {
+    row: HubRow,
+    settings: Option<SettingsRow>,
+    steering: Option<SteeringRow>,
+}
+
+pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
+    let first = Client::from_args(&args.client)?;
+    let others = args.others.iter().map(|address| first.of_peer(address));
+    let named = std::iter::once(Ok(first.clone())).chain(others).collect::<Outcome<Vec<_>>>()?;
+    let (mut nodes, mut failures) = (Vec::new(), Vec::new());
+    ask_all(&named, &mut nodes, &mut failures);
+    if nodes.is_empty() {
+        return Err(failures.swap_remove(0).1);
+    }
+    if args.all {
+        ask_all(&members(&first, &nodes, &mut failures), &mut nodes, &mut failures);
+    }
+    nodes.sort_by(|a, b| (&a.health.node, &a.health.boot).cmp(&(&b.health.node, &b.health.boot)));
+    nodes.dedup_by(|a, b| (&a.health.node, &a.health.boot) == (&b.health.node, &b.health.boot));
+    let asked: Vec<&str> = nodes.iter().map(|node| node.health.node.as_str()).collect();
+    report(&asked, &checks::check(&nodes, &failures), args.client.json)
+}
+
+fn ask_all(clients: &[Client], nodes: &mut Vec<Node>, failures: &mut Vec<(String, Failure)>) {
+    for clients in clients.chunks(AT_ONCE) {
+        thread::scope(|scope| {
+            let asked: Vec<_> = clients.iter().map(|client| (client, scope.spawn(|| ask(client)))).collect();
+            for (client, answer) in asked {
+                match answer.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic)) {
+                    Ok(node) => nodes.push(node),
+                    Err(failure) => failures.push((client.base().to_owned(), failure)),
+                }
+            }
+        });
+    }
+}
+
+fn ask(client: &Client) -> Outcome<Node> {
+    let health = client.health()?;
+    let now_ms = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis().cast_signed();
+    let (before, checkup, after) = (now_ms(), if_served::<CheckupRow>(client.get("/v1/checkup"))?, now_ms());
+    let ahead_ms = checkup.as_ref().map(|checkup| [after, before].map(|here| i128::from(checkup.clock_ms) - here));
+    let hub = |row: HubRow| {
+        let path = format!("/v1/hubs/{}", segment(&row.name));
+        let settings = if_served(client.get(&format!("{path}/settings")))?;
+        Ok(Hub { row, settings, steering: if_served(client.get(&format!("{path}/steering")))? })
+    };
+    let hubs = client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().map(hub).collect::<Outcome<_>>()?;
+    Ok(Node { health, members: client.get("/v1/members")?, hubs, checkup, ahead_ms })
+}
+
+/// Turns the answer of a release that lacks the route into `None`.
+fn if_served<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
+    match answer {
+        Err(failure) if failure.code() == "unknown_route" => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+/// Clients of the members that are up and have not answered yet. Members do not announce their admin addresses, so
+/// this assumes that all use the scheme and port of `first`.
+fn members(first: &Client, nodes: &[Node], failures: &mut Vec<(String, Failure)>) -> Vec<Client> {
+    let known = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.addresses);
+    let wanted: BTreeMap<_, _> =
+        known.filter(|(name, _)| nodes.iter().all(|node| node.health.node != **name)).collect();
+    let uri = first.base().parse::<Uri>().unwrap_or_default();
+    let is_tls = uri.scheme_str() == Some("https");
+    let port = uri.port_u16().unwrap_or(if is_tls { 443 } else { 80 });
+    let client = |address: &str| {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        if is_tls {
+            return first.of_peer(&format!("https://{host}:{port}"));
+        }
+        // A node accepts a host name only with `--admin-host`, but any IP address.
+        let found = format!("{host}:{port}").to_socket_addrs().ok().and_then(|mut found| found.next());
+        let found = found.ok_or_else(|| Failure::unreachable(format!("the host {host} cannot be looked up")))?;
+        first.of_peer(&found.to_string())
+    };
+    let mut clients = Vec::new();
+    for address in wanted.into_values() {
+        match client(address) {
+            Ok(client) => clients.push(client),
+            Err(failure) => failures.push((address.clone(), failure)),
+        }
+    }
+    clients
+}
+
+fn report(asked: &[&str], findings: &[Finding], is_json: bool) -> Outcome {
+    let [errors, warnings, notes] = [Level::Error, Level::Warning, Level::Note]
+        .map(|level| findings.iter().filter(|finding| finding.level == level).count());
+    let is_well = errors + warnings == 0;
+    if is_json {
+        print_json(&json!({ "status": if is_well { "ok" } else { "error" }, "nodes": asked, "findings": findings }))?;
+    } else {
+        for Finding { level, check, hub, nodes, message, remedy } in findings {
+            let hub = hub.iter().map(|hub| format!("hub {hub}"));
+            let place: Vec<String> = hub.chain((!nodes.is_empty()).then(|| list(nodes))).collect();
+            let place = if place.is_empty() { String::new() } else { format!(" ({})", place.join("; ")) };
+            line(format_args!("{} {check}{place}: {message}", super::table::word(level)));
+            line(format_args!("  remedy: {remedy}"));
+        }
+        line(format_args!("checked {}; errors: {errors}, warnings: {warnings}, notes: {notes}", list(asked)));
+    }
+    if is_well { Ok(()) } else { Err(Failure::failed("the cluster needs attention")) }
+}

@@ -1,0 +1,178 @@
+//! Each row changes the answers of a healthy cluster, and names the findings.
+
+use serde_json::{Value, from_value, json};
+
+use super::checks::check;
+use super::findings::{Finding, list};
+use super::{Hub, Node};
+use crate::client::table::word;
+use crate::failure::Failure;
+
+const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const DAY: u64 = 86_400_000;
+
+fn healthy(name: &str) -> Value {
+    let steered = json!({"weight": 1, "labels": [], "cordoned": false, "draining": false});
+    json!({
+        "health": {"status": "ok", "node": name, "boot": "1", "cluster": "c", "hubs": ["h"]},
+        "members": NAMES.map(|name| json!({"name": name, "boot": "1", "state": "up", "protocol": 4})),
+        "ahead": [-5, 5],
+        "checkup": {
+            "version": "1.0.0", "protocol": 4, "clock_ms": 1_000 * DAY, "listen": "10.0.0.1:7401", "joins": true,
+            "certificate": {"from_ms": 900 * DAY, "until_ms": 1_265 * DAY}, "data_dir": true, "hubs": {"h": {}},
+        },
+        "hub": {
+            "name": "h", "nodes": NAMES, "children": 0, "running": {},
+            "quorum": {"needed": 2, "margin": 1, "counting": NAMES, "leaving": [], "waiting": [], "absent": []},
+        },
+        "settings": {
+            "effective": {"partition": "majority:3", "migration": "hot:handover", "redundancy": "singularity"},
+            "waiting": {}, "behind": [],
+        },
+        "steering": {"paused": false, "concurrent_moves": 1, "nodes": {"n1": steered, "n2": steered, "n3": steered}},
+    })
+}
+
+/// The node `name`, with the values at some paths replaced.
+fn node(name: &str, changes: &Value) -> Node {
+    let mut all = healthy(name);
+    for (path, value) in changes.as_object().unwrap() {
+        let place = path.split('.').fold(&mut all, |at, key| match key.parse::<usize>() {
+            Ok(index) => &mut at[index],
+            Err(_) => &mut at[key],
+        });
+        *place = value.clone();
+    }
+    let part = |name: &str| all[name].clone();
+    let (settings, steering) = (from_value(part("settings")).unwrap(), from_value(part("steering")).unwrap());
+    Node {
+        health: from_value(part("health")).unwrap(),
+        members: from_value(part("members")).unwrap(),
+        hubs: vec![Hub { row: from_value(part("hub")).unwrap(), settings, steering }],
+        checkup: from_value(part("checkup")).unwrap(),
+        ahead_ms: from_value(part("ahead")).unwrap(),
+    }
+}
+
+fn names(findings: &[Finding]) -> String {
+    assert!(findings.iter().all(|it| !it.message.is_empty() && !it.remedy.is_empty()), "{findings:#?}");
+    Vec::from_iter(findings.iter().map(|it| format!("{} {}", word(&it.level), it.check))).join(", ")
+}
+
+/// Asserts the findings when only the answers of n1 differ from a healthy cluster's.
+fn assert_rows(rows: &[(Value, &str)]) {
+    for (changes, expected) in rows {
+        let nodes = [node("n1", changes), node("n2", &json!({})), node("n3", &json!({}))];
+        assert_eq!(names(&check(&nodes, &[])), *expected, "{changes}");
+    }
+}
+
+#[test]
+fn nodes_are_checked() {
+    let certificate =
+        |from: u64, until: u64| json!({"checkup.certificate": {"from_ms": from * DAY, "until_ms": until * DAY}});
+    assert_rows(&[
+        (json!({}), ""),
+        (json!({"members.1.state": "down"}), "error node_down"),
+        (json!({"members.1.state": "suspect"}), "warning node_suspect"),
+        (json!({"members.1.state": "left"}), ""),
+        (json!({"members.1.protocol": 3}), "note old_protocol"),
+        (json!({"health.cluster": "other"}), "error other_cluster"),
+        (json!({"health.node": "n2"}), "error same_name, note unchecked"),
+        (json!({"checkup.version": "1.1.0"}), "warning mixed_versions"),
+        (json!({"checkup": null, "settings": null, "steering": null}), "warning mixed_versions, note old_release"),
+        (json!({"ahead": [6_000, 6_010]}), "warning clocks_differ"),
+        (json!({"ahead": [-6_010, -6_000]}), "warning clocks_differ"),
+        (json!({"ahead": [0, 9_000]}), ""),
+        (certificate(600, 999), "error certificate_expired"),
+        (certificate(600, 1_013), "warning certificate_expiring"),
+        (certificate(600, 1_015), ""),
+        (certificate(998, 1_001), ""),
+        (certificate(990, 1_001), "warning certificate_expiring"),
+        (json!({"checkup.certificate": null}), "note plaintext"),
+        (json!({"checkup.certificate": null, "checkup.listen": "127.0.0.1:7401"}), ""),
+        (json!({"checkup.previous_cookie": true}), "warning previous_cookie"),
+        (json!({"checkup.joins": false}), "warning no_join"),
+        (json!({"checkup.timeout_factor": 2}), ""),
+        (json!({"checkup.timeout_factor": 3}), "warning overloaded"),
+        (json!({"checkup.stalls": 1}), "note stalls"),
+        (json!({"checkup.blocked_children": 1}), "warning blocked_children"),
+    ]);
+}
+
+#[test]
+fn strategies_are_checked() {
+    let partition = |text| json!({ "settings.effective.partition": text });
+    assert_rows(&[
+        (partition("divergence"), "note no_quorum"),
+        (partition("majority"), "warning weak_quorum"),
+        (partition("majority:2"), ""),
+        (json!({"hub.nodes": ["n1", "n2", "n3", "n4"]}), "warning weak_quorum"),
+        (partition("static:2"), "warning weak_quorum"),
+        (partition("static:1:startup-confirm"), "warning weak_quorum"),
+        (partition("static:2:startup-confirm"), ""),
+        (partition("dynamic:50"), "warning weak_quorum"),
+        (partition("dynamic:51"), "note weak_quorum"),
+        (partition("custom Zones"), ""),
+        (json!({"settings.effective.migration": "cold"}), "note no_handover"),
+        (json!({"settings.effective.migration": "cold", "settings.effective.redundancy": "replication:2"}), ""),
+        (json!({"checkup.data_dir": false}), "warning no_data_dir"),
+        (
+            json!({"checkup.data_dir": false, "settings.effective.partition": "divergence"}),
+            "note no_data_dir, note no_quorum",
+        ),
+        (json!({"checkup.hubs.h.first_start": true}), "warning first_start"),
+        (json!({"settings.waiting.n2": {"migration": "cold"}}), "warning settings_wait"),
+        (json!({"settings.overridden.n2": {"migration": "cold"}}), "warning settings_overridden"),
+    ]);
+}
+
+#[test]
+fn hubs_are_checked() {
+    let not_ready = |code| json!({"checkup.hubs.h.not_ready": {"code": code, "message": "m", "hint": "h"}});
+    let differs = json!([{"setting": "distribution", "here": "guided", "there": "custom"}]);
+    assert_rows(&[
+        (json!({"hub.nodes": ["n1", "n2"]}), "error split"),
+        (json!({"hub.nodes": ["n1", "n2"], "hub.other_settings.n3": differs}), "error other_settings"),
+        (json!({"hub.locked": true, "hub.quorum.margin": -1}), "error locked"),
+        (json!({"hub.quorum.margin": 0}), "warning no_margin"),
+        (json!({"hub.quorum.absent": ["n4"]}), "warning absent_nodes"),
+        (json!({"steering.paused": true}), "warning paused"),
+        (json!({"steering.nodes.n2.cordoned": true}), "warning cordoned"),
+        (json!({"steering.nodes.n2.draining": true}), "warning drained"),
+        (not_ready("rejected"), "error not_ready"),
+        (not_ready("joining"), "warning not_ready"),
+        (not_ready("locked"), ""),
+        (json!({"checkup.hubs.h.down_children": 1}), "error children_down"),
+        (json!({"checkup.hubs.h.unsaved_ms": 2_000}), ""),
+        (json!({"checkup.hubs.h.unsaved_ms": 11_000}), "error not_saved"),
+        (json!({"checkup.hubs.h.store_failure": "it is full"}), "error store_down"),
+        (json!({"checkup.hubs.h.overdue_ms": 60_000}), ""),
+        (json!({"checkup.hubs.h.overdue_ms": 121_000}), "error alarms_overdue"),
+        (json!({"checkup.hubs.h.crowded": "many: forget them"}), "warning many_names"),
+        (
+            json!({"checkup.hubs.h": {"locks": 1, "lost_states": 1, "duplicates": 1}}),
+            "note duplicates, note lost_states, note past_locks",
+        ),
+    ]);
+}
+
+#[test]
+fn a_lone_node_needs_no_join_quorum_or_handover() {
+    let changes = json!({
+        "members": [{"name": "n1", "boot": "1", "state": "up"}], "hub.nodes": ["n1"], "hub.quorum": null,
+        "checkup.joins": false, "checkup.hubs.h.first_start": true,
+        "settings.effective.partition": "divergence", "settings.effective.migration": "cold",
+    });
+    assert_eq!(check(&[node("n1", &changes)], &[]), []);
+}
+
+#[test]
+fn equal_findings_merge_and_errors_come_first() {
+    let nodes = ["n1", "n2"].map(|name| node(name, &json!({"steering.paused": true})));
+    let findings = check(&nodes, &[("10.0.0.3:7501".to_owned(), Failure::unreachable("refused"))]);
+    assert_eq!(names(&findings), "error no_answer, warning paused, note unchecked");
+    assert_eq!((list(&findings[1].nodes).as_str(), findings[1].hub.as_deref()), ("n1, n2", Some("h")));
+    assert!(findings[2].message.contains("of n3 were"), "{findings:#?}");
+    assert_eq!(list((0..10).map(|n| n.to_string())), "0, 1, 2, 3, 4, 5, 6, 7 and 2 more");
+}
