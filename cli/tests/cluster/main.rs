@@ -28,6 +28,7 @@ mod metrics;
 mod names;
 mod numbers;
 mod old_files;
+mod on_call;
 mod partitions;
 mod probes;
 #[cfg(target_os = "linux")]

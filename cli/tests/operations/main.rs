@@ -7,6 +7,8 @@
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
+#[cfg(target_os = "linux")]
+mod alerts;
 mod api_limits;
 mod durable_load;
 mod host;
@@ -14,6 +16,8 @@ mod joining;
 mod lasting;
 mod locked_states;
 mod majorities;
+#[cfg(target_os = "linux")]
+mod on_call;
 #[cfg(target_os = "linux")]
 mod programs;
 mod requests;
