@@ -284,9 +284,10 @@ impl Driver {
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
-            let wake = [self.next_timeout(), self.children.next_deadline(), saves, writes].into_iter().flatten().min();
-            let wake = if self.restores.is_empty() { wake } else { Some(Time::ZERO) };
-            let woken = inbox.wait(&self.shared.runtime, self.maintained_at, wake).await;
+            let due = [self.next_timeout(), self.children.next_deadline(), saves, writes].into_iter().flatten();
+            let wake =
+                if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
+            let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             (self.maintained_at, self.steps) = (self.now(), 0);
             self.journal.stalls.woke(self.maintained_at, wake);
             match woken {
@@ -472,6 +473,7 @@ impl Driver {
         {
             self.journal.initiated(hub, children);
         }
+        self.settings_monitor.requested(&request);
         let id = RequestId(self.next_request);
         self.next_request += 1;
         self.callers.insert(id, caller);

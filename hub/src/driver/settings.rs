@@ -4,9 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use process_hub_core::driver::Request;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::spec::Labels;
-use process_hub_core::steering::SharedSettings;
+use process_hub_core::steering::{SharedSettings, Steer};
 use process_hub_core::{Difference, Hub, Time};
 use smol_str::SmolStr;
 
@@ -21,6 +22,8 @@ pub(super) struct SettingsMonitor {
     next: Time,
     /// The weight and labels that this node is configured with.
     pub(super) configured: (u32, Labels),
+    /// The labels that layers have added. They are no operator's doing.
+    offered: BTreeSet<SmolStr>,
     waiting: BTreeMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.
     overrides: BTreeMap<HubId, String>,
@@ -29,6 +32,12 @@ pub(super) struct SettingsMonitor {
 }
 
 impl SettingsMonitor {
+    pub(super) fn requested(&mut self, request: &Request) {
+        if let Request::Steer { act: Steer::Offer { labels, .. }, .. } = request {
+            self.offered.extend(labels.iter().cloned());
+        }
+    }
+
     /// Logs once which decisions of operators apply to a hub that may have restored them.
     fn log_restored_steering(&mut self, core: &Hub, node: &NodeId) {
         let hub = &core.config().id;
@@ -48,8 +57,9 @@ impl SettingsMonitor {
             tracing::warn!(%hub, "{text}");
         }
         let (weight, labels) = &self.configured;
-        if (me.weight, &me.labels) != (*weight, labels) {
-            let labels = me.labels.iter().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
+        let lasting = || me.labels.iter().filter(|label| !self.offered.contains(*label));
+        if me.weight != *weight || !lasting().eq(labels.iter()) {
+            let labels = lasting().map(SmolStr::as_str).collect::<Vec<_>>().join(" ");
             tracing::warn!(%hub, weight = me.weight, labels, "an operator's weight or labels override this node's configuration");
         }
     }

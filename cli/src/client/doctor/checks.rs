@@ -209,7 +209,7 @@ fn process(node: &Node, checkup: &CheckupRow, about: &mut About<'_>) {
             Warning,
             "blocked_children",
             format!("instances that blocked their thread beyond `stop_timeout`: {}", checkup.blocked_children),
-            "the log names them: move their blocking work to a thread of its own",
+            "the log names them: unless the machine was overloaded, move their blocking work to a thread of its own",
         );
     }
 }

@@ -28,6 +28,9 @@ use crate::log_backoff::Trouble;
 /// How often the journal checks for finished moves and recovered children.
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
+/// The longest sleep of the driver. A lone node has hardly any timers, yet its log and metrics must keep up.
+const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
 /// Logs and counts the events of one node.
 pub(super) struct Journal {
     me: NodeId,
@@ -261,6 +264,11 @@ impl Journal {
         if let Some(lasted) = self.slow.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
             tracing::info!(%peer, seconds = seconds(lasted), "the peer keeps up again");
         }
+    }
+
+    /// When `look` is due at the latest.
+    pub(super) fn next_look(&self) -> Time {
+        self.looked + LONGEST_SLEEP
     }
 
     /// Logs the moves that have finished and the children that have recovered since the last check.

@@ -27,12 +27,12 @@ pub(in crate::driver) struct Stalls {
 impl Stalls {
     /// Records that the driver runs, after it has worked without a break.
     pub(in crate::driver) fn ran(&mut self, now: Time) {
-        self.woke(now, Some(Time::ZERO));
+        self.woke(now, Time::ZERO);
     }
 
     /// Records that the driver runs, after it meant to sleep until `wake` at the latest.
-    pub(in crate::driver) fn woke(&mut self, now: Time, wake: Option<Time>) {
-        let Some((ran, wake)) = self.ran.replace(now).zip(wake) else { return };
+    pub(in crate::driver) fn woke(&mut self, now: Time, wake: Time) {
+        let Some(ran) = self.ran.replace(now) else { return };
         let late = now.since(ran.max(wake));
         if late < STALL {
             return;
@@ -62,13 +62,13 @@ mod tests {
     #[test]
     fn only_unplanned_delays_are_stalls() {
         let (mut stalls, at) = (Stalls::default(), Time::from_millis);
-        stalls.woke(at(5_000), Some(at(0)));
-        stalls.woke(at(15_900), Some(at(15_000)));
-        stalls.woke(at(16_000), Some(at(30_000)));
-        stalls.woke(at(40_000), None);
+        stalls.woke(at(5_000), at(0));
+        stalls.woke(at(15_900), at(15_000));
+        stalls.woke(at(16_000), at(30_000));
+        stalls.woke(at(40_000), at(40_000));
         assert_eq!((stalls.count, stalls.recent(at(40_000))), (0, None));
 
-        stalls.woke(at(44_000), Some(at(41_000)));
+        stalls.woke(at(44_000), at(41_000));
         stalls.ran(at(44_001));
         stalls.ran(at(45_001));
         assert_eq!((stalls.count, stalls.total.as_secs(), stalls.longest.as_secs()), (2, 4, 3));
