@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use crate::{read, repository, shell};
+use crate::{read, repository, shell, sources};
 
 #[test]
 fn the_contents_list_every_page() {
@@ -28,12 +28,30 @@ fn links_lead_somewhere() {
 fn paths_into_packages_exist() {
     for page in shell::pages() {
         for path in fs::read_to_string(&page).unwrap().split('`').filter(|code| !code.contains([' ', '\n', '*', '{'])) {
-            let is_ours = |part: &str| ["src", "tests", "examples", "benches"].contains(&part) || part.ends_with(".md");
-            if path.split('/').nth(1).is_some_and(is_ours) {
+            let is_code =
+                path.split('/').nth(1).is_some_and(|dir| ["src", "tests", "examples", "benches"].contains(&dir));
+            if is_code || is_page(path) {
                 assert!(repository().join(path).exists(), "{}: there is no {path}", page.display());
             }
         }
     }
+}
+
+#[test]
+fn pages_named_in_code_exist() {
+    let mut code = String::new();
+    sources(&repository(), &mut code);
+    let words = code.split(|c: char| !c.is_ascii_alphanumeric() && !"/._-".contains(c));
+    for path in
+        words.map(|word| word.trim_end_matches('.')).filter(|word| is_page(word) && !word.starts_with(['.', '/']))
+    {
+        assert!(repository().join(path).exists(), "a comment or message names {path}, which does not exist");
+    }
+}
+
+/// Whether `path` names a Markdown file in a directory.
+fn is_page(path: &str) -> bool {
+    path.contains('/') && Path::new(path).extension().is_some_and(|end| end == "md")
 }
 
 fn check_link(page: &Path, link: &str) {

@@ -224,7 +224,7 @@ fn tallies_equal_the_sums_over_all_sources() {
 }
 
 /// An offer is lost with its link, and the regular retransmission would come too late (check `DROP` in
-/// `docs/simulation.md`).
+/// `simtests/README.md`).
 #[test]
 fn transfers_retransmit_at_once_after_reconnect() {
     let mut moves = Migrations::default();

@@ -1,5 +1,5 @@
 //! Counts how often the rare branches of the protocol run, so that a sweep of the simulator can fail if it never
-//! reaches one (`docs/simulation.md`). Without the `buggify` feature the counters are compiled out.
+//! reaches one (`simtests/README.md`). Without the `buggify` feature the counters are compiled out.
 
 #[cfg(feature = "buggify")]
 #[cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, reason = "only `internals` reads them"))]

@@ -434,7 +434,7 @@ mod tests {
     use crate::time::Time;
 
     /// A new stream needs a new comparison, since the peer may have started a copy in between (check S14 in
-    /// `docs/simulation.md`).
+    /// `simtests/README.md`).
     #[test]
     fn new_stream_requires_a_new_comparison() {
         let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(2) };

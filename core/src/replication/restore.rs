@@ -204,7 +204,7 @@ mod tests {
         assert_eq!((later.registry().len(), later.saved_print()), (1, print));
     }
 
-    /// A node must not return to a token lineage that an operator's reset has ended (check S5 in `docs/simulation.md`).
+    /// A node must not return to a token lineage that an operator's reset has ended (check S5 in `simtests/README.md`).
     #[test]
     fn early_tokens_use_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };

@@ -465,7 +465,7 @@ fn double_loss_locks_without_starting_children() {
     assert_eq!(started, []);
 }
 
-/// Invariant S19 in `docs/simulation.md`: if the sender crashed between a start and its mapping, the child would run
+/// Invariant S19 in `simtests/README.md`: if the sender crashed between a start and its mapping, the child would run
 /// nowhere.
 #[test]
 fn a_mapping_arrives_no_later_than_its_start() {

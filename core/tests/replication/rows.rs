@@ -93,7 +93,7 @@ fn briefly_hidden_instance_is_reported_once() {
     assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "already reported");
 }
 
-/// Invariant MIR in `docs/simulation.md`: a copy is promoted and demoted while its stream is cut. The next listing has
+/// Invariant MIR in `simtests/README.md`: a copy is promoted and demoted while its stream is cut. The next listing has
 /// its old role with a new token, which must be reported as a registry change.
 #[test]
 fn new_token_in_listing_is_reported() {
@@ -110,7 +110,7 @@ fn new_token_in_listing_is_reported() {
     assert_eq!(changes(3, 2), 1, "registry mirrors must be notified");
 }
 
-/// Invariant S22 in `docs/simulation.md`: a node restarts an instance before it receives the stop, and is then lost.
+/// Invariant S22 in `simtests/README.md`: a node restarts an instance before it receives the stop, and is then lost.
 /// The end of the former instance must not confirm the stop.
 #[test]
 fn former_instances_end_confirms_no_stop() {
@@ -220,7 +220,7 @@ fn stale_stream_does_not_undo_rumors() {
     assert_eq!(shown(&hub), ["d", "e"]);
 }
 
-/// Invariant DROP in `docs/simulation.md`: a row of the next instance may be the only sign that a transfer's source has
+/// Invariant DROP in `simtests/README.md`: a row of the next instance may be the only sign that a transfer's source has
 /// ended. The next state must not wait for that transfer.
 #[test]
 fn ended_source_does_not_block_next_transfer() {

@@ -197,7 +197,7 @@ fn finished_job_spares_a_later_start() {
     }
 }
 
-/// Invariant S8 in `docs/simulation.md`: a node that has a copy's row but not its start must not broadcast that start
+/// Invariant S8 in `simtests/README.md`: a node that has a copy's row but not its start must not broadcast that start
 /// as stopped.
 #[test]
 fn unseen_start_is_not_considered_stopped() {

@@ -1,5 +1,5 @@
 //! Checks that a message is handled at most once, by the right child, and its caller gets a true answer: invariant AMO
-//! of `docs/simulation.md`.
+//! of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Checks that a standby never serves with stale data from the child's database: invariant READ of
-//! `docs/simulation.md`.
+//! `simtests/README.md`.
 
 use std::collections::BTreeMap;
 

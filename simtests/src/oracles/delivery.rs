@@ -1,4 +1,4 @@
-//! Checks that a node does not silently drop messages for its children: invariant HEARD of `docs/simulation.md`.
+//! Checks that a node does not silently drop messages for its children: invariant HEARD of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Checks that a handover is not abandoned without a reason: invariant DROP of `docs/simulation.md`.
+//! Checks that a handover is not abandoned without a reason: invariant DROP of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};

@@ -1,4 +1,4 @@
-//! Moves of children: invariants S15, S16, S17 and S18 of `docs/simulation.md`.
+//! Moves of children: invariants S15, S16, S17 and S18 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Checks that no placement decision is pending after convergence: invariant L11 of `docs/simulation.md`.
+//! Checks that no placement decision is pending after convergence: invariant L11 of `simtests/README.md`.
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;

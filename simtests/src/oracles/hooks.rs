@@ -1,4 +1,4 @@
-//! Hook events: invariants S23 and S24 of `docs/simulation.md`.
+//! Hook events: invariants S23 and S24 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! After the faults: invariants L6, L7, L8, L9 and L10 of `docs/simulation.md`.
+//! After the faults: invariants L6, L7, L8, L9 and L10 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! The oracles. Each checks one invariant, using the simulator's events and the ground truth. The invariants have ids
-//! such as S1, L2 or DROP, which `docs/simulation.md` lists.
+//! such as S1, L2 or DROP, which `simtests/README.md` lists.
 
 mod at_most_once;
 pub(crate) mod bounds;

@@ -1,4 +1,4 @@
-//! Placement of children: invariants S14, S19 and S20 of `docs/simulation.md`.
+//! Placement of children: invariants S14, S19 and S20 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! A majority that is there serves: invariant LOCK of `docs/simulation.md`.
+//! A majority that is there serves: invariant LOCK of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

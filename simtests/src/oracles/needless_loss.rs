@@ -1,4 +1,4 @@
-//! Children that end without need under a quorum: invariants CUT and KEPT of `docs/simulation.md`.
+//! Children that end without need under a quorum: invariants CUT and KEPT of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! The state after convergence: invariants L1, L2, L3, S8 and R6 of `docs/simulation.md`.
+//! The state after convergence: invariants L1, L2, L3, S8 and R6 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,4 +1,4 @@
-//! Limits on the number of copies: invariants S2, S3 and S12 of `docs/simulation.md`.
+//! Limits on the number of copies: invariants S2, S3 and S12 of `simtests/README.md`.
 
 use std::collections::BTreeSet;
 

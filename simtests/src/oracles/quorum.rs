@@ -1,4 +1,4 @@
-//! Quorums and fencing tokens: invariants S4, S5, S6 and L5 of `docs/simulation.md`.
+//! Quorums and fencing tokens: invariants S4, S5, S6 and L5 of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Ready means joined: invariant READY of `docs/simulation.md`.
+//! Ready means joined: invariant READY of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Replies to requests: invariants S21 and S22 of `docs/simulation.md`.
+//! Replies to requests: invariants S21 and S22 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

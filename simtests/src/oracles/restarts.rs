@@ -1,4 +1,4 @@
-//! Checks the restarts of instances that exit by themselves: invariant S25 of `docs/simulation.md`.
+//! Checks the restarts of instances that exit by themselves: invariant S25 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

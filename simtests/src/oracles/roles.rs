@@ -1,4 +1,4 @@
-//! Active and passive copies: invariants S13 and L4 of `docs/simulation.md`.
+//! Active and passive copies: invariants S13 and L4 of `simtests/README.md`.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! The contents of registries and views: invariants S9, S10, S11, MIR and CFG of `docs/simulation.md`.
+//! The contents of registries and views: invariants S9, S10, S11, MIR and CFG of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

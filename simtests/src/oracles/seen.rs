@@ -213,7 +213,7 @@ pub(crate) struct Census {
 /// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize)]
 pub struct Violation {
-    /// The id of the invariant, as listed in `docs/simulation.md`.
+    /// The id of the invariant, as listed in `simtests/README.md`.
     pub oracle: &'static str,
     /// When, in simulated microseconds.
     pub time: u64,
@@ -270,7 +270,7 @@ impl Verdict<'_> {
 
 /// Checks one invariant.
 pub(crate) trait Oracle: fmt::Debug {
-    /// The id of the invariant, as listed in `docs/simulation.md`.
+    /// The id of the invariant, as listed in `simtests/README.md`.
     fn id(&self) -> &'static str;
 
     /// The events that this oracle subscribes to, as bits of [`kind`].

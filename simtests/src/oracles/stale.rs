@@ -1,5 +1,5 @@
 //! Checks that a state which was kept through a lock is adopted only if it is the newest: a part of invariant S16 of
-//! `docs/simulation.md`.
+//! `simtests/README.md`.
 
 use std::collections::BTreeMap;
 

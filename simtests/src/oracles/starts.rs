@@ -1,4 +1,4 @@
-//! Checks on starting instances: invariants S1, S7 and PID of `docs/simulation.md`.
+//! Checks on starting instances: invariants S1, S7 and PID of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

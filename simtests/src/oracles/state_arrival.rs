@@ -1,4 +1,4 @@
-//! Checks that a handed-over state is not lost silently: a part of invariant S16 of `docs/simulation.md`.
+//! Checks that a handed-over state is not lost silently: a part of invariant S16 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
 //! Checks the final placement against cordons, drains, weights and labels: a part of invariant L2 of
-//! `docs/simulation.md`.
+//! `simtests/README.md`.
 
 use process_hub_core::id::NodeId;
 use process_hub_core::spec::ChildSpec;

@@ -1,5 +1,5 @@
 //! Limits on one step (S26, S27), the registry's counters (SELF), and needless retransmissions (TWICE).
-//! `docs/simulation.md` lists the invariants by these ids.
+//! `simtests/README.md` lists the invariants by these ids.
 
 use std::collections::BTreeMap;
 

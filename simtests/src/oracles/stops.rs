@@ -1,4 +1,4 @@
-//! Checks a stop at its answer: a part of invariant S22 of `docs/simulation.md`.
+//! Checks a stop at its answer: a part of invariant S22 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 

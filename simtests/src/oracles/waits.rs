@@ -1,4 +1,4 @@
-//! Calls that wait for a child: invariant WAIT of `docs/simulation.md`.
+//! Calls that wait for a child: invariant WAIT of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 use std::slice;

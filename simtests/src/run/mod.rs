@@ -296,7 +296,7 @@ impl Run {
         }
     }
 
-    /// Executes the whole run. A node's panic counts as a violation of invariant `S27` (`docs/simulation.md`).
+    /// Executes the whole run. A node's panic counts as a violation of invariant `S27` (`simtests/README.md`).
     fn through(&mut self) {
         if let Err(panic) = panics::caught(|| self.all()) {
             self.world.watch.fail("S27", self.world.now, panic);

@@ -113,7 +113,7 @@ fn one(options: &Options) -> Report {
     report
 }
 
-/// Checks that the same seed gives the same trace: invariant S28 of `docs/simulation.md`.
+/// Checks that the same seed gives the same trace: invariant S28 of `simtests/README.md`.
 fn check_same_trace(report: &mut Report, again: &Report) {
     *report.checked.entry("S28").or_default() += 1;
     if again.trace_hash != report.trace_hash {

@@ -2,7 +2,7 @@
 
 use process_hub_simtests::decisions::*;
 
-/// Invariant L9 in `docs/simulation.md`: a node joins minutes after an operator has moved a child. That move must not
+/// Invariant L9 in `simtests/README.md`: a node joins minutes after an operator has moved a child. That move must not
 /// block the second copy.
 #[test]
 fn finished_move_does_not_block_a_joiner() {

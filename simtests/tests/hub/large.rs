@@ -76,7 +76,7 @@ fn f7_start_work_grows_linearly() {
 }
 
 /// A step visits only the children that its input concerns, plus one slice of background work (S27 in
-/// `docs/simulation.md`). A slice is 16 children here, so the simulator would notice a step that visits all.
+/// `simtests/README.md`). A slice is 16 children here, so the simulator would notice a step that visits all.
 #[test]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));

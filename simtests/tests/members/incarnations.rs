@@ -166,7 +166,7 @@ fn incarnation_with_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
-/// Invariant L10 in `docs/simulation.md`: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the
+/// Invariant L10 in `simtests/README.md`: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the
 /// state is at most 1.2 times as large.
 #[test]
 fn churn_leaves_nothing_behind() {

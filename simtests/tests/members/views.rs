@@ -4,7 +4,7 @@ use process_hub_simtests::decisions::*;
 
 /// The quorum rule allows five nodes, and four run. Two restart, and so forget the leases that they granted. An
 /// operator then resets the cluster size. The two must apply that reset, although answers to their lease requests bring
-/// them its epoch before the reset itself arrives (L5 in `docs/simulation.md`).
+/// them its epoch before the reset itself arrives (L5 in `simtests/README.md`).
 #[test]
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
@@ -28,7 +28,7 @@ fn reset_applies_after_its_epoch_arrived() {
     script.assert_holds();
 }
 
-/// Invariant S3 in `docs/simulation.md`: two nodes that each ran the child meet again. A silent third must not keep
+/// Invariant S3 in `simtests/README.md`: two nodes that each ran the child meet again. A silent third must not keep
 /// them from comparing their pins.
 #[test]
 fn silent_member_does_not_block_comparisons() {

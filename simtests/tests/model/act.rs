@@ -284,7 +284,7 @@ impl Cluster {
         }
     }
 
-    /// Records that a copy becomes active, and checks invariant S13 of `docs/simulation.md`.
+    /// Records that a copy becomes active, and checks invariant S13 of `simtests/README.md`.
     fn activate(&self, state: &mut State, at: usize, sequence: u64) {
         let beside = mutual(state, at);
         let Some(mine) = instance(state, at, sequence) else { return };
@@ -300,7 +300,7 @@ impl Cluster {
     }
 
     /// Records the stops that a node has learnt of in this step, and checks that no stopped child is
-    /// declared again (S7 in `docs/simulation.md`).
+    /// declared again (S7 in `simtests/README.md`).
     fn note_removed(&self, state: &mut State, at: usize, hub: &Hub) {
         let Some(side) = &mut state.sides[at] else { return };
         let is_declared = |hub: &Hub, child| hub.registry().lookup(child).is_some_and(|found| found.spec.is_some());

@@ -1,4 +1,4 @@
-//! The safety properties. They are numbered like the simulator's oracles in `docs/simulation.md`.
+//! The safety properties. They are numbered like the simulator's oracles in `simtests/README.md`.
 
 use std::collections::BTreeSet;
 

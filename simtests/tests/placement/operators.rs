@@ -2,7 +2,7 @@
 
 use process_hub_simtests::decisions::*;
 
-/// Invariant L9 in `docs/simulation.md`: the last node of a guided hub was drained or given weight 0. It must still be
+/// Invariant L9 in `simtests/README.md`: the last node of a guided hub was drained or given weight 0. It must still be
 /// able to take a mapped child later.
 #[test]
 fn lone_drained_node_takes_mapped_children() {

@@ -63,7 +63,7 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
 }
 
 /// One of the two copies wins by node name and the other by token. They must not both stay (S3 in
-/// `docs/simulation.md`).
+/// `simtests/README.md`).
 #[test]
 fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");

@@ -1,5 +1,5 @@
 //! Partition tolerance: the original ProcessHub's scenarios, and known pitfalls of quorums. The oracles S4, S5 and S6
-//! (`docs/simulation.md`) check all of them.
+//! (`simtests/README.md`) check all of them.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,7 +6,7 @@ use process_hub_simtests::decisions::{Decisions, Script};
 use process_hub_simtests::{History, beside, replay, replay_with_history};
 use process_hub_viewer::Beside;
 
-/// A run that violates S4 (`docs/simulation.md`): three nodes under a quorum have far too much clock drift. n1 is cut
+/// A run that violates S4 (`simtests/README.md`): three nodes under a quorum have far too much clock drift. n1 is cut
 /// off and its children hang when stopped, so both sides serve them. Each boot and cut is scripted `times` times.
 fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
     let mut script = Script::new(1, 3);

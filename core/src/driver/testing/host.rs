@@ -50,7 +50,7 @@ pub enum Due {
 /// - the registry never goes back (S9), and shows only instances that run here or on members of the view (S10, S11);
 /// - each reply answers an open request (S21), and each message that is sent decodes to itself.
 ///
-/// The labels in parentheses are those of `docs/simulation.md`.
+/// The labels in parentheses are those of `simtests/README.md`.
 pub type Host = HostOf<Traffic, Reply>;
 
 /// A [`Host`] that keeps its traffic as `T` and its replies as `R`. Only the deprecated `testing` interface uses other

@@ -1,4 +1,4 @@
-//! Checks invariant S9 of `docs/simulation.md`: within one view, a member's row in the registry never goes back to an
+//! Checks invariant S9 of `simtests/README.md`: within one view, a member's row in the registry never goes back to an
 //! older instance, and the known cluster size shrinks only because of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Get-or-start: ONCE and GOT, and the other oracles on its starts. `docs/simulation.md` lists the invariants by these
+//! Get-or-start: ONCE and GOT, and the other oracles on its starts. `simtests/README.md` lists the invariants by these
 //! ids.
 
 use process_hub_core::request::GetOrStartOutcome::{self, Found, Started};
