@@ -156,13 +156,13 @@ mod tests {
     use super::*;
     use crate::places::take_place;
 
-    const ASKS: &str = "GET / HTTP/1.1\r\nhost: here\r\n\r\n";
+    const ASKS: &str = "GET /hi HTTP/1.1\r\nhost: here\r\n\r\n";
 
-    /// Serves `router`, `/` and `/v1/health` with one place.
+    /// Serves `router`, `/hi` and `/v1/health` with one place.
     async fn serving(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
-        let router = router.route("/", get(|| async { "hi" })).route("/v1/health", get(|| async { "ok" }));
+        let router = router.route("/hi", get(|| async { "hi" })).route("/v1/health", get(|| async { "ok" }));
         tokio::spawn(serve(listener, router.layer(from_fn(take_place)), Lobby::new(4, 1), std::future::pending()));
         addr
     }
@@ -170,7 +170,7 @@ mod tests {
     /// Connects and sends a request for `path`.
     async fn asking(addr: SocketAddr, path: &str) -> TcpStream {
         let mut client = TcpStream::connect(addr).await.unwrap();
-        client.write_all(ASKS.replace("GET /", &format!("GET {path}")).as_bytes()).await.unwrap();
+        client.write_all(ASKS.replace("GET /hi", &format!("GET {path}")).as_bytes()).await.unwrap();
         client
     }
 
@@ -186,11 +186,11 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn clients_wait_for_a_place_and_probes_do_not() {
         let addr = serving(Router::new()).await;
-        let mut first = asking(addr, "/").await;
+        let mut first = asking(addr, "/hi").await;
         first.read_u8().await.unwrap();
         let mut next = tokio::spawn(async move { told(addr, ASKS).await });
         assert!(timeout(CLIENT_TIMEOUT / 2, &mut next).await.is_err());
-        let probed = told(addr, &ASKS.replace("GET /", "GET /v1/health")).await;
+        let probed = told(addr, &ASKS.replace("GET /hi", "GET /v1/health")).await;
         assert!(probed.contains("connection: close") && probed.ends_with("ok") && !next.is_finished(), "{probed}");
         drop(first);
         assert!(next.await.unwrap().ends_with("hi"));
@@ -235,7 +235,7 @@ mod tests {
         let addr = serving(Router::new().route("/{seconds}", get(slow))).await;
         for path in ["/0", "/2", "/600"] {
             let mut client = asking(addr, path).await;
-            client.write_all(ASKS.replace("GET /", "GET /20").as_bytes()).await.unwrap();
+            client.write_all(ASKS.replace("GET /hi", "GET /20").as_bytes()).await.unwrap();
             client.shutdown().await.unwrap();
             let mut told = String::new();
             client.read_to_string(&mut told).await.unwrap();
@@ -282,9 +282,9 @@ mod tests {
     /// connection slot forever.
     #[tokio::test(start_paused = true)]
     async fn stalled_request_bodies_time_out() {
-        let router = Router::new().route("/", post(|body: String| async { body })).layer(from_fn(limit_body_time));
+        let router = Router::new().route("/echo", post(|body: String| async { body })).layer(from_fn(limit_body_time));
         let addr = serving(router).await;
-        let head = "POST / HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
+        let head = "POST /echo HTTP/1.1\r\nhost: here\r\ncontent-length: 9\r\n\r\nab";
         assert!(told(addr, head).await.starts_with("HTTP/1.1 4"));
     }
 }
