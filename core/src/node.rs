@@ -159,6 +159,7 @@ impl Node {
                 self.disk = Some((hub, disk));
             }
             Input::Persisted { hub, number } => self.hub_input(&hub, HubInput::Persisted(number), effects),
+            Input::Datagram { hub, to, payload } => self.hub_input(&hub, HubInput::Datagram { to, payload }, effects),
             Input::DeferMove { hub, sequence, limit } => {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }

@@ -117,6 +117,11 @@ fn newer_inputs_keep_their_recorded_bytes() {
         request(driver::Request::TracedCast { hub: hub(), to: to(), payload: "hi".into(), trace: trace() }),
         child(driver::ChildEvent::state(1, Ok("state".into()), traced())),
         child(driver::ChildEvent::unhandled(traced())),
+        driver::Input::Datagram {
+            hub: hub(),
+            to: process_hub_core::id::NodeId::new("n2").unwrap(),
+            payload: "hi".into(),
+        },
     ];
     let mut written = Vec::new();
     for input in &inputs {

@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 use super::Packet;
 use crate::driver::{CallKey, Reply, Trace};
 use crate::hook::HookEvent;
-use crate::id::{Addr, ChildId, HubId, Member, Pid, RequestId, Token};
+use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
 use crate::protocol::StateUse;
 use crate::saved::DurableState;
 use crate::spec::{ChildSpec, Role};
@@ -210,6 +210,15 @@ pub enum Effect {
     /// The next effect is an [`Effect::Deliver`] whose message was sent in this trace. A separate effect, so that a
     /// driver that ignores it still delivers the message.
     Trace(Trace),
+    /// Another member has sent an [`Input::Datagram`](crate::driver::Input::Datagram). Needs no answer.
+    Datagram {
+        /// The hub.
+        hub: HubId,
+        /// The sender.
+        from: NodeId,
+        /// The bytes.
+        payload: Bytes,
+    },
 }
 
 /// Which queue of a link a message goes to.

@@ -119,6 +119,18 @@ pub enum Input {
     },
     /// Progress of the node's search for its cluster.
     Search(SearchEvent),
+    /// Sends bytes to the driver of another member, which gets [`Effect::Datagram`](super::Effect::Datagram). A
+    /// datagram may be lost, repeated or overtaken. It is dropped if it exceeds
+    /// [`limits::PAYLOAD`](crate::config::limits::PAYLOAD), or if the member speaks a protocol version below 4.
+    Datagram {
+        /// The hub.
+        hub: HubId,
+        /// The receiver.
+        to: NodeId,
+        /// The bytes.
+        #[serde(deserialize_with = "bounded::any")]
+        payload: Bytes,
+    },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

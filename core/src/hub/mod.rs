@@ -11,6 +11,7 @@ use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use bytes::Bytes;
 use smol_str::SmolStr;
 
 use crate::config::{ConfigError, HubConfig, HubOptions};
@@ -117,6 +118,13 @@ pub enum HubInput {
     Cancel(RequestId),
     /// See [`Input::Persisted`](crate::driver::Input::Persisted).
     Persisted(u64),
+    /// See [`Input::Datagram`](crate::driver::Input::Datagram).
+    Datagram {
+        /// The receiver.
+        to: NodeId,
+        /// The bytes.
+        payload: Bytes,
+    },
 }
 
 /// One named group of nodes and its children, as seen by one node.

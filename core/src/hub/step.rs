@@ -129,6 +129,7 @@ impl Hub {
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
                 HubInput::Cancel(id) => self.cancel_getter(step, id),
                 HubInput::Persisted(number) => self.confirm_write(step, number),
+                HubInput::Datagram { to, payload } => self.send_datagram(step, &to, payload),
             }
             self.reconcile_named(step);
         }
@@ -266,6 +267,7 @@ impl Hub {
             HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, &from, &inquiry),
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
             HubMessage::CallReport(report) => self.report_arrived(step, &from, report),
+            HubMessage::Datagram { payload } => self.datagram_arrived(step, from, payload),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),

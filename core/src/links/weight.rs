@@ -31,7 +31,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         }
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
-        HubMessage::Call { payload, .. } => payload.len(),
+        HubMessage::Call { payload, .. } | HubMessage::Datagram { payload } => payload.len(),
         HubMessage::TracedCall { payload, trace, .. } => payload.len() + 2 * ENTRY + trace.state.len(),
         HubMessage::StartOnce { spec, .. } => spec.size(),
         HubMessage::CallReply { reply: Ok(reply), .. } => reply.len(),

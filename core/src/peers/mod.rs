@@ -4,6 +4,7 @@ mod alone;
 pub(crate) mod apart;
 mod change;
 mod compact;
+mod datagram;
 pub(crate) mod departure;
 pub(crate) mod forget;
 mod hello;

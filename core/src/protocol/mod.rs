@@ -378,6 +378,12 @@ pub enum HubMessage {
         /// The caller's span.
         trace: Arc<WireTrace>,
     },
+    /// Bytes for a layer above the receiver's hub.
+    Datagram {
+        /// The bytes.
+        #[serde(with = "bounded::payload")]
+        payload: Bytes,
+    },
 }
 
 impl HubMessage {

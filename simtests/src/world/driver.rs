@@ -49,6 +49,8 @@ impl World {
             }
             // Nothing to do: after `HubClosed`, the reply that follows ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
+            // Only a corrupted frame makes one: the simulated drivers send none.
+            Effect::Datagram { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             Effect::Persist { number, state } => self.persist(host, number, &state),
             other => panic!("the simulator does not know the effect {other:?}"),

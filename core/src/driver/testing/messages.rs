@@ -149,6 +149,7 @@ impl Draw<'_> {
                     let history = crate::protocol::WireHistory { reaches_back, is_whole, started, unserved };
                     HubMessage::History { view: (self.number(), self.number()), history }
                 }
+                2 => HubMessage::Datagram { payload: self.raw(4).into() },
                 _ => HubMessage::LeaseRelease { round: self.number() },
             },
             20 => match self.below(4) {

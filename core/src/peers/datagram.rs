@@ -1,0 +1,27 @@
+//! Datagrams between the layers above a hub, such as subscriptions. The core neither reads nor repeats them.
+
+use bytes::Bytes;
+
+use crate::config::limits;
+use crate::driver::Effect;
+use crate::hub::{Hub, Step};
+use crate::id::{Member, NodeId};
+use crate::protocol::HubMessage;
+
+/// The first protocol version that has datagrams.
+const SINCE: u16 = 4;
+
+impl Hub {
+    pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
+        if let Some(peer) = self.peers.get(to)
+            && peer.protocol.min(self.max_protocol()) >= SINCE
+            && payload.len() <= limits::PAYLOAD
+        {
+            self.send(step, &peer.member, HubMessage::Datagram { payload });
+        }
+    }
+
+    pub(crate) fn datagram_arrived(&self, step: &mut Step<'_>, from: Member, payload: Bytes) {
+        step.fx.push(Effect::Datagram { hub: self.config.id.clone(), from: from.node, payload });
+    }
+}
