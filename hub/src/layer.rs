@@ -24,6 +24,11 @@ use crate::resources::MissingResource;
 use crate::runtime::Runtime;
 use crate::shared::Hub;
 pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
+#[cfg(feature = "streams")]
+#[doc(hidden)]
+pub use crate::streams::observer::{Observer, Seen};
+#[cfg(feature = "streams")]
+pub use crate::streams::{MAX_EVENT, Position};
 pub use crate::view::{RegistryPage, RegistryRow};
 
 /// A boxed future.

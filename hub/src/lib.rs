@@ -44,6 +44,8 @@ mod start;
 mod state;
 mod stats;
 mod strategy_guard;
+#[cfg(feature = "streams")]
+mod streams;
 #[cfg(test)]
 mod testing;
 mod timing;
@@ -87,6 +89,8 @@ pub use spec::SpecExt;
 pub use start::start;
 pub use state::State;
 pub use stats::StatsSnapshot;
+#[cfg(feature = "streams")]
+pub use streams::{Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 pub use view::{ChildList, ChildLookup};
 
@@ -123,4 +127,6 @@ pub mod prelude {
         CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,
         Migration, Needs, Responder, SpecExt, StartCause, State, StopCause,
     };
+    #[cfg(feature = "streams")]
+    pub use crate::{Publisher, Streamed, Update};
 }

@@ -99,6 +99,12 @@ impl AnyRuntime {
     pub(crate) fn wall_clock_ms(&self) -> u64 {
         self.0.wall_clock_ms()
     }
+    #[cfg(feature = "streams")]
+    pub(crate) fn random_u64(&self) -> u64 {
+        let mut bytes = [0; 8];
+        self.fill(&mut bytes);
+        u64::from_le_bytes(bytes)
+    }
     pub(crate) fn fill(&self, bytes: &mut [u8]) {
         self.0.fill(bytes);
     }

@@ -69,6 +69,8 @@ impl Alone {
             stats: Stats::default(),
         });
         let hub = Hub(Arc::new(HubShared {
+            #[cfg(feature = "streams")]
+            streams: crate::streams::Streams::new(&Default::default()),
             config: HubConfig::new(HubId::new("hub").unwrap()),
             view: ReadView::new(7, node.member.clone()),
             node,

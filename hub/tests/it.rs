@@ -42,5 +42,7 @@ mod spans;
 mod start_cause;
 mod starts;
 mod steering;
+mod streamed_replies;
+mod subscriptions;
 mod support;
 mod takeover_delay;

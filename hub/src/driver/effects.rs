@@ -108,6 +108,15 @@ impl Driver {
                     persister.write(now, number, state);
                 }
             }
+            #[cfg(feature = "streams")]
+            Effect::Datagram { hub, from, payload } => {
+                self.children
+                    .hub(&hub)
+                    .into_iter()
+                    .for_each(|hub| crate::streams::receive(hub, from.clone(), &payload));
+            }
+            #[cfg(not(feature = "streams"))]
+            Effect::Datagram { .. } => {}
             other => tracing::error!(effect = ?other, "the driver does not know this effect of the core"),
         }
     }
@@ -131,6 +140,8 @@ impl Driver {
         if let Some(from) = view.apply(child, lookup, found) {
             self.journal.came(now, id, from);
         }
+        #[cfg(feature = "streams")]
+        hub.shared().streams.registry_changed(Some(child));
         if let Some((spec, reason)) = unreadable {
             self.cannot_read(now, id, &spec, reason);
         }
@@ -167,6 +178,8 @@ impl Driver {
             view.steer(core.steering());
             show_protocols(id, view, core);
             view.set_settings(core.settings());
+            #[cfg(feature = "streams")]
+            hub.shared().streams.registry_changed(None);
             hub.shared().phase.send_if_modified(|phase| {
                 let changed = *phase != Some(core.phase());
                 *phase = Some(core.phase());

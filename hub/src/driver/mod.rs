@@ -463,6 +463,8 @@ impl Driver {
                 self.measure();
                 let _ = answer.send(());
             }
+            #[cfg(feature = "streams")]
+            Command::Datagram { hub, to, payload } => self.handle(now, Input::Datagram { hub, to, payload }),
             Command::Shutdown => self.stopping = true,
         }
     }

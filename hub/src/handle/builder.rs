@@ -178,6 +178,8 @@ impl HubBuilder {
             obstacles: Mutex::new(Obstacles { core: Some(NotReady::Joining), extension: None }),
             extensions: extensions.iter().map(|extension| extension.clone() as Arc<dyn Any + Send + Sync>).collect(),
             stateless: self.stateless,
+            #[cfg(feature = "streams")]
+            streams: crate::streams::Streams::new(&resources),
             routes: Routes::new(node.map_seed),
             watchdog: Default::default(),
             endings: Arc::default(),

@@ -102,6 +102,34 @@ impl<C: Child> ChildRef<C> {
     }
 }
 
+#[cfg(feature = "streams")]
+impl<C: Child> ChildRef<C> {
+    /// Subscribes to the child's events. The subscription has each event that is published after this returns, or a gap
+    /// in its place. The child need not exist yet, and [`ChildRef::with_pid`] has no effect.
+    ///
+    /// # Errors
+    /// When the child's node does not answer within the timeout, or this node has left the hub.
+    pub async fn subscribe(&self) -> Result<crate::Subscription<C::Event>, CallError>
+    where
+        C: crate::Publisher,
+    {
+        crate::Subscription::begin(&self.hub, &self.id, None, self.timeout).await
+    }
+
+    /// [`ChildRef::ask`] for a message whose reply is [streamed](crate::Context::stream). The timeout does not limit
+    /// the stream.
+    ///
+    /// # Errors
+    /// As [`ChildRef::ask`].
+    pub async fn stream<M, T>(&self, message: M) -> Result<crate::ReplyStream<T>, CallError>
+    where
+        M: MessageFor<C, Reply = crate::Streamed<T>>,
+        T: serde::de::DeserializeOwned,
+    {
+        Ok(self.ask(message).await?.open(&self.hub))
+    }
+}
+
 impl<C> Clone for ChildRef<C> {
     fn clone(&self) -> Self {
         Self { hub: self.hub.clone(), id: self.id.clone(), pid: self.pid.clone(), ..*self }

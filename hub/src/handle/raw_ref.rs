@@ -54,6 +54,19 @@ impl RawChildRef {
         self.hub.cast_bytes(self.target(), payload).await
     }
 
+    /// [`ChildRef::subscribe`](crate::ChildRef::subscribe) with any type that can read the child's events, such as a
+    /// JSON value.
+    ///
+    /// # Errors
+    /// As that method.
+    #[cfg(feature = "streams")]
+    pub async fn subscribe<E>(&self) -> Result<crate::Subscription<E>, CallError>
+    where
+        E: serde::de::DeserializeOwned + Send + Sync + 'static,
+    {
+        crate::Subscription::begin(&self.hub, &self.id, None, self.timeout).await
+    }
+
     fn target(&self) -> Target {
         match &self.pid {
             Some(pid) => Target::Pid(self.id.clone(), pid.clone()),

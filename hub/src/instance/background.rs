@@ -36,6 +36,8 @@ pub(crate) struct Background<C: Child> {
     /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
     pub(crate) deferral: Option<Deferral>,
+    #[cfg(feature = "streams")]
+    pub(crate) publishing: Option<crate::streams::Publishing>,
     timers_next: bool,
 }
 
@@ -47,6 +49,8 @@ impl<C: Child> Default for Background<C> {
             deferred: None,
             handover: None,
             deferral: None,
+            #[cfg(feature = "streams")]
+            publishing: None,
             timers_next: false,
         }
     }

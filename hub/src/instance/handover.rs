@@ -57,6 +57,8 @@ pub(super) async fn take<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox:
         }
         StateUse::Merge { .. } => {
             let state = State::received(state);
+            #[cfg(feature = "streams")]
+            ctx.publish_gap();
             split_result(guarded_until(mailbox, until, async { child.merge(state, ctx).await }).await)
         }
     };

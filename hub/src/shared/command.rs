@@ -31,6 +31,9 @@ pub(crate) enum Command {
     LastCopies { answer: oneshot::Sender<Vec<LastCopies>> },
     /// Report the condition of the node.
     Checkup { answer: oneshot::Sender<crate::Checkup> },
+    /// Send a datagram to another node.
+    #[cfg(feature = "streams")]
+    Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },
     /// Shut the node down at once.
     Shutdown,
 }

@@ -64,6 +64,8 @@ pub(crate) struct HubShared {
     pub(crate) extensions: Vec<Arc<dyn Any + Send + Sync>>,
     /// The kinds whose children an extension declares, and which have no state to lose.
     pub(crate) stateless: Vec<&'static str>,
+    #[cfg(feature = "streams")]
+    pub(crate) streams: crate::streams::Streams,
 }
 
 /// The reasons why this node is not ready.
@@ -91,6 +93,8 @@ impl HubShared {
     pub(crate) fn end(&self) {
         self.publish_readiness(Err(NotReady::Leaving));
         self.phase.send_replace(None);
+        #[cfg(feature = "streams")]
+        self.streams.close();
     }
 
     /// Publishes this node's readiness, if it has changed.

@@ -1,0 +1,113 @@
+//! A feed: the task that drives the follower of one child, and fills the ring of its subscribers on this node.
+
+use std::collections::btree_map::Entry;
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+
+use process_hub_core::id::ChildId;
+
+use super::follow::{Follower, Input, InstanceFollower, Output, REPEAT, StoredFollower};
+use super::lock;
+use super::port::{Mail, Port};
+use super::ring::{Chunk, Reader, Ring};
+use super::wire::{Address, Body, LOGS, Position, Topic};
+use crate::runtime::BoxFuture;
+use crate::shared::Hub;
+
+/// Reads a child's position from its store; `None` if that fails.
+pub(super) type Check = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
+
+/// The child of the hub whose instance has the events, and the stored child that it hosts, if any.
+pub(super) type Key = (ChildId, Option<Topic>);
+
+#[derive(Debug)]
+pub(super) struct Listed {
+    pub(super) port: u64,
+    ring: Arc<Ring>,
+}
+
+/// A reader of a child's feed, which is started if this node has none. A stored child needs a `check`.
+pub(super) fn join(hub: &Hub, key: Key, check: Option<Check>) -> Reader {
+    let mut feeds = lock(&hub.0.streams.feeds);
+    let vacant = match feeds.entry(key.clone()) {
+        Entry::Occupied(listed) => return listed.get().ring.reader(),
+        Entry::Vacant(vacant) => vacant,
+    };
+    let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
+    let reader = ring.reader();
+    vacant.insert(Listed { port: port.number(), ring: ring.clone() });
+    drop(feeds);
+    let follower: Box<dyn Follower> = match &key.1 {
+        Some(topic) => Box::new(StoredFollower::new(topic.clone())),
+        None => Box::new(InstanceFollower::new()),
+    };
+    hub.runtime().spawn(Box::pin(Feed { hub: hub.clone(), key, port, ring }.run(follower, check)));
+    reader
+}
+
+struct Feed {
+    hub: Hub,
+    key: Key,
+    port: Port,
+    ring: Arc<Ring>,
+}
+
+impl Feed {
+    async fn run(mut self, mut follower: Box<dyn Follower>, check: Option<Check>) {
+        let (mut next, mut outputs, mut checking) = (Some(self.locate()), Vec::new(), None);
+        while let Some(input) = next.filter(|_| self.is_needed()) {
+            let now = self.hub.runtime().now();
+            follower.step(now, input, &mut outputs);
+            for output in outputs.drain(..) {
+                match output {
+                    Output::Fetch(node, topic, after) => {
+                        self.port.send(&Address { node, port: LOGS }, Body::Fetch { topic, after });
+                    }
+                    Output::Check => checking = check.as_ref().map(|check| check()),
+                    Output::Events(before, events) => self.ring.push(Chunk::new(before, events)),
+                    Output::Gap => self.ring.push(Chunk::default()),
+                }
+            }
+            // The feed also wakes without a deadline, to see whether it still has readers.
+            let mut timer = self.hub.runtime().sleep_until(follower.deadline().unwrap_or(now + REPEAT));
+            next = poll_fn(|cx| {
+                if let Some(Poll::Ready(stored)) = checking.as_mut().map(|check| check.as_mut().poll(cx)) {
+                    checking = None;
+                    return Poll::Ready(Some(Input::Checked(stored)));
+                }
+                match self.port.poll(cx) {
+                    Poll::Ready(mail) => Poll::Ready(mail.map(|mail| self.input(mail))),
+                    Poll::Pending => timer.as_mut().poll(cx).map(|()| Some(Input::Tick)),
+                }
+            })
+            .await;
+        }
+    }
+
+    fn input(&self, mail: Mail) -> Input {
+        match mail {
+            Mail::RegistryChanged => self.locate(),
+            Mail::Datagram(_, Body::Batch(batch)) => Input::Batch(batch),
+            Mail::Datagram(..) => Input::Tick,
+        }
+    }
+
+    fn locate(&self) -> Input {
+        Input::Located(self.hub.0.view.pid(&self.key.0))
+    }
+
+    /// Whether the feed has readers. If not, it is unlisted under the lock that [`join`] takes, so it gets no new one.
+    fn is_needed(&self) -> bool {
+        self.ring.has_readers() || {
+            let mut feeds = lock(&self.hub.0.streams.feeds);
+            self.ring.has_readers() || feeds.remove(&self.key).is_none()
+        }
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        self.ring.close();
+    }
+}

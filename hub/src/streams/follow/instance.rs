@@ -1,0 +1,104 @@
+//! Follows an ordinary child. Each instance numbers its own events, so a change of instance is a gap.
+
+use std::time::Duration;
+
+use process_hub_core::Time;
+use process_hub_core::id::Pid;
+
+use super::{Follower, Input, Output, REPEAT, advance};
+use crate::streams::wire::{Batch, Position, Topic};
+
+/// How long a follower waits for the last events of an instance, and then for its successor.
+const LINGER: Duration = Duration::from_secs(1);
+/// How long a datagram may be under way.
+const LATEST: Duration = Duration::from_secs(120);
+
+#[derive(Debug, Default)]
+pub(in crate::streams) struct InstanceFollower {
+    /// The instance that the registry shows.
+    located: Option<Pid>,
+    source: Option<Source>,
+    /// Where and when the follower has left instances. If it returns to one, a late batch must not take it back.
+    left: Vec<(Position, Time)>,
+    /// When to report that the child has no instance. Time zero at first, because a subscription needs none to begin.
+    absent_at: Option<Time>,
+}
+
+#[derive(Debug)]
+struct Source {
+    pid: Pid,
+    epoch: u64,
+    /// `None` until the instance's node has answered.
+    position: Option<Position>,
+    fetch_at: Time,
+    /// When to leave this instance.
+    leave_at: Option<Time>,
+}
+
+impl InstanceFollower {
+    pub(in crate::streams) fn new() -> Self {
+        Self { absent_at: Some(Time::ZERO), ..Self::default() }
+    }
+}
+
+impl Source {
+    fn new(now: Time, pid: Pid) -> Self {
+        Self { epoch: Position::start_of(&pid).epoch, pid, position: None, fetch_at: now, leave_at: None }
+    }
+
+    fn receive(&mut self, now: Time, batch: Batch, left: &[(Position, Time)], outputs: &mut Vec<Output>) {
+        if batch.is_last {
+            self.leave_at = Some(now);
+        }
+        let is_first = self.position.is_none();
+        let position = self.position.get_or_insert_with(|| {
+            outputs.push(Output::Gap);
+            let seen = left.iter().filter(|(left, _)| left.epoch == self.epoch).map(|(left, _)| left.number);
+            Position { number: seen.fold(batch.before.number, u64::max), ..batch.before }
+        });
+        if advance(position, batch, outputs) || is_first {
+            self.fetch_at = now;
+        }
+    }
+
+    /// The registry no longer shows this instance. Returns whether the wait for its last events is over.
+    fn may_leave(&mut self, now: Time) -> bool {
+        self.position.is_none() || *self.leave_at.get_or_insert(now + LINGER) <= now
+    }
+}
+
+impl Follower for InstanceFollower {
+    fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
+        // An instance may have come and gone between two looks at the registry, so each change counts.
+        let mut has_changed = matches!(input, Input::Located(_));
+        match (input, &mut self.source) {
+            (Input::Located(pid), _) => self.located = pid,
+            (Input::Batch(batch), Some(source)) if batch.before.epoch == source.epoch => {
+                source.receive(now, batch, &self.left, outputs);
+            }
+            _ => {}
+        }
+        let located = self.located.as_ref();
+        if let Some(source) = self.source.take_if(|source| Some(&source.pid) != located && source.may_leave(now)) {
+            self.left.retain(|(_, at)| now.since(*at) < LATEST);
+            self.left.extend(source.position.map(|position| (position, now)));
+            has_changed = true;
+        }
+        self.source = self.source.take().or_else(|| Some(Source::new(now, located?.clone())));
+        let Some(source) = &mut self.source else {
+            self.absent_at = self.absent_at.or(has_changed.then_some(now + LINGER));
+            return outputs.extend(self.absent_at.take_if(|at| *at <= now).map(|_| Output::Gap));
+        };
+        self.absent_at = None;
+        if source.fetch_at <= now {
+            source.fetch_at = now + REPEAT;
+            outputs.push(Output::Fetch(source.pid.node.clone(), Topic::Instance(source.epoch), source.position));
+        }
+    }
+
+    fn deadline(&self) -> Option<Time> {
+        let Some(source) = &self.source else { return self.absent_at };
+        let leave_at = source.leave_at.filter(|_| Some(&source.pid) != self.located.as_ref());
+        leave_at.into_iter().chain([source.fetch_at]).min()
+    }
+}

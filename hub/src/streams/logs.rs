@@ -1,0 +1,153 @@
+//! The publishers' side of subscriptions, as a state machine: the recent events of each child on this node, and the
+//! fetches that wait for more. A publisher never waits for a subscriber.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::Time;
+
+use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
+
+/// How long a log keeps an event, or a fetch that is not repeated.
+pub(super) const RETENTION: Duration = Duration::from_secs(10);
+/// The most events that a log or a feed holds, and their size.
+pub(super) const CAPACITY: usize = 4_096;
+pub(super) const CAPACITY_BYTES: usize = 4 << 20;
+/// Above this size of all logs, a log keeps only the events that were just added to it.
+const ALL_BYTES: usize = 64 << 20;
+/// The memory of an event beside its bytes.
+const OVERHEAD: usize = 64;
+/// The most events in a batch.
+const BATCH: usize = 1_024;
+
+pub(super) type Answers = Vec<(Address, Batch)>;
+
+#[derive(Debug, Default)]
+pub(super) struct Logs {
+    logs: BTreeMap<Topic, Log>,
+    /// The number of the last event of each running instance that has published, by epoch.
+    instances: BTreeMap<u64, u64>,
+    bytes: usize,
+}
+
+#[derive(Debug, Default)]
+struct Log {
+    /// The position after the last event, and when it was reported.
+    head: Option<(Position, Time)>,
+    events: VecDeque<(Bytes, Time)>,
+    bytes: usize,
+    has_ended: bool,
+    fetches: BTreeMap<Address, (Option<Position>, Time)>,
+}
+
+impl Logs {
+    pub(super) fn is_empty(&self) -> bool {
+        self.logs.is_empty()
+    }
+
+    /// Adds an event of an instance, and returns its number. `None` skips a number, so that subscribers get a gap.
+    pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
+        let last = self.instances.entry(epoch).or_default();
+        *last += 1;
+        let (number, added) = (*last, u64::from(event.is_some()));
+        self.append(now, Topic::Instance(epoch), Position { epoch, number: number - added }, event, answers);
+        number
+    }
+
+    /// An instance that has published has ended.
+    pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
+        let Some(number) = self.instances.remove(&epoch) else { return };
+        self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;
+        self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
+    }
+
+    /// Adds the events that follow `before`. If that is not the log's head, the log starts again from there.
+    pub(super) fn append(
+        &mut self,
+        now: Time,
+        topic: Topic,
+        before: Position,
+        events: impl IntoIterator<Item = Bytes>,
+        answers: &mut Answers,
+    ) {
+        let log = self.logs.entry(topic).or_default();
+        self.bytes -= log.bytes;
+        if log.head.is_none_or(|(head, _)| head != before) {
+            log.drop_while(|_| true);
+        }
+        let old = log.events.len();
+        for event in events {
+            log.bytes += OVERHEAD + event.len();
+            log.events.push_back((event, now));
+        }
+        let added = log.events.len() - old;
+        log.head = Some((before.plus(added), now));
+        let room = CAPACITY_BYTES.min(ALL_BYTES.saturating_sub(self.bytes));
+        log.drop_while(|log| log.events.len() > added && (log.events.len() > CAPACITY || log.bytes > room));
+        self.bytes += log.bytes;
+        for (to, (after, at)) in std::mem::take(&mut log.fetches) {
+            match log.batch(before.plus(added), after) {
+                Some(batch) => answers.push((to, batch)),
+                None => drop(log.fetches.insert(to, (after, at))),
+            }
+        }
+    }
+
+    /// Answers a fetch, or keeps it until there is something to send.
+    pub(super) fn fetch(&mut self, now: Time, from: Address, topic: Topic, after: Option<Position>) -> Option<Batch> {
+        let of_instance = match topic {
+            Topic::Instance(epoch) => Some(Position { epoch, number: *self.instances.get(&epoch).unwrap_or(&0) }),
+            Topic::Stored { .. } => None,
+        };
+        let log = self.logs.entry(topic).or_default();
+        let batch = log.head.map(|(head, _)| head).or(of_instance).and_then(|head| log.batch(head, after));
+        match batch {
+            Some(_) => log.fetches.remove(&from),
+            None => log.fetches.insert(from, (after, now)),
+        };
+        batch
+    }
+
+    /// Drops everything that is older than [`RETENTION`].
+    pub(super) fn sweep(&mut self, now: Time) {
+        let is_old = |at: Time| now.since(at) >= RETENTION;
+        self.logs.retain(|_, log| {
+            self.bytes -= log.bytes;
+            log.drop_while(|log| log.events.front().is_some_and(|(_, at)| is_old(*at)));
+            self.bytes += log.bytes;
+            log.events.shrink_to(2 * log.events.len());
+            log.head.take_if(|(_, at)| is_old(*at));
+            log.fetches.retain(|_, (_, at)| !is_old(*at));
+            log.head.is_some() || !log.fetches.is_empty()
+        });
+    }
+}
+
+impl Log {
+    fn drop_while(&mut self, is_too_much: impl Fn(&Self) -> bool) {
+        while is_too_much(self)
+            && let Some((event, _)) = self.events.pop_front()
+        {
+            self.bytes -= OVERHEAD + event.len();
+        }
+    }
+
+    /// The answer to a fetch; `None` if the log has nothing new for it.
+    fn batch(&self, head: Position, after: Option<Position>) -> Option<Batch> {
+        let behind = match after.filter(|after| after.epoch == head.epoch) {
+            Some(after) if after.number >= head.number && !self.has_ended => return None,
+            Some(after) => usize::try_from(head.number.saturating_sub(after.number)).unwrap_or(usize::MAX),
+            None => 0,
+        };
+        let (kept, mut bytes) = (behind.min(self.events.len()), 0);
+        let fits = |event: &&Bytes| {
+            bytes += event.len();
+            bytes <= MAX_EVENT
+        };
+        let newer = self.events.range(self.events.len() - kept..).map(|(event, _)| event);
+        let events: Vec<_> = newer.take(BATCH).take_while(fits).cloned().collect();
+        let before = Position { number: head.number - kept as u64, ..head };
+        Some(Batch { before, is_last: self.has_ended && events.len() == kept, events })
+    }
+}

@@ -1,0 +1,107 @@
+//! Children that push: subscriptions to their events, and streamed replies. A layer on the core's datagrams.
+//!
+//! An event takes this way:
+//!
+//! | where | module | job |
+//! |---|---|---|
+//! | the child's node | `publish`, `logs` | numbers the event, and keeps it for a while |
+//! | each node with subscribers | `feed`, `follow` | fetches it once, and finds gaps |
+//! | | `ring`, `subscription` | decodes it once, and hands it to each subscriber |
+//!
+//! `logs` and `follow` are state machines without clock or task.
+
+mod feed;
+mod follow;
+mod logs;
+pub(crate) mod observer;
+mod port;
+mod publish;
+mod reply;
+mod ring;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use process_hub_core::Time;
+use process_hub_core::id::ChildId;
+
+use self::logs::{Answers, Logs, RETENTION};
+use self::observer::Observer;
+pub(crate) use self::port::receive;
+use self::port::{Mail, Ports};
+pub use self::publish::Publisher;
+pub(crate) use self::publish::Publishing;
+pub use self::reply::{ReplyStream, StreamError, Streamed};
+pub use self::subscription::{Subscription, Update};
+use self::wire::{Body, LOGS};
+pub use self::wire::{MAX_EVENT, Position};
+use crate::resources::Resources;
+use crate::shared::Hub;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    // The only user code that runs under these locks is the `drop` of an event, and the state is consistent by then.
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// The streams of one hub on this node. `feeds` is locked before `ports`.
+pub(crate) struct Streams {
+    /// The logs, and whether a task sweeps them.
+    logs: Mutex<(Logs, bool)>,
+    feeds: Mutex<BTreeMap<feed::Key, feed::Listed>>,
+    ports: Mutex<Ports>,
+    observer: Option<Arc<dyn Observer>>,
+}
+
+impl Streams {
+    pub(crate) fn new(resources: &Resources) -> Self {
+        let observer = resources.get::<Arc<dyn Observer>>("").ok().map(|observer| Arc::clone(&*observer));
+        Self { logs: Mutex::default(), feeds: Mutex::default(), ports: Mutex::default(), observer }
+    }
+
+    /// Wakes the feeds that follow this child, or all feeds. Call it after the read view has changed.
+    pub(crate) fn registry_changed(&self, child: Option<&ChildId>) {
+        let feeds = lock(&self.feeds);
+        if feeds.is_empty() {
+            return;
+        }
+        let from = child.map_or_else(|| feeds.range(..), |child| feeds.range((child.clone(), None)..));
+        for (_, feed) in from.take_while(|((id, _), _)| child.is_none_or(|child| child == id)) {
+            lock(&self.ports).deliver(feed.port, Mail::RegistryChanged);
+        }
+    }
+
+    /// Ends all subscriptions and streamed replies, because the hub has ended.
+    pub(crate) fn close(&self) {
+        lock(&self.ports).close();
+    }
+}
+
+/// Changes the logs, and sends the answers to the fetches that this satisfies.
+fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) -> T) -> T {
+    let (mut answers, mut logs) = (Answers::new(), lock(&hub.0.streams.logs));
+    let result = change(&mut logs.0, hub.runtime().now(), &mut answers);
+    let is_swept = std::mem::replace(&mut logs.1, true);
+    drop(logs);
+    if !is_swept && hub.is_alive() {
+        hub.runtime().spawn(Box::pin(sweep(hub.clone())));
+    }
+    answers.into_iter().for_each(|(to, batch)| port::send(hub, LOGS, &to, Body::Batch(batch)));
+    result
+}
+
+/// Drops old events until the logs are empty.
+async fn sweep(hub: Hub) {
+    while hub.is_alive() {
+        hub.runtime().sleep_until(hub.runtime().now() + RETENTION / 4).await;
+        let (logs, is_swept) = &mut *lock(&hub.0.streams.logs);
+        logs.sweep(hub.runtime().now());
+        if logs.is_empty() {
+            *is_swept = false;
+            return;
+        }
+    }
+}

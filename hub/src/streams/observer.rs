@@ -1,0 +1,30 @@
+//! The interface from which a simulation judges subscriptions. It may change in any release.
+
+use bytes::Bytes;
+use process_hub_core::id::ChildId;
+
+use super::Position;
+
+/// Sees the events of instances, and everything that subscribers get. A hub finds it among its resources, as an
+/// `Arc<dyn Observer>`.
+pub trait Observer: Send + Sync {
+    /// An instance has published the event that ends at this position.
+    fn published(&self, child: &ChildId, position: Position, event: &Bytes);
+    /// A subscription has begun. `kind` is set for a stored child. Returns a number for [`Observer::polled`].
+    fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64;
+    /// A subscriber has asked for its next update, or has gone.
+    fn polled(&self, subscription: u64, seen: Seen<'_>);
+}
+
+/// What a subscriber got.
+#[derive(Clone, Copy, Debug)]
+pub enum Seen<'a> {
+    /// The event that ends at this position.
+    Event(Position, &'a Bytes),
+    /// A gap.
+    Gap,
+    /// Nothing yet: it waits.
+    Waiting,
+    /// The subscription has ended, or was dropped.
+    Ended,
+}

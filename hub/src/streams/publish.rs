@@ -1,0 +1,114 @@
+//! The interface of publishers.
+
+use bytes::Bytes;
+use process_hub_core::id::ChildId;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::wire::{MAX_EVENT, Position, Topic};
+use super::with_logs;
+use crate::child::Child;
+use crate::codec::{self, CodecError};
+use crate::context::Context;
+use crate::layer::Layer;
+use crate::shared::Hub;
+
+/// A kind of child, ordinary or durable, that publishes events to subscribers on any node.
+///
+/// ```
+/// use process_hub::prelude::*;
+///
+/// struct Sensor;
+///
+/// impl Publisher for Sensor {
+///     type Event = f32;
+/// }
+///
+/// impl Child for Sensor {
+///     const KIND: &'static str = "sensor";
+///     type Args = ();
+///     type Message = f32;
+///     type Reply = bool;
+///
+///     async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+///         Ok(Sensor)
+///     }
+///
+///     async fn handle(&mut self, degrees: f32, ctx: &mut Context<Self>) -> bool {
+///         ctx.publish(&degrees).is_ok()
+///     }
+/// }
+///
+/// async fn watch(sensor: ChildRef<Sensor>) -> Result<(), CallError> {
+///     let mut updates = sensor.subscribe().await?;
+///     while let Some(update) = updates.next().await {
+///         match update {
+///             Update::Event(number, degrees) => println!("reading {number}: {degrees}"),
+///             Update::Gap => println!("readings may be missing"),
+///         }
+///     }
+///     Ok(())
+/// }
+/// ```
+pub trait Publisher {
+    /// The type of the events. They are encoded with the names of their fields, in at most 256 KiB each.
+    type Event: Serialize + DeserializeOwned + Send + Sync + 'static;
+}
+
+/// Held by an instance that has published. Its end tells the subscribers that they have its last event.
+pub(crate) struct Publishing {
+    hub: Hub,
+    epoch: u64,
+}
+
+impl Drop for Publishing {
+    fn drop(&mut self) {
+        if self.hub.is_alive() {
+            with_logs(&self.hub, |logs, now, answers| logs.end(now, self.epoch, answers));
+        }
+    }
+}
+
+impl<C: Child> Context<C> {
+    /// Publishes an event to the child's subscribers, and returns its number. Each instance counts from 1. This never
+    /// waits, however slow a subscriber is.
+    ///
+    /// # Errors
+    /// When the event cannot be encoded, or is too large. Nothing is published then.
+    pub fn publish(&mut self, event: &C::Event) -> Result<u64, CodecError>
+    where
+        C: Publisher,
+    {
+        let (event, epoch) = (codec::encode_named(event, MAX_EVENT)?, self.epoch());
+        let observed = self.hub().0.streams.observer.as_ref().map(|observer| (observer, event.clone()));
+        let number = with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, Some(event), answers));
+        if let Some((observer, event)) = observed {
+            observer.published(self.id(), Position { epoch, number }, &event);
+        }
+        Ok(number)
+    }
+
+    /// Gives the subscribers a gap, because the state has changed by events that they have not seen.
+    pub(crate) fn publish_gap(&mut self) {
+        let epoch = self.epoch();
+        with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
+    }
+
+    fn epoch(&mut self) -> u64 {
+        if let Some(publishing) = self.background.as_ref().and_then(|background| background.publishing.as_ref()) {
+            return publishing.epoch;
+        }
+        let (hub, epoch) = (self.hub().clone(), Position::start_of(&self.pid()).epoch);
+        self.background.get_or_insert_default().publishing = Some(Publishing { hub, epoch });
+        epoch
+    }
+}
+
+impl Layer {
+    /// Publishes the events of a stored child that follow `before`. The store must have the position after them, and
+    /// keep an epoch for at least a minute. Without events, this only reports the stored position.
+    pub fn publish(&self, kind: &str, id: ChildId, before: Position, events: Vec<Bytes>) {
+        let topic = Topic::Stored { kind: kind.into(), id };
+        with_logs(self.hub(), |logs, now, answers| logs.append(now, topic, before, events, answers));
+    }
+}

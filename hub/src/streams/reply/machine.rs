@@ -1,0 +1,106 @@
+//! The decisions of both ends of a streamed reply, as state machines.
+
+use bytes::Bytes;
+use process_hub_core::Time;
+
+use super::{SILENCE, StreamError};
+use crate::codec::CodecError;
+use crate::streams::follow::REPEAT;
+use crate::streams::wire::{Address, Body, Part};
+
+/// The child's end.
+#[derive(Debug)]
+pub(super) struct Sender {
+    /// The first port that has pulled.
+    pub(super) receiver: Option<Address>,
+    /// The last part, until it is acknowledged.
+    sent: Option<Part>,
+    next: u64,
+    /// Whether the receiver waits for part `next`.
+    pub(super) is_wanted: bool,
+    /// When the sender gives up; `None` once it is cancelled.
+    pub(super) deadline: Option<Time>,
+}
+
+impl Sender {
+    pub(super) fn new(now: Time) -> Self {
+        Self { receiver: None, sent: None, next: 0, is_wanted: false, deadline: Some(now + SILENCE) }
+    }
+
+    /// Handles a datagram, and returns the answer.
+    pub(super) fn receive(&mut self, now: Time, from: &Address, body: &Body) -> Option<Body> {
+        if self.receiver.get_or_insert_with(|| from.clone()) != from {
+            return Some(Body::Gone);
+        }
+        let Body::Pull { next, has_room } = *body else {
+            self.deadline = None;
+            return None;
+        };
+        self.deadline = Some(now + SILENCE);
+        self.sent.take_if(|part| part.number < next);
+        match &self.sent {
+            _ if !has_room => Some(Body::Pending),
+            Some(part) => (part.number == next).then(|| Body::Part(part.clone())),
+            None => (next == self.next && std::mem::replace(&mut self.is_wanted, true)).then_some(Body::Pending),
+        }
+    }
+
+    /// Makes the part that the receiver waits for.
+    pub(super) fn part(&mut self, items: Vec<Bytes>, end: Option<Result<(), String>>) -> Body {
+        let part = Part { number: self.next, items, end };
+        (self.next, self.is_wanted) = (self.next + 1, false);
+        Body::Part(self.sent.insert(part).clone())
+    }
+}
+
+/// The caller's end.
+#[derive(Debug)]
+pub(super) struct Receiver {
+    next: u64,
+    has_room: bool,
+    pull_at: Time,
+    heard_at: Time,
+    /// Set once the stream is over.
+    pub(super) end: Option<Result<(), StreamError>>,
+}
+
+impl Receiver {
+    pub(super) fn new(now: Time) -> Self {
+        Self { next: 0, has_room: false, pull_at: now + REPEAT, heard_at: now, end: None }
+    }
+
+    /// The caller has room for one more part.
+    pub(super) fn make_room(&mut self, now: Time) {
+        (self.has_room, self.pull_at) = (true, now);
+    }
+
+    /// Handles a datagram, and returns the items if it is the awaited part. They take the caller's room.
+    pub(super) fn receive(&mut self, now: Time, body: Body) -> Option<Vec<Bytes>> {
+        self.heard_at = now;
+        match body {
+            Body::Part(Part { number, items, end }) if number == self.next && self.has_room => {
+                (self.next, self.has_room) = (self.next + 1, false);
+                self.end = end.map(|end| end.map_err(|text| CodecError::Encode(text).into()));
+                return Some(items);
+            }
+            Body::Gone => self.end = Some(Err(StreamError::Gone)),
+            _ => {}
+        }
+        None
+    }
+
+    /// The pull that is due, if any. A pull without room keeps the stream alive while the caller is busy.
+    pub(super) fn tick(&mut self, now: Time) -> Option<Body> {
+        if now.since(self.heard_at) >= SILENCE {
+            self.end.get_or_insert(Err(StreamError::Timeout));
+        }
+        (self.end.is_none() && self.pull_at <= now).then(|| {
+            self.pull_at = now + REPEAT;
+            Body::Pull { next: self.next, has_room: self.has_room }
+        })
+    }
+
+    pub(super) fn deadline(&self) -> Time {
+        self.pull_at
+    }
+}

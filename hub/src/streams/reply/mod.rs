@@ -1,0 +1,54 @@
+//! Streamed replies. The reply to a call names a port on the child's node, from which the caller pulls the items in
+//! numbered parts, one at a time. Both ends give up on a peer that is silent for [`SILENCE`].
+
+mod machine;
+mod receive;
+mod send;
+
+use std::fmt;
+use std::marker::PhantomData;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::receive::ReplyStream;
+use super::wire::Address;
+use crate::codec::CodecError;
+use crate::error::Closed;
+
+const SILENCE: Duration = Duration::from_secs(15);
+
+/// A reply whose items follow as a stream: see [`Context::stream`](crate::Context::stream). It can be opened once, on
+/// any node, within 15 s.
+#[derive(Serialize, Deserialize)]
+#[serde(transparent, bound = "")]
+#[must_use = "a stream yields nothing until it is opened"]
+pub struct Streamed<T> {
+    sender: Address,
+    #[serde(skip)]
+    item: PhantomData<fn() -> T>,
+}
+
+impl<T> fmt::Debug for Streamed<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Streamed").field("node", &self.sender.node).finish_non_exhaustive()
+    }
+}
+
+/// Why a streamed reply is incomplete. No item follows the error.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum StreamError {
+    /// The instance has ended or moved, or the stream was opened late or twice.
+    #[error("the child no longer sends this stream: call it again")]
+    Gone,
+    /// The child's node has not answered for 15 s.
+    #[error("the child's node has stopped answering: call the child again")]
+    Timeout,
+    /// An item could not be encoded or decoded.
+    #[error(transparent)]
+    Codec(#[from] CodecError),
+    /// This node was shut down.
+    #[error(transparent)]
+    Closed(#[from] Closed),
+}

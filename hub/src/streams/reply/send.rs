@@ -1,0 +1,112 @@
+//! The child's end of a streamed reply.
+
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::{Pin, pin};
+use std::task::{self, Poll};
+
+use bytes::Bytes;
+use futures_util::Stream;
+use serde::Serialize;
+
+use super::Streamed;
+use super::machine::Sender;
+use crate::child::Child;
+use crate::codec;
+use crate::context::Context;
+use crate::shared::Hub;
+use crate::streams::port::{Mail, Port};
+use crate::streams::wire::{Address, Body, MAX_EVENT};
+
+/// A part is full with this many items, or once it has this many bytes.
+const PART_ITEMS: usize = 256;
+const PART_BYTES: usize = 64 << 10;
+
+impl<C: Child> Context<C> {
+    /// Makes a reply whose items follow as a stream, while the child handles other messages. The caller gets them from
+    /// [`ChildRef::stream`](crate::ChildRef::stream) or [`Streamed::open`]. Each item may take 256 KiB.
+    ///
+    /// `items` is polled only when the caller has room, at most 512 items ahead of it. It is dropped when the caller
+    /// drops its stream or is lost, and when this instance ends. A panic in it fails the instance.
+    pub fn stream<T: Serialize + 'static>(&mut self, items: impl Stream<Item = T> + Send + 'static) -> Streamed<T> {
+        let (hub, port) = (self.hub().clone(), Port::open(self.hub()));
+        let sender = Address { node: hub.member().node.clone(), port: port.number() };
+        self.spawn(Sending { port, machine: Sender::new(self.now()) }.run(hub, items), |_, (), _| {});
+        Streamed { sender, item: PhantomData }
+    }
+}
+
+struct Sending {
+    port: Port,
+    machine: Sender,
+}
+
+enum Woken {
+    Mail(Mail),
+    Items(Vec<Bytes>, Option<Result<(), String>>),
+}
+
+impl Sending {
+    async fn run<T: Serialize>(mut self, hub: Hub, items: impl Stream<Item = T>) {
+        let mut items = pin!(Some(items));
+        while let Some(deadline) = self.machine.deadline {
+            let mut timer = hub.runtime().sleep_until(deadline);
+            let woken = poll_fn(|cx| match self.port.poll(cx) {
+                Poll::Ready(mail) => Poll::Ready(mail.map(Woken::Mail)),
+                Poll::Pending if timer.as_mut().poll(cx).is_ready() => Poll::Ready(None),
+                Poll::Pending if self.machine.is_wanted => poll_items(items.as_mut(), cx).map(Some),
+                Poll::Pending => Poll::Pending,
+            });
+            match woken.await {
+                Some(Woken::Mail(Mail::Datagram(from, body))) => {
+                    let answer = self.machine.receive(hub.runtime().now(), &from, &body);
+                    answer.into_iter().for_each(|answer| self.port.send(&from, answer));
+                }
+                Some(Woken::Mail(Mail::RegistryChanged)) => {}
+                Some(Woken::Items(items, end)) => {
+                    let part = self.machine.part(items, end);
+                    self.send(part);
+                }
+                None => return,
+            }
+        }
+    }
+
+    fn send(&self, body: Body) {
+        if let Some(receiver) = &self.machine.receiver {
+            self.port.send(receiver, body);
+        }
+    }
+}
+
+impl Drop for Sending {
+    /// Spares the caller the wait for its next pull. It ignores this if it already has the last part.
+    fn drop(&mut self) {
+        if self.machine.deadline.is_some() {
+            self.send(Body::Gone);
+        }
+    }
+}
+
+/// Takes the items that are ready, as far as a part has room. Drops the stream at its end.
+fn poll_items<S: Stream<Item: Serialize>>(mut stream: Pin<&mut Option<S>>, cx: &mut task::Context<'_>) -> Poll<Woken> {
+    let (mut items, mut bytes) = (Vec::new(), 0);
+    while items.len() < PART_ITEMS && bytes < PART_BYTES {
+        let end = match stream.as_mut().as_pin_mut().map_or(Poll::Ready(None), |stream| stream.poll_next(cx)) {
+            Poll::Pending if items.is_empty() => return Poll::Pending,
+            Poll::Pending => break,
+            Poll::Ready(None) => Ok(()),
+            Poll::Ready(Some(item)) => match codec::encode_named(&item, MAX_EVENT) {
+                Ok(item) => {
+                    bytes += item.len();
+                    items.push(item);
+                    continue;
+                }
+                Err(error) => Err(crate::child::shortened(&error.to_string()).into()),
+            },
+        };
+        stream.set(None);
+        return Poll::Ready(Woken::Items(items, Some(end)));
+    }
+    Poll::Ready(Woken::Items(items, None))
+}

@@ -1,0 +1,165 @@
+//! The interface of subscribers.
+
+use std::any::type_name;
+use std::fmt;
+use std::future::poll_fn;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::Stream;
+use process_hub_core::id::ChildId;
+use process_hub_core::request::CallError as Refusal;
+use serde::de::DeserializeOwned;
+
+use super::feed::{self, Check};
+use super::observer::{Observer, Seen};
+use super::ring::{Chunk, Event, Reader};
+use super::wire::{Position, Topic};
+use crate::codec::{self, CodecError};
+use crate::error::{CallError, Closed};
+use crate::layer::{Layer, Task};
+use crate::shared::Hub;
+
+/// An item of a [`Subscription`].
+#[derive(Debug, PartialEq, Eq)]
+pub enum Update<E> {
+    /// An event with its number. Unless a gap lies between them, it is the successor of the one before.
+    Event(u64, Arc<E>),
+    /// Events may be missing, or the child has a new instance or none. Read its state again: later events follow
+    /// without a loss, though the state may already include some of them.
+    Gap,
+}
+
+impl<E> Clone for Update<E> {
+    fn clone(&self) -> Self {
+        match self {
+            Self::Event(number, event) => Self::Event(*number, event.clone()),
+            Self::Gap => Self::Gap,
+        }
+    }
+}
+
+/// The events of one child, as a [`Stream`]: see [`Publisher`](crate::Publisher). It follows the child through moves,
+/// restarts and sleep, and ends when this node leaves the hub.
+///
+/// A subscriber that falls behind by more than 4,096 events or 4 MiB gets a gap, and delays no one else. So does an
+/// event that does not fit the type `E`, with a warning in the log.
+#[must_use = "dropping a subscription ends it"]
+pub struct Subscription<E> {
+    child: ChildId,
+    reader: Reader,
+    /// The chunk that is being read, and the index of its next event.
+    current: Option<(Arc<Chunk>, usize)>,
+    has_warned: bool,
+    observed: Option<(Arc<dyn Observer>, u64)>,
+    event: PhantomData<fn() -> E>,
+}
+
+impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
+    /// Subscribes to an ordinary child, or to the stored child that `route` hosts.
+    pub(crate) async fn begin(
+        hub: &Hub,
+        route: &ChildId,
+        stored: Option<(&str, &ChildId, Check)>,
+        timeout: Duration,
+    ) -> Result<Self, CallError> {
+        let (kind, child) = stored.as_ref().map_or((None, route), |(kind, id, _)| (Some(*kind), *id));
+        let topic = kind.map(|kind| Topic::Stored { kind: kind.into(), id: child.clone() });
+        let reader = feed::join(hub, (route.clone(), topic), stored.map(|(.., check)| check));
+        let has_begun = Layer::of(hub).within(timeout, poll_fn(|cx| reader.poll_begun(cx))).await;
+        if !has_begun.ok_or_else(|| Refusal::Timeout(child.clone()))? || !hub.is_alive() {
+            return Err(Closed.into());
+        }
+        let observed = hub.0.streams.observer.as_ref().map(|it| (it.clone(), it.subscribed(kind, child)));
+        Ok(Self { child: child.clone(), reader, current: None, has_warned: false, observed, event: PhantomData })
+    }
+
+    /// The next update; `None` once this node has left the hub. Dropping the future loses nothing.
+    pub async fn next(&mut self) -> Option<Update<E>> {
+        poll_fn(|cx| self.poll_update(cx)).await
+    }
+
+    fn poll_update(&mut self, cx: &Context<'_>) -> Poll<Option<Update<E>>> {
+        let (chunk, index) = match self.current.take() {
+            Some(current) => current,
+            None => {
+                let polled = self.reader.poll_next(cx);
+                if !matches!(polled, Poll::Ready(Some(_))) {
+                    self.observe(if polled.is_ready() { Seen::Ended } else { Seen::Waiting });
+                }
+                let Some(chunk) = ready!(polled) else { return Poll::Ready(None) };
+                (chunk, 0)
+            }
+        };
+        let position = chunk.before.plus(index + 1);
+        let read = chunk.events.get(index).and_then(|event| Some((self.read(event)?, &event.bytes)));
+        self.observe(read.as_ref().map_or(Seen::Gap, |(_, bytes)| Seen::Event(position, bytes)));
+        let update = read.map_or(Update::Gap, |(event, _)| Update::Event(position.number, event));
+        self.current = (index + 1 < chunk.events.len()).then_some((chunk, index + 1));
+        Poll::Ready(Some(update))
+    }
+
+    fn read(&mut self, event: &Event) -> Option<Arc<E>> {
+        if let Some(decoded) = event.decoded.get().and_then(|decoded| decoded.clone().downcast().ok()) {
+            return Some(decoded);
+        }
+        let decoded = Arc::new(codec::decode::<E>(&event.bytes).inspect_err(|error| self.warn(error)).ok()?);
+        event.decoded.get_or_init(|| decoded.clone());
+        Some(decoded)
+    }
+
+    fn warn(&mut self, error: &CodecError) {
+        if !std::mem::replace(&mut self.has_warned, true) {
+            let (id, expected, error) = (&self.child, type_name::<E>(), error.to_string());
+            tracing::warn!(%id, expected, error, "a subscriber gets gaps for events that do not fit its type");
+        }
+    }
+}
+
+impl<E> Subscription<E> {
+    fn observe(&self, seen: Seen<'_>) {
+        if let Some((observer, number)) = &self.observed {
+            observer.polled(*number, seen);
+        }
+    }
+}
+
+impl<E: DeserializeOwned + Send + Sync + 'static> Stream for Subscription<E> {
+    type Item = Update<E>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Update<E>>> {
+        self.get_mut().poll_update(cx)
+    }
+}
+
+impl<E> Drop for Subscription<E> {
+    fn drop(&mut self) {
+        self.observe(Seen::Ended);
+    }
+}
+
+impl<E> fmt::Debug for Subscription<E> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").field("child", &self.child).finish_non_exhaustive()
+    }
+}
+
+impl Layer {
+    /// Subscribes to a stored child whose events the instance of `host` passes to [`Layer::publish`]. `check` reads the
+    /// child's position from the store; it must end in time, with `None` if it fails.
+    ///
+    /// # Errors
+    /// When no check succeeds within the timeout, or this node has left the hub.
+    pub async fn subscribe<E: DeserializeOwned + Send + Sync + 'static>(
+        &self,
+        host: &ChildId,
+        (kind, id): (&str, &ChildId),
+        check: impl Fn() -> Task<Option<Position>> + Send + 'static,
+        timeout: Duration,
+    ) -> Result<Subscription<E>, CallError> {
+        Subscription::begin(self.hub(), host, Some((kind, id, Box::new(check))), timeout).await
+    }
+}

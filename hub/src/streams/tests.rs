@@ -1,0 +1,141 @@
+use std::task::{Context, Poll, Waker};
+
+use bytes::Bytes;
+use process_hub_core::id::{Boot, NodeId, Pid};
+
+use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
+use super::logs::CAPACITY;
+use super::ring::{Chunk, Ring};
+use super::wire::{Address, Batch, Datagram, Part, Topic};
+use super::*;
+
+fn node() -> NodeId {
+    NodeId::new("n1").unwrap()
+}
+
+fn pid(sequence: u64) -> Pid {
+    Pid { node: node(), boot: Boot(1), sequence }
+}
+
+fn at(epoch: u64, number: u64) -> Position {
+    Position { epoch, number }
+}
+
+fn events(count: usize) -> Vec<Bytes> {
+    vec![Bytes::from("e"); count]
+}
+
+fn batch(before: Position, count: usize) -> Input {
+    Input::Batch(Batch { before, events: events(count), is_last: false })
+}
+
+fn room() -> Topic {
+    Topic::Stored { kind: "room".into(), id: ChildId::new("r").unwrap() }
+}
+
+/// The outputs that subscribers see.
+fn step(follower: &mut impl Follower, millis: u64, input: Input) -> Vec<Output> {
+    let mut outputs = Vec::new();
+    follower.step(Time::from_millis(millis), input, &mut outputs);
+    assert!(follower.deadline().is_none_or(|at| at > Time::from_millis(millis)), "no work is left over");
+    outputs.retain(|output| matches!(output, Output::Gap | Output::Events(..)));
+    outputs
+}
+
+fn stored_at(position: Position) -> StoredFollower {
+    let mut follower = StoredFollower::new(room());
+    assert_eq!(step(&mut follower, 0, Input::Located(Some(pid(1)))), []);
+    assert_eq!(step(&mut follower, 1, Input::Checked(Some(position))), [Output::Gap]);
+    follower
+}
+
+#[test]
+fn repeats_are_dropped_and_holes_become_gaps() {
+    let follower = &mut stored_at(at(7, 2));
+    assert_eq!(step(follower, 2, batch(at(7, 0), 4)), [Output::Events(at(7, 2), events(2))]);
+    assert_eq!(step(follower, 3, batch(at(7, 2), 2)), []);
+    assert_eq!(step(follower, 4, batch(at(7, 5), 1)), [Output::Gap, Output::Events(at(7, 5), events(1))]);
+    assert_eq!(step(follower, 5, batch(at(8, 6), 1)), [], "only the store changes the epoch");
+}
+
+#[test]
+fn stored_events_that_never_arrive_become_a_gap() {
+    let follower = &mut stored_at(at(7, 2));
+    assert_eq!(step(follower, 10_000, Input::Tick), []);
+    assert_eq!(step(follower, 10_001, Input::Checked(Some(at(7, 4)))), []);
+    assert_eq!(step(follower, 11_000, batch(at(7, 2), 1)), [Output::Events(at(7, 2), events(1))]);
+    assert_eq!(step(follower, 13_999, Input::Tick), []);
+    assert_eq!(step(follower, 14_000, Input::Tick), [Output::Gap]);
+}
+
+#[test]
+fn a_replaced_record_is_a_gap_but_the_first_events_are_not() {
+    for (from, millis, stored, gaps) in [
+        (at(0, 0), 10_000, at(7, 1), 0),
+        (at(0, 0), 60_000, at(7, 1), 1),
+        (at(7, 5), 10_000, at(7, 4), 1),
+        (at(7, 5), 10_000, at(8, 9), 1),
+        (at(7, 5), 10_000, at(0, 0), 1),
+    ] {
+        let follower = &mut stored_at(from);
+        step(follower, millis, Input::Tick);
+        assert_eq!(step(follower, millis + 1, Input::Checked(Some(stored))).len(), gaps, "{from:?} to {stored:?}");
+    }
+}
+
+#[test]
+fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
+    let (follower, start) = (&mut InstanceFollower::new(), Position::start_of(&pid(1)));
+    step(follower, 0, Input::Located(Some(pid(1))));
+    assert_eq!(step(follower, 1, batch(start, 2)), [Output::Gap, Output::Events(start, events(2))]);
+    step(follower, 2, Input::Located(Some(pid(2))));
+    step(follower, 2_000, Input::Tick);
+    step(follower, 2_001, Input::Located(Some(pid(1))));
+    assert_eq!(step(follower, 2_002, batch(start, 2)), [Output::Gap]);
+}
+
+#[test]
+fn logs_are_bounded_and_forget_idle_children() {
+    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    (0..2 * CAPACITY).for_each(|_| _ = logs.publish(Time::ZERO, 7, Some("e".into()), answers));
+    let oldest = logs.fetch(Time::ZERO, from.clone(), Topic::Instance(7), Some(at(7, 0))).unwrap();
+    assert_eq!((oldest.before, oldest.events.len()), (at(7, CAPACITY as u64), 1_024));
+    assert_eq!(logs.fetch(Time::ZERO, from.clone(), room(), Some(at(0, 0))), None);
+    logs.sweep(Time::ZERO + RETENTION);
+    assert!(logs.is_empty());
+    let late = logs.fetch(Time::ZERO + RETENTION, from, Topic::Instance(7), Some(at(7, 0))).unwrap();
+    assert_eq!((late.before, late.events.len()), (at(7, 2 * CAPACITY as u64), 0));
+}
+
+#[test]
+fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
+    let (ring, cx) = (Arc::<Ring>::default(), Context::from_waker(Waker::noop()));
+    let (mut first, second) = (ring.reader(), ring.reader());
+    ring.push(Chunk::default());
+    ring.push(Chunk::new(at(7, 0), events(1)));
+    let Poll::Ready(Some(chunk)) = first.poll_next(&cx) else { panic!("no chunk") };
+    assert_eq!((chunk.events.len(), Arc::strong_count(&chunk)), (1, 2));
+    drop(second);
+    assert_eq!(Arc::strong_count(&chunk), 1);
+}
+
+#[test]
+fn datagrams_keep_their_bytes() {
+    let bodies = [
+        Body::Fetch { topic: room(), after: Some(at(7, 2)) },
+        Body::Fetch { topic: Topic::Instance(Position::start_of(&pid(1)).epoch), after: None },
+        Body::Batch(Batch { before: at(7, 2), events: events(2), is_last: true }),
+        Body::Pull { next: 3, has_room: true },
+        Body::Part(Part { number: 3, items: events(1), end: Some(Err("why".to_owned())) }),
+        Body::Pending,
+        Body::Cancel,
+        Body::Gone,
+    ];
+    let datagrams = bodies.map(|body| Datagram { from: u64::MAX, to: LOGS, body });
+    let (path, bytes) = ("tests/fixtures/datagrams.bin", crate::layer::encode(&datagrams, MAX_EVENT).unwrap());
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, &bytes).unwrap();
+    }
+    assert_eq!(std::fs::read(path).unwrap(), bytes);
+    assert_eq!(crate::layer::decode::<[Datagram; 8]>(&bytes).unwrap(), datagrams);
+}

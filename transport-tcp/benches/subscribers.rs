@@ -1,0 +1,150 @@
+//! One child with 10,000 subscribers on three nodes, beside `tokio::sync::broadcast` with as many receivers.
+//!
+//! `cargo bench -p process-hub-tcp --bench subscribers`. The nodes share one process and one runtime, and talk over
+//! loopback. The publisher sends a burst of events of 100 bytes, and the next when every subscriber has the last one.
+
+#![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
+
+use process_hub::prelude::*;
+use process_hub_tcp::Node;
+use tokio::sync::{Notify, broadcast};
+use tokio::task::JoinSet;
+
+const SUBSCRIBERS: usize = 10_000;
+const RUN: Duration = Duration::from_secs(1);
+
+struct Room;
+
+impl Publisher for Room {
+    type Event = String;
+}
+
+impl Child for Room {
+    const KIND: &'static str = "room";
+    type Args = ();
+    type Message = usize;
+    type Reply = ();
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Room)
+    }
+
+    async fn handle(&mut self, burst: usize, ctx: &mut Context<Self>) {
+        (0..burst).for_each(|_| _ = ctx.publish(&line()).unwrap());
+    }
+}
+
+fn line() -> String {
+    "x".repeat(100)
+}
+
+/// Counts the subscribers that have received a burst.
+#[derive(Default)]
+struct Arrivals(AtomicUsize, Notify);
+
+impl Arrivals {
+    fn arrive(&self) {
+        if (self.0.fetch_add(1, Ordering::Relaxed) + 1).is_multiple_of(SUBSCRIBERS) {
+            self.1.notify_one();
+        }
+    }
+
+    /// Deliveries a second.
+    async fn rate(&self, burst: usize, publish: impl AsyncFn()) -> f64 {
+        let (began, mut bursts) = (Instant::now(), 0);
+        while began.elapsed() < RUN {
+            publish().await;
+            self.1.notified().await;
+            bursts += 1;
+        }
+        (bursts * burst * SUBSCRIBERS) as f64 / began.elapsed().as_secs_f64()
+    }
+}
+
+async fn of_broadcast(burst: usize) -> f64 {
+    let (sender, arrivals, mut tasks) = (broadcast::Sender::new(4_096), Arc::<Arrivals>::default(), JoinSet::new());
+    for _ in 0..SUBSCRIBERS {
+        let (mut receiver, arrivals) = (sender.subscribe(), arrivals.clone());
+        tasks.spawn(async move {
+            loop {
+                for _ in 0..burst {
+                    let line: Arc<String> = receiver.recv().await.unwrap();
+                    assert_eq!(line.len(), 100);
+                }
+                arrivals.arrive();
+            }
+        });
+    }
+    let rate = arrivals.rate(burst, async || (0..burst).for_each(|_| _ = sender.send(Arc::new(line())).unwrap())).await;
+    tasks.shutdown().await;
+    rate
+}
+
+async fn of_rooms(rooms: &[ChildRef<Room>], burst: usize) -> f64 {
+    let (arrivals, mut tasks) = (Arc::<Arrivals>::default(), JoinSet::new());
+    for room in rooms.iter().cycle().take(SUBSCRIBERS) {
+        let (mut updates, arrivals) = (room.subscribe().await.unwrap(), arrivals.clone());
+        tasks.spawn(async move {
+            loop {
+                for _ in 0..burst {
+                    assert!(matches!(updates.next().await, Some(Update::Event(_, line)) if line.len() == 100));
+                }
+                arrivals.arrive();
+            }
+        });
+    }
+    let rate = arrivals.rate(burst, async || rooms[0].call(burst).await.unwrap()).await;
+    tasks.shutdown().await;
+    rate
+}
+
+/// Prints the process's memory while one subscriber on each node never reads.
+async fn stalled(rooms: &[ChildRef<Room>]) {
+    let (mut stalled, mut reader) = (Vec::new(), rooms[1].subscribe().await.unwrap());
+    for room in rooms {
+        stalled.push(room.subscribe().await.unwrap());
+    }
+    for millions in 1..=4 {
+        for _ in 0..1_000 {
+            rooms[0].call(1_000).await.unwrap();
+            for _ in 0..1_000 {
+                assert!(matches!(reader.next().await, Some(Update::Event(..))));
+            }
+        }
+        let memory = memory_stats::memory_stats().unwrap().physical_mem >> 20;
+        println!("{millions} million events past stalled subscribers: {memory} MiB");
+    }
+}
+
+#[tokio::main]
+async fn main() {
+    let (mut first, mut hubs) = (None, Vec::new());
+    for n in 1..=3 {
+        let node = Node::builder(format!("n{n}")).join(first.clone()).start().await.unwrap();
+        first.get_or_insert_with(|| node.listens_at().to_string());
+        let hub = node.hub(HubConfig::new(HubId::new("bench").unwrap())).child::<Room>().start().await.unwrap();
+        hub.ready().await.unwrap();
+        hubs.push((node, hub));
+    }
+    let mut rooms = Vec::new();
+    for (_, hub) in &hubs {
+        rooms.push(hub.get_or_start::<Room>("room", ()).await.unwrap());
+    }
+    stalled(&rooms).await;
+    for burst in [1, 100] {
+        let mut pairs = Vec::new();
+        for _ in 0..5 {
+            let (ours, theirs) = (of_rooms(&rooms, burst).await, of_broadcast(burst).await);
+            pairs.push((ours / theirs, ours / 1e6, theirs / 1e6));
+        }
+        pairs.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let ((ratio, ours, theirs), low, high) = (pairs[2], pairs[0].0, pairs[4].0);
+        println!(
+            "bursts of {burst}: {ours:.1} and {theirs:.1} million a second, ratio {ratio:.2} ({low:.2} to {high:.2})"
+        );
+    }
+}
