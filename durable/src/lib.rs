@@ -76,3 +76,7 @@ pub mod prelude {
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/durable.md")]
 mod guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/subscriptions.md")]
+mod subscriptions {}

@@ -1,7 +1,8 @@
 //! A child's record: its state, alarms, keys and unsent messages, and their stored form.
 //!
 //! Format 1 is `PHD`, the byte 1, the [`Record`] in bincode's standard configuration, and the XXH3 hash of all that in
-//! eight bytes, little-endian. Any change to these types needs a new format.
+//! eight bytes, little-endian. Format 2 has [`Published`] after the record, and is written only for a child that has
+//! published events. Any change to these types needs a new format.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use process_hub::ChildId;
 use process_hub::core::hashing::stable_hash;
+use process_hub::layer::Position;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
@@ -16,7 +18,7 @@ use crate::store::Row;
 use crate::wire::{CallKey, Refusal, Why};
 
 const MAGIC: &[u8; 3] = b"PHD";
-const FORMAT: u8 = 1;
+const FORMAT: u8 = 2;
 
 /// The largest record that a turn may produce, in bytes by [`Record::size`], which is above the stored size.
 pub(crate) const MAX_RECORD: usize = 1 << 20;
@@ -39,6 +41,18 @@ pub(crate) struct Record {
     pub(crate) alarms: BTreeMap<SmolStr, Schedule>,
     pub(crate) keys: Keys,
     pub(crate) outbox: Outbox,
+    #[serde(skip)]
+    pub(crate) published: Option<Published>,
+}
+
+/// The numbering of a child's events. The events themselves are not stored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Published {
+    /// Random and never 0, so that subscribers can tell this record from an earlier one of the same child.
+    epoch: u64,
+    count: u64,
+    /// A tombstone stays until then, so that subscribers find the last events even if they came with the deletion.
+    expires_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -197,6 +211,7 @@ pub enum Order {
     CancelAlarm(SmolStr),
     Send { kind: SmolStr, id: ChildId, message: Bytes },
     Delete,
+    Publish { event: Bytes, kept_until_ms: u64 },
 }
 
 impl Order {
@@ -205,6 +220,7 @@ impl Order {
         match self {
             Self::SetAlarm { name, .. } => ENTRY + name.len(),
             Self::Send { kind, id, message } => ENTRY + kind.len() + id.as_str().len() + message.len(),
+            Self::Publish { event, .. } => ENTRY + event.len(),
             Self::CancelAlarm(_) | Self::Delete => 0,
         }
     }
@@ -223,19 +239,36 @@ impl Record {
     pub(crate) fn size(&self) -> usize {
         let unsent = |it: &Unsent| ENTRY + it.to.kind.len() + it.to.id.as_str().len() + it.message.len();
         let outbox: usize = self.outbox.messages.values().map(unsent).sum();
-        2 * ENTRY + self.state_size() + self.alarms_size() + self.keys.size() + outbox
+        let published = self.published.map_or(0, |_| ENTRY);
+        2 * ENTRY + self.state_size() + self.alarms_size() + self.keys.size() + outbox + published
     }
 
-    /// Carries out an order. `sender` draws the child's id as a caller, if it has none yet.
-    pub(crate) fn apply(&mut self, order: Order, wall_ms: u64, sender: impl FnOnce() -> u128) {
+    /// The position after the child's last event.
+    pub(crate) fn position(&self) -> Position {
+        self.published.map_or_else(Position::default, |it| Position { epoch: it.epoch, number: it.count })
+    }
+
+    /// Forgets the numbering of a deleted child once its time is up.
+    pub(crate) fn expire_published(&mut self, wall_ms: u64) {
+        self.published.take_if(|published| self.state.is_none() && published.expires_ms <= wall_ms);
+    }
+
+    /// Carries out an order. `random` draws the child's id as a caller, or the epoch of its events.
+    pub(crate) fn apply(&mut self, order: Order, wall_ms: u64, random: impl FnOnce() -> u128) {
         match order {
             Order::SetAlarm { name, at_ms } => drop(self.alarms.insert(name, Schedule { at_ms, attempts: 0 })),
             Order::CancelAlarm(name) => drop(self.alarms.remove(&name)),
             Order::Delete => (self.state, self.alarms) = (None, BTreeMap::new()),
+            Order::Publish { kept_until_ms, .. } => {
+                let first = || Published { epoch: (random() as u64).max(1), count: 0, expires_ms: 0 };
+                let published = self.published.get_or_insert_with(first);
+                published.count = published.count.saturating_add(1);
+                published.expires_ms = published.expires_ms.max(kept_until_ms);
+            }
             Order::Send { kind, id, message } => {
                 let outbox = &mut self.outbox;
                 if outbox.next == 0 {
-                    outbox.sender = sender();
+                    outbox.sender = random();
                 }
                 // A new message must not inherit the back-off of one whose receiver is broken.
                 outbox.resend = Schedule::default();
@@ -250,7 +283,8 @@ impl Record {
     pub(crate) fn due_ms(&self) -> Option<u64> {
         let resend = (!self.outbox.messages.is_empty()).then_some(self.outbox.resend.at_ms);
         let work = self.alarms.values().map(|alarm| alarm.at_ms).chain(resend).min();
-        work.or_else(|| self.state.is_none().then(|| self.keys.last_expiry()).flatten()).map(|at| at.min(LATEST))
+        let expiry = || self.keys.last_expiry().max(self.published.map(|published| published.expires_ms));
+        work.or_else(|| self.state.is_none().then(expiry).flatten()).map(|at| at.min(LATEST))
     }
 
     /// The record as a store takes it. `None` if it holds nothing, and can be removed.
@@ -266,9 +300,12 @@ impl Record {
     pub(crate) fn encode(&self) -> Bytes {
         let mut bytes = Vec::with_capacity(self.size());
         bytes.extend(MAGIC);
-        bytes.push(FORMAT);
+        bytes.push(if self.published.is_some() { 2 } else { 1 });
         // These types always encode, and a vector takes any length.
         let _ = bincode::serde::encode_into_std_write(self, &mut bytes, bincode::config::standard());
+        if let Some(published) = self.published {
+            let _ = bincode::serde::encode_into_std_write(published, &mut bytes, bincode::config::standard());
+        }
         bytes.extend(stable_hash(&bytes).to_le_bytes());
         bytes.into()
     }
@@ -290,7 +327,13 @@ impl Record {
             bytes.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
         let body = intact.and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..)).ok_or_else(|| damaged("is damaged"))?;
         // Bincode's limit counts numbers by their size in memory.
-        match bincode::serde::decode_from_slice(body, bincode::config::standard().with_limit::<{ 32 * MAX_RECORD }>()) {
+        let config = bincode::config::standard().with_limit::<{ 32 * MAX_RECORD }>();
+        let decoded = match format {
+            2 => bincode::serde::decode_from_slice(body, config)
+                .map(|((record, published), read)| (Self { published: Some(published), ..record }, read)),
+            _ => bincode::serde::decode_from_slice(body, config),
+        };
+        match decoded {
             Ok((record, read)) if read == body.len() => Ok(record),
             _ => Err(damaged("is malformed")),
         }

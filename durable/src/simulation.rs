@@ -143,6 +143,12 @@ pub fn is_shard(spec: &ChildSpec) -> bool {
     spec.id.as_str().strip_prefix(spec.kind.as_str()).is_some_and(|rest| rest.starts_with(".shard."))
 }
 
+/// How many durable children of the hub are awake on this node.
+#[must_use]
+pub fn awake(hub: &Hub) -> usize {
+    Node::of(Layer::of(hub)).map_or(0, |node| node.awake())
+}
+
 /// The key of a child's record.
 #[must_use]
 pub fn key(hub: &str, kind: &str, id: ChildId) -> Key {
@@ -156,14 +162,23 @@ pub fn inspect(body: &[u8]) -> Option<(RecordInfo, Option<Bytes>)> {
     Some((record.info(), record.state.map(|state| state.bytes)))
 }
 
+/// The epoch of the events of a stored record, if it can be read.
+#[must_use]
+pub fn epoch(body: &[u8]) -> Option<u64> {
+    Some(Record::decode(body).ok()?.position().epoch)
+}
+
 /// Decodes `bytes` as a record, also with a valid frame around them.
 ///
 /// # Panics
 /// When a record that was read does not survive being written and read again.
 pub fn fuzz_record(bytes: &[u8]) {
-    let mut framed = [b"PHD\x01", bytes].concat();
-    framed.extend(process_hub::core::hashing::stable_hash(&framed).to_le_bytes());
-    for record in [bytes, &framed].into_iter().filter_map(|bytes| Record::decode(bytes).ok()) {
+    let framed = |format: u8| {
+        let mut framed = [b"PHD", &[format][..], bytes].concat();
+        framed.extend(process_hub::core::hashing::stable_hash(&framed).to_le_bytes());
+        framed
+    };
+    for record in [bytes, &framed(1), &framed(2)].into_iter().filter_map(|bytes| Record::decode(bytes).ok()) {
         let written = record.encode();
         assert!(written.len() <= record.size());
         assert_eq!(Record::decode(&written), Ok(record));

@@ -6,8 +6,8 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use process_hub::layer::{self, Layer};
-use process_hub::{ChildId, MissingResource, Runtime};
+use process_hub::layer::{self, Layer, MAX_EVENT};
+use process_hub::{ChildId, MissingResource, Publisher, Runtime};
 
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
@@ -19,13 +19,15 @@ pub struct Turn<D> {
     id: ChildId,
     layer: Layer,
     kinds: Arc<[&'static str]>,
+    /// The number of the last event.
+    published: u64,
     pub(crate) orders: Vec<Order>,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> Turn<D> {
-    pub(crate) fn new(id: ChildId, layer: Layer, kinds: Arc<[&'static str]>) -> Self {
-        Self { id, layer, kinds, orders: Vec::new(), kind: PhantomData }
+    pub(crate) fn new(id: ChildId, layer: Layer, kinds: Arc<[&'static str]>, published: u64) -> Self {
+        Self { id, layer, kinds, published, orders: Vec::new(), kind: PhantomData }
     }
 
     /// The child's id.
@@ -85,6 +87,22 @@ impl<D: Durable> Turn<D> {
             layer::encode(&message, MAX_MESSAGE).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
         self.orders.push(Order::Send { kind: R::KIND.into(), id, message });
         Ok(())
+    }
+
+    /// Publishes an event to the child's subscribers, once this turn is stored, and returns its number. The numbers
+    /// count from 1, and go on through moves, crashes and sleep.
+    ///
+    /// # Errors
+    /// When the event cannot be encoded, or is too large. Nothing is published then.
+    pub fn publish(&mut self, event: &D::Event) -> Result<u64, DurableError>
+    where
+        D: Publisher,
+    {
+        let event = layer::encode(event, MAX_EVENT).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
+        let kept_until_ms = self.layer.wall_clock_ms().saturating_add(millis(D::KEEP_KEYS));
+        self.orders.push(Order::Publish { event, kept_until_ms });
+        self.published = self.published.saturating_add(1);
+        Ok(self.published)
     }
 
     /// Discards the state at the end of this turn, and cancels the alarms that are set so far. Messages that the child

@@ -31,6 +31,8 @@ pub enum Promise {
     NoStaleQuery,
     /// No alarm of a durable child is lost, and none is overdue at rest.
     AlarmsFire,
+    /// A subscriber gets only events that were published and stored, each once and in order, and a gap for any other.
+    EventsOrGap,
 }
 
 impl fmt::Display for Promise {
@@ -47,6 +49,7 @@ impl fmt::Display for Promise {
             Self::Deterministic => "a seed gives the same run every time",
             Self::NoStaleQuery => "a query reflects every call that was acknowledged before it",
             Self::AlarmsFire => "no alarm is lost, and none is overdue at rest",
+            Self::EventsOrGap => "a subscriber gets each event once and in order, or a gap",
         })
     }
 }

@@ -134,6 +134,7 @@ impl Cluster {
             counted(id, lookup, least, most)?;
         }
         self.check_durable(&nodes)?;
+        self.check_subscriptions(&first.hub)?;
         Ok(registry)
     }
 }

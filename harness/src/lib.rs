@@ -30,6 +30,7 @@ mod run;
 mod seeds;
 mod shrink;
 mod simulation;
+mod subscriptions;
 mod world;
 
 pub use cluster::Cluster;

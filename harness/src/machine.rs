@@ -200,7 +200,7 @@ impl Machine {
         let kinds = software.next_kinds.filter(|_| release.upgraded).unwrap_or(software.kinds);
         let hub = kinds(node.hub(config).resource(self.database()));
         let hub = software.resources.iter().fold(hub, |hub, add| add(hub, &self));
-        let hub = crate::durable::attach(hub, &process);
+        let hub = crate::subscriptions::attach(crate::durable::attach(hub, &process), &process);
         let hub = hub.start().await.unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
         let mut state = lock(&self.state);
         state.panics += state.latest.replace(Running { process, node, hub }).map_or(0, |before| before.panics());

@@ -7,7 +7,7 @@ use std::ops::Deref;
 use std::panic::resume_unwind;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -85,6 +85,15 @@ pub(crate) struct State {
     rng: Mutex<ChaCha8Rng>,
 }
 
+/// A process that the world can hold without a reference cycle.
+pub(crate) struct WeakProcess(Weak<State>);
+
+impl WeakProcess {
+    pub(crate) fn is_alive(&self) -> bool {
+        self.0.upgrade().is_some_and(|state| !Process(state).is_killed())
+    }
+}
+
 impl Deref for Process {
     type Target = State;
 
@@ -99,6 +108,10 @@ impl Process {
         let origin = lock(&clock).shows(world.now());
         let (paused, instances, last_failure, killed, tasks) = Default::default();
         Self(Arc::new(State { world, machine, paused, instances, last_failure, killed, tasks, clock, origin, rng }))
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakProcess {
+        WeakProcess(Arc::downgrade(&self.0))
     }
 
     pub(crate) fn kill(&self) {

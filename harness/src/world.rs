@@ -41,6 +41,7 @@ pub(crate) struct World {
     pub(crate) log: Arc<Mutex<Log>>,
     pub(crate) rows: Mutex<BTreeMap<String, Value>>,
     pub(crate) store: Store,
+    pub(crate) subscriptions: Mutex<crate::subscriptions::Oracle>,
     links: Vec<Link>,
     shared: Mutex<BTreeMap<TypeId, Arc<dyn Any + Send + Sync>>>,
 }
@@ -49,7 +50,8 @@ impl World {
     pub(crate) fn new(platform: Arc<dyn Platform>, seed: u64, size: usize, log: Arc<Mutex<Log>>) -> Arc<Self> {
         let links = (0..size * size).map(|link| Link::new(stream(seed, &format!("link {link}")))).collect();
         let store = Store::new(seed, size);
-        Arc::new(Self { platform, seed, size, log, store, links, rows: Mutex::default(), shared: Mutex::default() })
+        let (subscriptions, rows, shared) = Default::default();
+        Arc::new(Self { platform, seed, size, log, store, subscriptions, links, rows, shared })
     }
 
     pub(crate) fn now(&self) -> Duration {

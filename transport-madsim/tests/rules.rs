@@ -5,10 +5,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use process_hub::Runtime;
+use process_hub::layer::Layer;
 use process_hub_durable::simulation::break_rule;
-use process_hub_madsim::{Cluster, Faults, Promise};
+use process_hub_madsim::{Cluster, Faults, Promise, Simulation};
 
 use crate::both::durable::{Account, Ask, accounts, busy_day};
+use crate::both::streams::{chatter, rooms};
 
 fn assert_caught<F: Future<Output = ()> + 'static>(
     rule: u8,
@@ -16,7 +19,17 @@ fn assert_caught<F: Future<Output = ()> + 'static>(
     scenario: fn(Arc<Cluster>) -> F,
     by: &[Promise],
 ) {
-    let simulation = || accounts().faults(faults.clone()).shrink_runs(0);
+    assert_caught_in(accounts, rule, faults, scenario, by);
+}
+
+fn assert_caught_in<F: Future<Output = ()> + 'static>(
+    kinds: fn() -> Simulation,
+    rule: u8,
+    faults: &Faults,
+    scenario: fn(Arc<Cluster>) -> F,
+    by: &[Promise],
+) {
+    let simulation = || kinds().faults(faults.clone()).shrink_runs(0);
     let broken = simulation().resources(move |hub, _| break_rule(hub, rule)).seeds(0..100).try_run(scenario);
     let failure = broken.expect_err(&format!("no seed catches a breach of rule {rule}"));
     println!("rule {rule}, seed {}: {}", failure.seed, failure.message);
@@ -125,4 +138,32 @@ async fn a_node_loses_the_store_for_good(cluster: Arc<Cluster>) {
 #[test]
 fn shards_that_stay_on_a_node_without_the_store_are_caught() {
     assert_caught(20, &Faults::none(), a_node_loses_the_store_for_good, &[Promise::Progress]);
+}
+
+#[test]
+fn events_before_their_write_are_caught() {
+    assert_caught_in(rooms, 21, &Faults::any(), chatter, &[Promise::EventsOrGap]);
+}
+
+/// A node that cannot reach the others publishes, and dies.
+async fn events_from_the_other_side(cluster: Arc<Cluster>) {
+    use process_hub_durable::DurableHub;
+
+    use crate::both::streams::{Ask, Room};
+
+    let room = |node| cluster.hub(node).durable_ref::<Room>("r").unwrap();
+    room(0).call(Ask::Post(1, 1)).await.unwrap();
+    let mut updates = room(0).subscribe().await.unwrap();
+    cluster.isolate(&[2]);
+    cluster.sleep(Duration::from_secs(11)).await;
+    room(2).call(Ask::Post(2, 1)).await.unwrap();
+    cluster.kill(2);
+    cluster.rejoin(&[2]);
+    Layer::of(&cluster.hub(0)).spawn(async move { while updates.next().await.is_some() {} });
+    cluster.sleep(Duration::from_secs(2)).await;
+}
+
+#[test]
+fn silence_about_stored_events_is_caught() {
+    assert_caught_in(rooms, 22, &Faults::none(), events_from_the_other_side, &[Promise::EventsOrGap]);
 }

@@ -106,13 +106,13 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 }
 
-async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, work, .. }: Job) -> Result<Ran, Refusal> {
+async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, published, work, .. }: Job) -> Result<Ran, Refusal> {
     let misfit = |error| {
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
     let mut child = read_state::<D>(state)?;
-    let mut turn = Turn::new(id, node.layer.clone(), node.state.names.clone());
+    let mut turn = Turn::new(id, node.layer.clone(), node.state.names.clone(), published);
     let reply = match work {
         Work::Query(query) => {
             let reply = layer::encode(&child.query(layer::decode(&query).map_err(misfit)?), MAX_MESSAGE);

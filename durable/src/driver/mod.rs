@@ -17,14 +17,15 @@ pub(crate) use kinds::{AnyKind, Typed};
 use process_hub::core::Time;
 use process_hub::core::driver::Trace;
 use process_hub::layer::{Callback, Layer, Scope, current_trace};
-use process_hub::{ChildId, Responder, Runtime};
+use process_hub::{ChildId, IdError, Responder, Runtime};
 pub(crate) use setup::Setup;
 pub(crate) use shard::Shard;
 
 use self::report::Reporter;
+use self::shard::Range;
 use crate::error::DurableError;
 use crate::handle::Numbers;
-use crate::machine::{CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
+use crate::machine::{Address, CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
 use crate::simulation::Observer;
 use crate::store::{AnyStore, StateStore, StoreError, StoreTrouble, Written};
 use crate::wire::{Answer, Request};
@@ -78,6 +79,15 @@ impl Node {
     pub(crate) fn kind(&self, name: &str) -> Result<usize, DurableError> {
         let names = &self.state.names;
         names.iter().position(|known| *known == name).ok_or_else(|| DurableError::unknown_kind(name, names))
+    }
+
+    /// The child of the hub that hosts a durable child.
+    pub(crate) fn shard_of(&self, address: &Address) -> Result<ChildId, IdError> {
+        Range::around(address.shard, self.state.config.sizes.shards_together).id(self.state.names[address.kind])
+    }
+
+    pub(crate) fn awake(&self) -> usize {
+        (0..self.state.kinds.len()).map(|kind| lock(&self.state.machine).host.gauges(self.now(), kind).0).sum()
     }
 
     pub(crate) fn unanswered(&self) -> usize {
@@ -145,6 +155,10 @@ impl Node {
         effects.retain_mut(|effect| {
             match effect {
                 Effect::Note(address, note) => self.state.reporter.note(now.time, address, note),
+                Effect::Publish(address, before, events) => {
+                    let kind = self.state.names[address.kind];
+                    self.layer.publish(kind, address.id.clone(), *before, std::mem::take(events));
+                }
                 Effect::Writing(version, turns) => {
                     self.state.observer.iter().for_each(|observer| observer.writing(*version, std::mem::take(turns)));
                 }
@@ -214,7 +228,7 @@ impl Node {
                 reporter.delivered(self.layer.now(), &address, &result);
                 Input::Delivered(address, delivery, result.is_ok())
             }
-            Effect::Answer(..) | Effect::Writing(..) | Effect::Note(..) => return None,
+            Effect::Answer(..) | Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => return None,
         })
     }
 

@@ -241,11 +241,11 @@ fn require_open(node: &Node) -> Result<(), DurableError> {
 }
 
 /// Reading another store than the hub's would show its children as absent.
-fn require_own_store(node: &Node) -> Result<(), DurableError> {
+pub(super) fn require_own_store(node: &Node) -> Result<(), DurableError> {
     lock(&node.state.other_store).clone().map_or(Ok(()), Err)
 }
 
-fn unreadable(refusal: Refusal) -> DurableError {
+pub(super) fn unreadable(refusal: Refusal) -> DurableError {
     DurableError::new(if refusal.why == Why::Newer { ErrorKind::Newer } else { ErrorKind::Unreadable }, refusal.text)
 }
 

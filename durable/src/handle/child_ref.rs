@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildId, layer};
+use process_hub::{ChildId, Publisher, Subscription, layer};
 use serde::Serialize;
 
 use super::calling::{Ask, TIMEOUT};
@@ -86,6 +86,18 @@ impl<D: Durable> DurableRef<D> {
     /// As [`DurableRef::call`].
     pub async fn delete(&self) -> Result<(), DurableError> {
         self.node.request(&self.address, Ask::Delete, self.timeout).await.map(drop)
+    }
+
+    /// Subscribes to the child's events. The subscription has each event that is stored after this returns, or a gap in
+    /// its place. It neither wakes the child nor keeps it awake.
+    ///
+    /// # Errors
+    /// When the store does not answer in time, or the record cannot be read.
+    pub async fn subscribe(&self) -> Result<Subscription<D::Event>, DurableError>
+    where
+        D: Publisher,
+    {
+        self.node.subscribe(&self.address, self.timeout).await
     }
 
     /// [`DurableRef::call`] for a message with its own reply type.

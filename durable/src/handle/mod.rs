@@ -5,6 +5,7 @@ mod catalog;
 mod child_ref;
 #[cfg(feature = "json")]
 mod json;
+mod subscribing;
 
 use std::marker::PhantomData;
 use std::sync::Arc;

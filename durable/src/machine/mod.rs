@@ -24,6 +24,7 @@ pub(crate) use health::Health;
 pub(crate) use host::{Host, Input};
 use process_hub::ChildId;
 use process_hub::core::Time;
+use process_hub::layer::Position;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::record::{Order, Receiver, State};
@@ -119,6 +120,8 @@ pub(crate) type CallId = u64;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Job {
     pub(crate) state: Option<State>,
+    /// The number of the child's last event.
+    pub(crate) published: u64,
     pub(crate) work: Work,
     /// The attempt that asks for the work; `None` for an alarm.
     pub(crate) call: Option<CallId>,
@@ -153,7 +156,7 @@ pub(crate) struct Delivery {
     pub(crate) message: Bytes,
 }
 
-/// An action for the driver. Each but the first and the last two comes back as an [`Input`].
+/// An action for the driver. Each but the first and the last three comes back as an [`Input`].
 #[derive(Debug)]
 pub(crate) enum Effect {
     Answer(CallId, Answer),
@@ -162,6 +165,8 @@ pub(crate) enum Effect {
     Write(Vec<Address>, Vec<Write>),
     Scan(usize, Scan),
     Deliver(Address, Delivery),
+    /// The events after a position are stored, and are the last ones there.
+    Publish(Address, Position, Vec<Bytes>),
     /// For the observer of a simulation.
     Writing(Version, Vec<Applied>),
     Note(Address, Note),

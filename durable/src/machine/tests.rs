@@ -99,7 +99,7 @@ impl Bench {
             Effect::Write(addresses, _) => Some(format!("write {}", ids(&addresses))),
             Effect::Scan(..) => Some("scan".to_owned()),
             Effect::Deliver(_, delivery) => Some(format!("deliver {:?} to {}", delivery.message, delivery.to.id)),
-            Effect::Writing(..) | Effect::Note(..) => None,
+            Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => None,
         };
         self.effects.drain(..).filter_map(words).collect()
     }

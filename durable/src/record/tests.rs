@@ -34,6 +34,30 @@ fn format_1_keeps_its_bytes() {
 }
 
 #[test]
+fn format_2_keeps_its_bytes() {
+    let mut record = whole();
+    record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-2.bin");
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, record.encode()).unwrap();
+    }
+    let fixture = std::fs::read(path).unwrap();
+    assert_eq!(record.encode(), fixture);
+    assert_eq!(Record::decode(&fixture).as_ref(), Ok(&record));
+    assert_eq!(record.position(), Position { epoch: 1 << 60, number: 1 });
+}
+
+#[test]
+fn a_tombstone_keeps_the_numbering_of_events_for_a_while() {
+    let mut record = Record::default();
+    record.apply(Order::Publish { event: "bye".into(), kept_until_ms: 500 }, 0, || 7);
+    record.expire_published(499);
+    assert_eq!(record.row().map(|row| (row.due_ms, row.is_deleted)), Some((Some(500), true)));
+    record.expire_published(500);
+    assert!(record.row().is_none());
+}
+
+#[test]
 fn shards_are_fixed() {
     assert_eq!(["a", "c17", "é"].map(|id| crate::store::shard_of(&ChildId::new(id).unwrap())), [31, 118, 179]);
 }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use process_hub::{HubBuilder, Runtime};
 use process_hub_durable::simulation::{Sizes, observe, unanswered};
 
+pub(crate) use self::oracle::spelled;
 use self::store::Connection;
 pub(crate) use self::store::Store;
 use crate::cluster::Cluster;

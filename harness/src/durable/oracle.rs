@@ -54,7 +54,7 @@ pub(super) fn named(key: &Key) -> String {
     format!("{} \"{}\"", key.space.rsplit('/').next().unwrap_or_default(), key.id)
 }
 
-pub(super) fn spelled(value: &[u8]) -> String {
+pub(crate) fn spelled(value: &[u8]) -> String {
     match process_hub::layer::decode::<Value>(value) {
         _ if value.is_empty() => "a deletion".to_owned(),
         Ok(value) => spell(&value),
@@ -69,6 +69,12 @@ impl Oracle {
 
     pub(super) fn writing(&mut self, version: Version, turns: Vec<Applied>) {
         self.turns.insert(version, turns);
+    }
+
+    /// The events of the turns in a write.
+    pub(super) fn events(&self, version: Version) -> impl Iterator<Item = &Bytes> {
+        let orders = self.turns.get(&version).into_iter().flatten().flat_map(|turn| &turn.orders);
+        orders.filter_map(|order| if let Order::Publish { event, .. } = order { Some(event) } else { None })
     }
 
     pub(super) fn damaged(&mut self, key: &Key) {
@@ -164,6 +170,7 @@ impl Oracle {
                 Order::SetAlarm { name, .. } => drop(alarms.insert(name.to_string())),
                 Order::CancelAlarm(name) => drop(alarms.remove(name.as_str())),
                 Order::Delete => alarms.clear(),
+                Order::Publish { .. } => {}
                 Order::Send { kind, id, message } => {
                     let hub = key.space.rsplit_once('/').map_or("", |(hub, _)| hub);
                     self.children

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub::{ChildId, Runtime};
-use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, inspect};
+use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, epoch, inspect};
 use process_hub_durable::store::{
     Due, Key, Listing, Loaded, Read, Row, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
 };
@@ -98,6 +98,11 @@ impl State {
             None => drop(self.rows.remove(&write.key)),
         }
         report(world, self.oracle.landed(write));
+        for event in self.oracle.events(write.version) {
+            let kind = write.key.space.rsplit('/').next().unwrap_or_default();
+            let epoch = write.row.as_ref().and_then(|row| epoch(&row.body)).unwrap_or_default();
+            lock(&world.subscriptions).stored(world.now(), kind, &write.key.id, epoch, event);
+        }
         Written::Done
     }
 

@@ -9,3 +9,4 @@ mod families;
 pub(crate) mod ledger;
 mod promises;
 mod stories;
+pub(crate) mod streams;

@@ -119,7 +119,7 @@ impl Child {
                 return self.call_ran(call, deleted, step);
             }
         };
-        step.run(Job { state: state.clone(), work, call: Some(call.id) });
+        step.run(Job { state: state.clone(), published: draft.record.position().number, work, call: Some(call.id) });
         self.running = Some(Running { call: Some(call), is_outdated: false });
     }
 

@@ -1,9 +1,11 @@
 //! A child's record in memory: the stored record, with the changes that are not confirmed yet.
 
 use bytes::Bytes;
+use process_hub::layer::Position;
 use smol_str::SmolStr;
 
 use super::Step;
+use crate::machine::Effect;
 use crate::record::{ENTRY, MAX_RECORD, Order, Outcome, Record, State, millis};
 use crate::simulation::{Applied, CallName, Cause};
 use crate::store::Version;
@@ -17,6 +19,8 @@ pub(super) struct Draft {
     pub(super) stored: Stored,
     /// The size of the record when it was last loaded or written.
     pub(super) bytes: usize,
+    /// The events since the last write.
+    pub(super) events: Vec<Bytes>,
     /// The turns since the last write. Empty unless a simulation observes the child.
     pub(super) turns: Vec<Applied>,
 }
@@ -32,11 +36,21 @@ pub(super) struct Stored {
     /// It has the messages with numbers below this.
     pub(super) sent: u64,
     pub(super) due_ms: Option<u64>,
+    pub(super) position: Position,
 }
 
 impl Stored {
     pub(super) fn of(record: &Record, version: Option<Version>, changes: u64) -> Self {
-        Self { version, changes, state: record.state.clone(), sent: record.outbox.next, due_ms: record.due_ms() }
+        let (state, sent) = (record.state.clone(), record.outbox.next);
+        Self { version, changes, state, sent, due_ms: record.due_ms(), position: record.position() }
+    }
+
+    /// Publishes the last events of this record. Without any, subscribers still learn whether they have missed some.
+    pub(super) fn publish(&self, events: Vec<Bytes>, step: &mut Step<'_>) {
+        if self.position.number > 0 {
+            let before = Position { number: self.position.number.saturating_sub(events.len() as u64), ..self.position };
+            step.effects.push(Effect::Publish(step.address.clone(), before, events));
+        }
     }
 }
 
@@ -58,7 +72,8 @@ pub(super) enum TooLarge {
 
 impl Draft {
     pub(super) fn new(record: Record, version: Option<Version>) -> Self {
-        Self { stored: Stored::of(&record, version, 0), bytes: record.size(), record, changes: 0, turns: Vec::new() }
+        let (stored, bytes) = (Stored::of(&record, version, 0), record.size());
+        Self { stored, bytes, record, changes: 0, events: Vec::new(), turns: Vec::new() }
     }
 
     pub(super) fn is_stored(&self) -> bool {
@@ -132,6 +147,9 @@ impl Draft {
             self.record.state = turn.state;
         }
         for order in turn.orders {
+            if let Order::Publish { event, .. } = &order {
+                self.events.push(event.clone());
+            }
             self.record.apply(order, step.now.wall_ms, || step.random());
         }
         self.changes += 1;

@@ -31,8 +31,8 @@ pub(super) struct Trip {
 #[derive(Debug)]
 enum Request {
     Read(Read),
-    /// A write, and the record that the store has if it succeeds.
-    Write(Box<(Write, Stored)>),
+    /// A write, the record that the store has if it succeeds, and the events to publish then.
+    Write(Box<(Write, Stored, Vec<Bytes>)>),
 }
 
 impl Trip {
@@ -67,7 +67,13 @@ impl Child {
         let read = |known| Request::Read(Read { key: step.shared.config.key(step.address), known });
         let request = match &mut self.draft {
             None if has_work => read(None),
-            Some(draft) if !draft.is_stored() => write(draft, step),
+            Some(draft) if !draft.is_stored() => {
+                // A running callback has been given the number of the last event.
+                if self.running.is_none() {
+                    draft.record.expire_published(step.now.wall_ms);
+                }
+                write(draft, step)
+            }
             Some(draft) if needs_proof => read(draft.stored.version),
             _ => return,
         };
@@ -109,7 +115,7 @@ impl Child {
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
             self.discard_draft();
             let Some(record) = self.read_record(body, step) else { return };
-            self.draft = Some(Draft::new(record, version));
+            self.draft.insert(Draft::new(record, version)).stored.publish(Vec::new(), step);
             self.deliveries.look_again();
         }
         (self.verified, self.has_new_due) = (self.trips, true);
@@ -155,6 +161,10 @@ impl Child {
                     (self.trip.take(), &mut self.draft)
                 {
                     draft.stored = write.1;
+                    // Rule 21: events go out only after their write.
+                    if !write.2.is_empty() {
+                        draft.stored.publish(write.2, step);
+                    }
                     (self.verified, self.has_new_due) = (self.trips, true);
                     self.deliveries.look_again();
                 }
@@ -191,7 +201,11 @@ fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
     let stored = Stored::of(&draft.record, row.is_some().then_some(version), draft.changes);
-    Request::Write(Box::new((Write { key: step.shared.config.key(step.address), expected, version, row }, stored)))
+    if step.breaks(21) {
+        stored.publish(std::mem::take(&mut draft.events), step);
+    }
+    let write = Write { key: step.shared.config.key(step.address), expected, version, row };
+    Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
 }
 
 /// One row has the state, the keys (rules 3 and 9), the alarms and their due time (rule 13).

@@ -102,7 +102,8 @@ impl Child {
     fn fire(&mut self, name: SmolStr, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
         let record =
             self.draft.as_ref().map(|draft| &draft.record).filter(|it| it.alarms.get(&name).copied() == claimed)?;
-        step.run(Job { state: record.state.clone(), work: Work::Alarm(name.clone()), call: None });
+        let (state, published) = (record.state.clone(), record.position().number);
+        step.run(Job { state, published, work: Work::Alarm(name.clone()), call: None });
         self.running = Some(Running { call: None, is_outdated: false });
         Some(Wake::Firing(name))
     }

@@ -1,0 +1,196 @@
+//! The checks on subscriptions. They compare everything that subscribers get with the events that instances have
+//! published, and with those in the writes that have landed in the store.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub::layer::{Observer, Position, Seen};
+use process_hub::{ChildId, Hub, HubBuilder};
+
+use crate::cluster::Cluster;
+use crate::durable::spelled;
+use crate::failure::Promise;
+use crate::invariants::Verdict;
+use crate::log::Event;
+use crate::platform::name;
+use crate::process::{Process, WeakProcess};
+use crate::world::lock;
+
+/// An event counts as overdue after this time. Otherwise a child that keeps publishing would prevent rest.
+const SLACK: Duration = Duration::from_secs(1);
+
+/// The kind of a durable child, or `None` for an ordinary one, and the child's id.
+type Source = (Option<String>, ChildId);
+
+#[derive(Default)]
+pub(crate) struct Oracle {
+    /// Counts the observations, which orders those that happen at one time.
+    clock: u64,
+    /// The events of each child, by epoch and number.
+    published: BTreeMap<Source, BTreeMap<(u64, u64), Published>>,
+    subscribers: Vec<Subscriber>,
+}
+
+struct Published {
+    event: Bytes,
+    clock: u64,
+    at: Duration,
+}
+
+struct Subscriber {
+    source: Source,
+    machine: usize,
+    process: WeakProcess,
+    /// When it subscribed, or got its last gap. It must get every later event.
+    since: u64,
+    /// The epoch of the events that it has got since then.
+    epoch: Option<u64>,
+    /// The number of the last event that it has got of each epoch.
+    seen: BTreeMap<u64, u64>,
+    is_waiting: bool,
+}
+
+impl Oracle {
+    fn tick(&mut self) -> u64 {
+        self.clock += 1;
+        self.clock
+    }
+
+    fn publish(&mut self, at: Duration, source: Source, position: Position, event: &Bytes) {
+        let published = Published { event: event.clone(), clock: self.tick(), at };
+        self.published.entry(source).or_default().insert((position.epoch, position.number), published);
+    }
+
+    /// A write with this event has landed. The oracle numbers the event itself.
+    pub(crate) fn stored(&mut self, at: Duration, kind: &str, id: &ChildId, epoch: u64, event: &Bytes) {
+        let source = (Some(kind.to_owned()), id.clone());
+        let last = self.published.get(&source).and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
+        let number = last.map_or(1, |((_, number), _)| number + 1);
+        self.publish(at, source, Position { epoch, number }, event);
+    }
+
+    fn polled(&mut self, subscription: usize, seen: Seen<'_>) -> Verdict {
+        let clock = self.tick();
+        let Some(subscriber) = self.subscribers.get_mut(subscription) else { return Ok(()) };
+        subscriber.is_waiting = matches!(seen, Seen::Waiting);
+        match seen {
+            Seen::Event(position, event) => {
+                let none = BTreeMap::new();
+                let published = self.published.get(&subscriber.source).unwrap_or(&none);
+                let problem = subscriber.problem(published, position, event);
+                subscriber.epoch = Some(position.epoch);
+                subscriber.seen.insert(position.epoch, position.number);
+                let got = |problem| format!("gets event {}, {}, {problem}", position.number, spelled(event));
+                return problem.map_or(Ok(()), |problem| subscriber.fails(&got(problem)));
+            }
+            Seen::Gap => (subscriber.since, subscriber.epoch) = (clock, None),
+            Seen::Waiting | Seen::Ended => {}
+        }
+        Ok(())
+    }
+}
+
+impl Subscriber {
+    fn problem(&self, published: &BTreeMap<(u64, u64), Published>, at: Position, event: &Bytes) -> Option<String> {
+        if published.get(&(at.epoch, at.number)).is_none_or(|published| published.event != event) {
+            let act = if self.source.0.is_some() { "stored" } else { "published" };
+            return Some(format!("which was not {act} under that number"));
+        }
+        if self.seen.get(&at.epoch) >= Some(&at.number) {
+            return Some("twice or out of order".to_owned());
+        }
+        if self.epoch.is_some_and(|epoch| epoch != at.epoch) {
+            return Some("from another numbering, without a gap".to_owned());
+        }
+        let (missed, _) = self.owed(published, at.epoch).next().filter(|(number, _)| *number < at.number)?;
+        Some(format!("but neither event {missed} nor a gap"))
+    }
+
+    /// The events of an epoch that the subscriber has yet to get, with their times.
+    fn owed(&self, all: &BTreeMap<(u64, u64), Published>, epoch: u64) -> impl Iterator<Item = (u64, Duration)> {
+        let unseen = all.range((epoch, self.seen.get(&epoch).map_or(0, |seen| seen + 1))..=(epoch, u64::MAX));
+        unseen.filter(|(_, it)| it.clock > self.since).map(|((_, number), it)| (*number, it.at))
+    }
+
+    fn name(&self) -> String {
+        let (kind, id) = &self.source;
+        format!("subscriber of {} \"{id}\" on {}", kind.as_deref().unwrap_or("child"), name(self.machine))
+    }
+
+    fn fails(&self, text: &str) -> Verdict {
+        Err((Promise::EventsOrGap, format!("a {} {text}", self.name())))
+    }
+}
+
+impl Cluster {
+    /// Checks that no subscriber of a cluster at rest waits for an event that was published.
+    pub(crate) fn check_subscriptions(&self, hub: &Hub) -> Verdict {
+        let Oracle { published, subscribers, .. } = &*lock(&self.world.subscriptions);
+        for subscriber in subscribers.iter().filter(|it| it.is_waiting && it.process.is_alive()) {
+            let Some(published) = published.get(&subscriber.source) else { continue };
+            // Replicas and duplicates of an ordinary child may publish too, but a subscriber follows one instance.
+            let epochs: Vec<_> = match &subscriber.source {
+                (Some(_), _) => published.keys().map(|(epoch, _)| *epoch).collect(),
+                (None, id) => {
+                    let active = hub.child(id).pid().map(|pid| Position::start_of(&pid).epoch);
+                    active.into_iter().chain(subscriber.epoch).collect()
+                }
+            };
+            let mut owed = epochs.into_iter().filter_map(|epoch| subscriber.owed(published, epoch).next());
+            if let Some((number, _)) = owed.find(|(_, at)| *at + SLACK < self.world.now()) {
+                return subscriber.fails(&format!("gets neither event {number} nor a gap"));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Lets the oracle see a hub's publishers and subscribers.
+pub(crate) fn attach(hub: HubBuilder, process: &Process) -> HubBuilder {
+    hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher(process.clone())))
+}
+
+struct Watcher(Process);
+
+impl Observer for Watcher {
+    fn published(&self, child: &ChildId, position: Position, event: &Bytes) {
+        let world = &self.0.world;
+        lock(&world.subscriptions).publish(world.now(), (None, child.clone()), position, event);
+    }
+
+    fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64 {
+        let (mut oracle, process) = (lock(&self.0.world.subscriptions), self.0.downgrade());
+        let subscriber = Subscriber {
+            source: (kind.map(str::to_owned), child.clone()),
+            machine: self.0.machine,
+            process,
+            since: oracle.tick(),
+            epoch: None,
+            seen: BTreeMap::new(),
+            is_waiting: false,
+        };
+        oracle.subscribers.push(subscriber);
+        oracle.subscribers.len() as u64 - 1
+    }
+
+    fn polled(&self, subscription: u64, seen: Seen<'_>) {
+        let (world, subscription) = (&self.0.world, subscription as usize);
+        let verdict = lock(&world.subscriptions).polled(subscription, seen);
+        if lock(&world.log).detailed {
+            let got = match seen {
+                Seen::Event(position, event) => Some(format!("event {}, {}", position.number, spelled(event))),
+                Seen::Gap => Some("a gap".to_owned()),
+                Seen::Waiting | Seen::Ended => None,
+            };
+            let who = lock(&world.subscriptions).subscribers.get(subscription).map(Subscriber::name);
+            if let Some((got, who)) = got.zip(who) {
+                world.log(self.0.machine, Event::Detail(format!("A {who} gets {got}.")));
+            }
+        }
+        if let Err((promise, text)) = verdict {
+            world.violate(promise, text);
+        }
+    }
+}
