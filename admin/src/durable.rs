@@ -43,7 +43,7 @@ pub(crate) fn routes() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
 }
 
-fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
+pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
     let durables = hub(node, name)?.durables();
     if durables.kinds().is_empty() {
         let message = format!("hub `{name}` has no durable children on this node");
@@ -52,7 +52,7 @@ fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiError> {
     Ok(durables)
 }
 
-fn failed(error: DurableError) -> ApiError {
+pub(crate) fn failed(error: DurableError) -> ApiError {
     let (status, code) = match error.kind() {
         ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
         ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),

@@ -7,10 +7,10 @@ use std::time::Duration;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Extension, Path, State};
 use axum::http::StatusCode;
-use axum::response::IntoResponse;
 use axum::response::sse::{Event, KeepAlive, Sse};
+use axum::response::{IntoResponse, Response};
 use futures_util::future::OptionFuture;
-use futures_util::{StreamExt, stream};
+use futures_util::{Stream, StreamExt, stream};
 use process_hub::{HubEvent, NodeHandle};
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use serde_json::{Value, json};
@@ -39,39 +39,47 @@ impl Streams {
     pub(crate) fn new(stop: watch::Sender<bool>) -> Self {
         Self { permits: Arc::new(Semaphore::new(STREAMS)), stop }
     }
+
+    /// Sends each value as an event, until the values end, the client goes or the API stops.
+    pub(crate) async fn serve(
+        self,
+        client: Option<Extension<Arc<Client>>>,
+        values: impl Stream<Item = Value> + Send + 'static,
+    ) -> Result<Response, ApiError> {
+        let permit = tokio::time::timeout(WAIT_FOR_ROOM, self.permits.acquire_owned()).await.map_err(|_| {
+            let message = format!("this node already serves {STREAMS} event streams");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
+        })?;
+        let state = (Box::pin(values), self.stop, permit, client);
+        let events = stream::unfold(state, |(mut values, stop, permit, client)| async move {
+            let event = tokio::select! {
+                // The last events of a node that shuts down go out before the stream ends.
+                biased;
+                value = values.next() => Event::default().data(value?.to_string()),
+                () = stopped(stop.clone()) => return None,
+                // Only a write shows whether the client has gone.
+                Some(()) = OptionFuture::from(client.as_ref().map(|client| client.input_ended())) => {
+                    Event::default().comment("")
+                }
+            };
+            Some((Ok::<_, Infallible>(event), (values, stop, permit, client)))
+        });
+        let events = Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE));
+        // Without the header, nginx holds events back until its buffer is full.
+        Ok(([("x-accel-buffering", "no")], events).into_response())
+    }
 }
 
 pub(crate) async fn events(
     State(node): State<NodeHandle>,
-    Extension(Streams { permits, stop }): Extension<Streams>,
+    Extension(streams): Extension<Streams>,
     client: Option<Extension<Arc<Client>>>,
     path: Result<Path<String>, PathRejection>,
-) -> Result<impl IntoResponse, ApiError> {
+) -> Result<Response, ApiError> {
     let hub = hub(&node, &path?.0)?;
-    let permit = tokio::time::timeout(WAIT_FOR_ROOM, permits.acquire_owned()).await.map_err(|_| {
-        let message = format!("this node already serves {STREAMS} event streams");
-        ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
-    })?;
-    let later = stream::unfold((hub.events(), stop, permit, client), |(mut events, stop, permit, client)| async move {
-        let event = tokio::select! {
-            // The last events of a node that shuts down go out before the stream ends.
-            biased;
-            event = events.next() => data(&event?),
-            () = stopped(stop.clone()) => return None,
-            // Only a write shows whether the client has gone.
-            Some(()) = OptionFuture::from(client.as_ref().map(|client| client.input_ended())) => {
-                Event::default().comment("")
-            }
-        };
-        Some((event, (events, stop, permit, client)))
-    });
-    let all = stream::iter([data(&HubEvent::View(hub.members().to_vec()))]).chain(later).map(Ok::<_, Infallible>);
-    // Without the header, nginx holds events back until its buffer is full.
-    Ok(([("x-accel-buffering", "no")], Sse::new(all).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))))
-}
-
-fn data(event: &HubEvent) -> Event {
-    Event::default().data(to_json(event).to_string())
+    let later = stream::unfold(hub.events(), |mut events| async { Some((events.next().await?, events)) });
+    let all = stream::iter([HubEvent::View(hub.members().to_vec())]).chain(later);
+    streams.serve(client, all.map(|event| to_json(&event))).await
 }
 
 fn to_json(event: &HubEvent) -> Value {

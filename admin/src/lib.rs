@@ -37,6 +37,7 @@ mod routes;
 #[doc(hidden)]
 pub mod shared;
 mod steer;
+mod subscribe;
 mod trace;
 mod write;
 

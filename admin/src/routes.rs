@@ -43,6 +43,7 @@ pub(crate) fn embedded<S>(admin: &Admin, checks: Guard) -> Router<S> {
 fn routes(admin: &Admin) -> Router<NodeHandle> {
     let children = get(listing::children).post(write::start).delete(write::stop);
     let child = get(read::child).delete(write::stop_one);
+    let streams = Streams::new(admin.stop.clone());
     let mut router = Router::new();
     if let Some(render) = &admin.metrics {
         router = router.route("/metrics", get(metrics).layer(Extension(render.clone())));
@@ -53,7 +54,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .route("/v1/hubs", get(read::hubs))
         .route("/v1/hubs/{hub}/registry", get(read::registry))
         .route("/v1/hubs/{hub}/counts", get(listing::counts))
-        .route("/v1/hubs/{hub}/events", get(events).layer(Extension(Streams::new(admin.stop.clone()))))
+        .route("/v1/hubs/{hub}/events", get(events).layer(Extension(streams.clone())))
         .route("/v1/hubs/{hub}/children", children)
         .route("/v1/hubs/{hub}/children/{id}", child)
         .route(
@@ -65,6 +66,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(steering().route_layer(middleware::from_fn_with_state(admin.node.clone(), steer::check_boot)))
         .merge(page::routes())
         .merge(crate::durable::routes())
+        .merge(crate::subscribe::routes(streams))
         .merge(probe::routes(admin.probes()))
         .method_not_allowed_fallback(wrong_method)
         .route_layer(middleware::from_fn_with_state(admin.node.clone(), crate::quorum::explain_locks))
@@ -112,7 +114,7 @@ fn steering() -> Router<NodeHandle> {
 async fn no_such_route(uri: Uri) -> ApiError {
     let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/checkup, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /events, /children, /steering, /settings, /plan, /cordon, \
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store under \
-                /v1/hubs/{hub}; /call, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query under \
+                /v1/hubs/{hub}; /call, /events, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query, /events under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)
 }

@@ -25,7 +25,7 @@ use crate::shared::api::{Initiated, Mapping, NewChild, StartBody, StopBody};
 use crate::steer::node_id;
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
-const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
+pub(crate) const DEFAULT_CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 /// How long to wait for a child that was just started through another node to appear in the local registry. This
 /// usually takes a millisecond.
@@ -130,7 +130,7 @@ pub(crate) async fn call(
 }
 
 /// The kind of a declared child.
-async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Result<Kind, ApiError> {
+pub(crate) async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Result<Kind, ApiError> {
     // Until this node has joined, its registry is incomplete, and it would reject a call to a child
     // that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
@@ -285,7 +285,7 @@ fn status_of(code: &str) -> StatusCode {
     }
 }
 
-fn call_failed(error: &CallError) -> ApiError {
+pub(crate) fn call_failed(error: &CallError) -> ApiError {
     use request::CallError as Why;
     let why = match error {
         CallError::Refused(why) => why,

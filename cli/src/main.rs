@@ -62,6 +62,7 @@ fn main() -> ExitCode {
         Command::Call(args) => client::call(&args),
         Command::Durable(command) => client::durable(&command),
         Command::Events(args) => client::events(&args),
+        Command::Subscribe(args) => client::subscribe(&args),
         Command::Watch(args) => client::watch(&args),
         Command::Export(args) => client::export(&args),
         Command::Import(args) => client::import(&args),

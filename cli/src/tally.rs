@@ -1,9 +1,9 @@
-//! The program's durable kind: a number that survives anything.
+//! The program's durable kind: a number that survives anything, and publishes each new value.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::ChildError;
+use process_hub::{ChildError, Publisher};
 use process_hub_durable::{Durable, Turn};
 use serde::{Deserialize, Serialize};
 
@@ -40,6 +40,18 @@ pub(crate) struct Count {
     value: i64,
 }
 
+impl Tally {
+    fn add(&mut self, amount: i64, ctx: &mut Turn<Self>) {
+        self.value = self.value.saturating_add(amount);
+        // A number is never too large for an event.
+        let _ = ctx.publish(&Count { value: self.value });
+    }
+}
+
+impl Publisher for Tally {
+    type Event = Count;
+}
+
 impl Durable for Tally {
     const KIND: &'static str = "tally";
     type Message = Change;
@@ -48,7 +60,7 @@ impl Durable for Tally {
 
     async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Count {
         match change {
-            Change::Add(amount) => self.value = self.value.saturating_add(amount),
+            Change::Add(amount) => self.add(amount, ctx),
             Change::Later { add, after_ms } => {
                 let name = (1_u32..)
                     .map(|number| format!("later-{number}"))
@@ -66,8 +78,9 @@ impl Durable for Tally {
         Count { value: self.value }
     }
 
-    async fn alarm(&mut self, name: &str, _: &mut Turn<Self>) -> Result<(), ChildError> {
-        self.value = self.value.saturating_add(self.later.remove(name).unwrap_or(0));
+    async fn alarm(&mut self, name: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
+        let amount = self.later.remove(name).unwrap_or(0);
+        self.add(amount, ctx);
         Ok(())
     }
 }

@@ -331,6 +331,17 @@ fn event_names() -> PossibleValuesParser {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct SubscribeArgs {
+    /// The child
+    pub(crate) id: String,
+    /// Exit after this many events
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct WatchArgs {
     /// Only children whose metadata has this `tag`
     #[arg(long)]

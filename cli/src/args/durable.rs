@@ -18,6 +18,14 @@ pub(crate) enum DurableCommand {
     },
     /// Ask a durable child a question that changes nothing
     Query(DurableRequest),
+    /// Print the events that a durable child publishes, until ctrl-c
+    Subscribe {
+        #[command(flatten)]
+        child: DurableId,
+        /// Exit after this many events
+        #[arg(long, value_name = "N")]
+        limit: Option<u64>,
+    },
     /// Show the stored state and the alarms of a durable child, without waking it
     Show(DurableId),
     /// List the ids of a durable kind, or else the kinds

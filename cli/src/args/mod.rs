@@ -16,7 +16,7 @@ use crate::output;
 pub(crate) use client::{
     CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
     LabelsArgs, LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs,
-    SettingsArgs, StartArgs, StopArgs, WatchArgs, WeightArgs,
+    SettingsArgs, StartArgs, StopArgs, SubscribeArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest};
 pub(crate) use node::{LogFormat, NodeArgs};
@@ -98,6 +98,8 @@ pub(crate) enum Command {
     Events(EventsArgs),
     /// List the children of a hub, then each one that starts, moves or stops, until ctrl-c
     Watch(WatchArgs),
+    /// Print the events that a child publishes, until ctrl-c
+    Subscribe(SubscribeArgs),
     /// Print the declared children of a hub as JSON lines, without their state
     Export(HubArgs),
     /// Start the children of an export; existing ones are left alone

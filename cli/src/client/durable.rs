@@ -4,6 +4,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::{Value, json};
 
+use super::follow::print_events;
 use super::http::segment;
 use super::{At, at, durable_export, given_json, print_json};
 use crate::api::durable::{AdoptedRow, IdsRow, KindsRow, StoredRow};
@@ -19,6 +20,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
     match command {
         DurableCommand::Call { request, key } => ask(request, "call", key.as_deref()),
         DurableCommand::Query(request) => ask(request, "query", None),
+        DurableCommand::Subscribe { child, limit } => print_events(&child.at, &path(child), *limit),
         DurableCommand::Show(child) => show(child),
         DurableCommand::List(args) => list(args),
         DurableCommand::Delete(child) => {

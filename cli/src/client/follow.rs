@@ -1,4 +1,5 @@
-//! `process-hub events` and `watch`: commands that follow a hub until they are interrupted or the node leaves.
+//! `process-hub events`, `watch` and `subscribe`: commands that follow a hub or a child until they are interrupted or
+//! the node leaves.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead, BufReader};
@@ -8,9 +9,10 @@ use std::time::{Duration, Instant};
 
 use serde_json::{Map, Value, json};
 
+use super::http::segment;
 use super::{At, at, has_tag, table};
 use crate::api::{KEEP_ALIVE, PlacementRow, RegistryRows};
-use crate::args::{EventsArgs, WatchArgs};
+use crate::args::{EventsArgs, HubArgs, SubscribeArgs, WatchArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line};
 
@@ -21,8 +23,9 @@ const GATHER: Duration = Duration::from_millis(100);
 struct Stream(Receiver<io::Result<String>>);
 
 impl Stream {
-    fn open(hub: &At) -> Outcome<Self> {
-        let body = hub.client.stream(&format!("{}/events", hub.path))?;
+    /// The events of the hub, or of the child at this path below it.
+    fn open(hub: &At, child: &str) -> Outcome<Self> {
+        let body = hub.client.stream(&format!("{}{child}/events", hub.path))?;
         let (sender, lines) = sync_channel(1_024);
         let read = move || BufReader::new(body).lines().try_for_each(|line| sender.send(line));
         thread::Builder::new().spawn(read).map_err(Failure::failed)?;
@@ -57,7 +60,7 @@ fn lost(why: impl std::fmt::Display) -> Failure {
 
 /// `process-hub events`
 pub(crate) fn events(args: &EventsArgs) -> Outcome {
-    let stream = Stream::open(&at(&args.at)?)?;
+    let stream = Stream::open(&at(&args.at)?, "")?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0
         && let Some(text) = stream.next()?
@@ -80,13 +83,37 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
     Ok(())
 }
 
+/// `process-hub subscribe`
+pub(crate) fn subscribe(args: &SubscribeArgs) -> Outcome {
+    print_events(&args.at, &format!("/children/{}", segment(&args.id)), args.limit)
+}
+
+/// Prints the events of the child at this path, each after its number, and `gap` where some may be missing.
+pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>) -> Outcome {
+    let stream = Stream::open(&at(args)?, child)?;
+    let mut left = limit.unwrap_or(u64::MAX);
+    while left > 0
+        && let Some(text) = stream.next()?
+    {
+        let Some(data) = text.strip_prefix("data: ") else { continue };
+        let update: Value = serde_json::from_str(data).map_err(lost)?;
+        match update.get("number") {
+            _ if args.client.json => line(data),
+            Some(number) => line(format_args!("{number} {}", update["event"])),
+            None => line("gap"),
+        }
+        left -= u64::from(update.get("number").is_some());
+    }
+    Ok(())
+}
+
 /// `process-hub watch`
 ///
 /// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because none reports
 /// a child that is declared but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = at(&args.at)?;
-    let stream = Stream::open(&hub)?;
+    let stream = Stream::open(&hub, "")?;
     let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
     while stream.next()?.is_some() && stream.skip(pause)? {
         let began = Instant::now();

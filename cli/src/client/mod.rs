@@ -29,7 +29,7 @@ use crate::output::{complain, is_json, line};
 use crate::{exact, input};
 pub(crate) use doctor::doctor;
 pub(crate) use durable::durable;
-pub(crate) use follow::{events, watch};
+pub(crate) use follow::{events, subscribe, watch};
 use http::{Client, segment};
 pub(crate) use ready::ready;
 pub(crate) use settings::settings;

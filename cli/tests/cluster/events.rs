@@ -13,10 +13,10 @@ use crate::support::process::{Node, PROGRAM, client, keep, says};
 use crate::support::{until, when};
 
 /// A running `events` or `watch` command and its output lines. Killed on drop.
-struct Follower(Child, Arc<Mutex<Vec<String>>>);
+pub(crate) struct Follower(Child, Arc<Mutex<Vec<String>>>);
 
 impl Follower {
-    fn start(node: &Node, args: &[&str]) -> Self {
+    pub(crate) fn start(node: &Node, args: &[&str]) -> Self {
         let mut command = Command::new(PROGRAM);
         command.args(args).args(["--admin", &node.admin]).stdout(Stdio::piped()).stderr(Stdio::null());
         let mut this = Self(command.spawn().unwrap(), Arc::default());
@@ -25,14 +25,22 @@ impl Follower {
     }
 
     /// Waits for a line that begins with `start`. Returns all lines so far.
-    fn prints(&self, start: &str) -> Vec<String> {
+    pub(crate) fn prints(&self, start: &str) -> Vec<String> {
         until(start, || {
             let lines = self.1.lock().unwrap().clone();
             when(lines.iter().any(|line| line.starts_with(start)), lines)
         })
     }
 
-    fn status(&mut self) -> Option<i32> {
+    /// Waits until it has printed this many lines.
+    pub(crate) fn prints_lines(&self, count: usize) {
+        until("more lines", || {
+            let lines = self.1.lock().unwrap().clone();
+            when(lines.len() >= count, lines)
+        });
+    }
+
+    pub(crate) fn status(&mut self) -> Option<i32> {
         until("the command ends", || self.0.try_wait().unwrap().ok_or("it runs")).code()
     }
 }
