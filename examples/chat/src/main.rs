@@ -1,0 +1,93 @@
+//! Chat rooms on three nodes, which keep them in `chat.db`.
+//!
+//! `cargo run -p chat` runs all three in one process, and `cargo run -p chat -- 2` only the second. Node 1 serves its
+//! page at the port `CHAT_PORT` + 1, by default 8001, and so on. The nodes meet ten ports higher.
+
+mod room;
+
+use anyhow::{Context as _, Result};
+use axum::Router;
+use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
+use axum::extract::{Path, State};
+use axum::http::header::CONTENT_TYPE;
+use axum::response::{Html, Response};
+use axum::routing::get;
+use process_hub::prelude::*;
+use process_hub_durable::prelude::*;
+use process_hub_durable::store::Sqlite;
+use process_hub_tcp::{Node, leave_on_signal};
+use serde_json::{Value, json};
+use tokio::net::TcpListener;
+
+use crate::room::{Line, Room};
+
+const MAX_MESSAGE: usize = 2_048;
+
+#[tokio::main]
+async fn main() -> Result<()> {
+    tracing_subscriber::fmt().with_env_filter("warn").init();
+    let base: u16 =
+        std::env::var("CHAT_PORT").map_or(Ok(8_000), |port| port.parse()).context("CHAT_PORT is no port")?;
+    let only = std::env::args().nth(1);
+    let nodes: Vec<_> = (1..=3).filter(|node| only.as_ref().is_none_or(|only| *only == node.to_string())).collect();
+    anyhow::ensure!(!nodes.is_empty() && base < 65_000, "usage: [CHAT_PORT=8000] chat [1|2|3]");
+    futures_util::future::try_join_all(nodes.into_iter().map(|number| run(base, number))).await.map(drop)
+}
+
+async fn run(base: u16, number: u16) -> Result<()> {
+    let address = |offset: u16| format!("127.0.0.1:{}", base + offset);
+    let node = Node::builder(format!("n{number}")).listen(address(10 + number)).join([11, 12, 13].map(address));
+    let node = node.start().await?;
+    let hub = node.hub(HubConfig::new("chat".parse()?)).state_store(Sqlite::open("chat.db")).durable::<Room>();
+    let page =
+        include_str!("../page/index.html").replace("{ports}", &json!([base + 1, base + 2, base + 3]).to_string());
+    let app = Router::new()
+        .route("/", get(Html(page)))
+        .route("/chat.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/chat.js"))))
+        .route("/rooms/{room}", get(connect))
+        .with_state(hub.start().await?);
+    let listener = TcpListener::bind(address(number)).await.context("its port is taken: set CHAT_PORT")?;
+    println!("n{number}: http://{}", address(number));
+    tokio::select! {
+        served = axum::serve(listener, app) => Ok(served?),
+        left = leave_on_signal(&node) => Ok(left?),
+    }
+}
+
+async fn connect(State(hub): State<Hub>, Path(room): Path<ChildId>, upgrade: WebSocketUpgrade) -> Response {
+    // After an error the socket closes, and the page connects to the next node.
+    upgrade.max_message_size(MAX_MESSAGE).on_upgrade(async move |socket| drop(talk(hub, room, socket).await))
+}
+
+/// Sends the room and then its events to the browser, and the browser's lines to the room.
+async fn talk(hub: Hub, room: ChildId, mut socket: WebSocket) -> Result<()> {
+    let room = hub.durable_ref::<Room>(room)?;
+    let mut updates = room.subscribe().await?;
+    let mut shown = show(&room, &mut socket).await?;
+    loop {
+        tokio::select! {
+            update = updates.next() => match update.context("the node has left")? {
+                Update::Event(number, event) if number > shown => send(&mut socket, json!({"event": *event})).await?,
+                Update::Event(..) => {}
+                Update::Gap => shown = show(&room, &mut socket).await?,
+            },
+            message = socket.recv() => if let Message::Text(text) = message.context("the browser has left")?? {
+                // The page sends a line again until it is acknowledged. Its key makes it appear once.
+                let (key, line): (String, Line) = serde_json::from_str(&text)?;
+                room.call_once(&key, line).await?;
+                send(&mut socket, json!({"stored": key})).await?;
+            },
+        }
+    }
+}
+
+/// Sends the whole room. Returns the number of the last event that it includes.
+async fn show(room: &DurableRef<Room>, socket: &mut WebSocket) -> Result<u64> {
+    let room = room.query(()).await?.unwrap_or_default();
+    send(socket, json!({"room": room})).await?;
+    Ok(room.last_event)
+}
+
+async fn send(socket: &mut WebSocket, json: Value) -> Result<()> {
+    Ok(socket.send(json.to_string().into()).await?)
+}
