@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use process_hub::layer::Layer;
-use process_hub::{ChildId, ChildSpec, Hub, HubBuilder};
+use process_hub::{ChildId, Hub, HubBuilder};
 use smol_str::SmolStr;
 
 use crate::driver::{Node, Setup};
@@ -135,12 +135,6 @@ pub fn break_rule(hub: HubBuilder, rule: u8) -> HubBuilder {
 #[must_use]
 pub fn unanswered(hub: &Hub) -> Option<usize> {
     Node::of(Layer::of(hub)).map(|node| node.unanswered())
-}
-
-/// Whether a child of the hub is named as a shard, which hosts durable children.
-#[must_use]
-pub fn is_shard(spec: &ChildSpec) -> bool {
-    spec.id.as_str().strip_prefix(spec.kind.as_str()).is_some_and(|rest| rest.starts_with(".shard."))
 }
 
 /// How many durable children of the hub are awake on this node.

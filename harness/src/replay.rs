@@ -12,7 +12,7 @@ use process_hub::core::spec::ChildSpec;
 use process_hub::core::wire::record::RecordedStep;
 use process_hub::core::{CallKey, ExitReason, Lane, Node, StateUse};
 use process_hub::record::Piece;
-use process_hub_durable::simulation::is_shard;
+use process_hub_durable::is_shard;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
 use crate::excerpt::{Sort, omitted, printable};

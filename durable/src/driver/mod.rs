@@ -17,15 +17,14 @@ pub(crate) use kinds::{AnyKind, Typed};
 use process_hub::core::Time;
 use process_hub::core::driver::Trace;
 use process_hub::layer::{Callback, Layer, Scope, current_trace};
-use process_hub::{ChildId, IdError, Responder, Runtime};
+use process_hub::{ChildId, Responder, Runtime};
 pub(crate) use setup::Setup;
 pub(crate) use shard::Shard;
 
 use self::report::Reporter;
-use self::shard::Range;
 use crate::error::DurableError;
 use crate::handle::Numbers;
-use crate::machine::{Address, CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
+use crate::machine::{CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
 use crate::simulation::Observer;
 use crate::store::{AnyStore, StateStore, StoreError, StoreTrouble, Written};
 use crate::wire::{Answer, Request};
@@ -79,11 +78,6 @@ impl Node {
     pub(crate) fn kind(&self, name: &str) -> Result<usize, DurableError> {
         let names = &self.state.names;
         names.iter().position(|known| *known == name).ok_or_else(|| DurableError::unknown_kind(name, names))
-    }
-
-    /// The child of the hub that hosts a durable child.
-    pub(crate) fn shard_of(&self, address: &Address) -> Result<ChildId, IdError> {
-        Range::around(address.shard, self.state.config.sizes.shards_together).id(self.state.names[address.kind])
     }
 
     pub(crate) fn awake(&self) -> usize {

@@ -45,7 +45,8 @@ impl Node {
     {
         let kind = self.state.names[address.kind];
         let about = |error: DurableError| error.about(kind, address.id.as_str());
-        let shard = self.shard_of(address).map_err(|error| about(DurableError::new(ErrorKind::Invalid, error)))?;
+        let shard =
+            self.shard_id(kind, &address.id).map_err(|error| about(DurableError::new(ErrorKind::Invalid, error)))?;
         let (node, child, known) = (self.clone(), address.clone(), Arc::new(Mutex::new(Known::None)));
         let check = move || -> Task<Option<Position>> {
             let (node, child, known) = (node.clone(), child.clone(), known.clone());
