@@ -1,4 +1,4 @@
-//! What a child gets without asking: its kind's restart rule, and its runtime's wall clock.
+//! A kind's default restart rule, and the wall clock in a child's context.
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

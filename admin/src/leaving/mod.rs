@@ -49,7 +49,7 @@ pub struct LeaveOnSignal {
 struct Options {
     node: NodeHandle,
     timeout: Duration,
-    /// What the log calls the timeout.
+    /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
     probes: Option<Arc<Probes>>,

@@ -16,7 +16,7 @@ pub trait Observer: Send + Sync {
     fn polled(&self, subscription: u64, seen: Seen<'_>);
 }
 
-/// What a subscriber got.
+/// The result of a subscriber's poll.
 #[derive(Clone, Copy, Debug)]
 pub enum Seen<'a> {
     /// The event that ends at this position.

@@ -55,7 +55,7 @@ pub trait Publisher {
     type Event: Serialize + DeserializeOwned + Send + Sync + 'static;
 }
 
-/// Held by an instance that has published. Its end tells the subscribers that they have its last event.
+/// Held by an instance that has published. Dropping it marks the instance's log as complete.
 pub(crate) struct Publishing {
     hub: Hub,
     epoch: u64,
