@@ -115,7 +115,7 @@ impl Registry {
 
     /// The assignment's contribution to the digest of its start, or 0 if the start has no assignment.
     pub(super) fn assigned_print(&self, key: &Key, dot: Dot) -> u64 {
-        self.assignment(key, dot).map_or(0, print)
+        if self.has_exceptions() { self.assignment(key, dot).map_or(0, print) } else { 0 }
     }
 }
 

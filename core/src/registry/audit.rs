@@ -18,7 +18,7 @@ impl Registry {
     /// # Errors
     /// Describes the first inconsistency.
     pub fn audit(&self) -> Result<(), String> {
-        let records = || self.records.values();
+        let records = || self.records.iter().map(|(_, record)| record);
         same("declared children", self.declared, records().filter(|record| record.is_declared()).count())?;
         let starts = || records().flat_map(Record::starts);
         same("exceptions", self.exceptions, starts().filter(|start| start.is_exception()).count())?;
@@ -33,12 +33,12 @@ impl Registry {
         if !self.origins.is_whole() {
             return Err("indices of origins are lost, or given twice".into());
         }
-        for (key, record) in &self.records {
+        for (key, record) in self.records.iter() {
             self.audit_record(key, record)?;
         }
         let mut fresh = self.clone();
         (fresh.root, fresh.buckets) = (0, alloc::vec![0; self.buckets.len()]);
-        for (key, record) in &self.records {
+        for (key, record) in self.records.iter() {
             record.starts().iter().for_each(|start| fresh.toggle(key, start.dot, true));
         }
         same("the digest", self.root, fresh.root)

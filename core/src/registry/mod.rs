@@ -13,6 +13,7 @@ mod counters;
 mod declared;
 mod few;
 mod key;
+mod key_map;
 mod origins;
 mod placements;
 #[cfg(test)]
@@ -21,12 +22,11 @@ mod steps;
 mod tests;
 
 use alloc::boxed::Box;
-use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
-use crate::hashing::Subject;
+use crate::hashing::{Subject, stable_hash};
 use crate::id::{Boot, ChildId, Member, Pid, Token};
 use crate::protocol::{Assignment, RowState};
 use crate::spec::{ChildSpec, Role};
@@ -38,6 +38,7 @@ pub(crate) use context::{ALL, Context};
 pub(crate) use declared::{Declared, MAX_STARTS};
 use few::Few;
 pub(crate) use key::{Dot, Key};
+use key_map::KeyMap;
 pub(crate) use origins::{MAX_ORIGINS, digest_of_seen};
 pub(crate) use placements::{Host, HostIx, ME, Row};
 
@@ -126,7 +127,7 @@ impl Record {
 /// The declared set and the placements, as this node knows them.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Registry {
-    records: BTreeMap<Key, Record>,
+    records: KeyMap<Record>,
     origins: origins::Origins,
     seen: Context,
     early: assigned::Early,
@@ -152,7 +153,7 @@ pub struct Registry {
 impl Registry {
     pub(crate) fn new(me: Member, minted: Boot) -> Self {
         Self {
-            records: BTreeMap::new(),
+            records: KeyMap::new(),
             origins: origins::Origins::default(),
             seen: Context::default(),
             early: assigned::Early::default(),
@@ -225,7 +226,7 @@ impl Registry {
             Children::Exceptions
         } else if self.records.len() <= few {
             self.looks.add(self.records.len());
-            Children::Few(self.records.keys().map(|key| key.hash).collect())
+            Children::Few(self.records.iter().map(|(key, _)| key.hash).collect())
         } else {
             Children::Many
         }
@@ -236,9 +237,14 @@ impl Registry {
         self.records.get(key)
     }
 
+    /// Prepares for lookups of these children, which are then faster in a large registry.
+    pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ChildId>) {
+        self.records.prefetch(ids.map(|id| stable_hash(id.as_str().as_bytes())));
+    }
+
     /// The records from `from` to the end of the hash `to`, in order.
     pub(crate) fn range(&self, from: &RangeStart, to: u64) -> impl Iterator<Item = (&Key, &Record)> {
-        let records = self.records.range((from.bound(), Bound::Unbounded)).take_while(move |(key, _)| key.hash <= to);
+        let records = self.records.iter_from(from).take_while(move |(key, _)| key.hash <= to);
         records.inspect(|_| self.looks.add(1))
     }
 
@@ -282,10 +288,25 @@ pub(crate) enum RangeStart {
 }
 
 impl RangeStart {
+    fn hash(&self) -> u64 {
+        match self {
+            RangeStart::Hash(hash) => *hash,
+            RangeStart::After(key) => key.hash,
+        }
+    }
+
     fn bound(&self) -> Bound<Key> {
         match self {
             RangeStart::Hash(hash) => Bound::Included(Key { hash: *hash, id: lowest() }),
             RangeStart::After(key) => Bound::Excluded(key.clone()),
+        }
+    }
+
+    /// Whether the walk begins after `key`.
+    fn is_after(&self, key: &Key) -> bool {
+        match self {
+            RangeStart::Hash(hash) => key.hash < *hash,
+            RangeStart::After(last) => key <= last,
         }
     }
 }

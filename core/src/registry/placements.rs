@@ -1,7 +1,6 @@
 //! Placements: which member runs which child. Only its host writes a row, and readers skip the rows of retired hosts.
 
 use alloc::vec::Vec;
-use core::ops::Bound;
 
 use super::{Dot, Key, Placement, RangeStart, Record, Registry};
 use crate::config::limits;
@@ -200,15 +199,19 @@ impl Registry {
     /// Removes the rows of retired hosts from up to `most` records between `from` and the hash `to`. Returns the
     /// removed rows, the number of records visited, and the key to resume after (`None` at the end of the range).
     pub(crate) fn sweep(&mut self, from: &RangeStart, to: u64, most: usize) -> (Vec<(Key, Row)>, usize, Option<Key>) {
-        let (mut taken, mut resume, mut empty) = (Vec::new(), None, Vec::new());
-        let mut looked = 0;
-        let records = self.records.range_mut((from.bound(), Bound::Unbounded));
-        for (key, record) in records.take_while(|(key, _)| key.hash <= to) {
-            self.looks.add(1);
+        let (mut looked, mut resume, mut affected) = (0, None, Vec::new());
+        for (key, record) in self.range(from, to).take(most) {
             looked += 1;
+            resume = (looked == most).then(|| key.clone());
+            if record.rows.iter().any(|row| !self.hosts[row.host as usize].visible) {
+                affected.push(key.clone());
+            }
+        }
+        let mut taken = Vec::new();
+        for key in affected {
+            let Some(record) = self.records.get_mut(&key) else { continue };
             while let Some(row) = record.rows.take(|row| !self.hosts[row.host as usize].visible) {
-                let host = &mut self.hosts[row.host as usize];
-                host.rows -= 1;
+                self.hosts[row.host as usize].rows -= 1;
                 #[cfg(feature = "sabotage")]
                 if self.miscounts {
                     self.origins.carry(row.dot);
@@ -217,15 +220,8 @@ impl Registry {
                 taken.push((key.clone(), row));
             }
             if record.is_empty() {
-                empty.push(key.clone());
+                self.records.remove(&key);
             }
-            if looked == most {
-                resume = Some(key.clone());
-                break;
-            }
-        }
-        for key in empty {
-            self.records.remove(&key);
         }
         (taken, looked, resume)
     }

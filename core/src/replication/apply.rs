@@ -18,6 +18,8 @@ use crate::time::Time;
 
 impl Hub {
     pub(crate) fn apply(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+        let (starts, rows) = (batch.starts.iter().map(|it| &it.spec.id), batch.rows.iter().map(|it| &it.id));
+        self.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();

@@ -113,6 +113,7 @@ impl Hub {
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
         let from = start.checked.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
+        self.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
         for spec in start.todo.range(from..upto) {
             if self.registry.record(&Key::new(&spec.id)).is_some_and(|record| record.is_declared()) {
                 start.existing.push(spec.id.clone());
