@@ -129,7 +129,7 @@ impl Bench {
             known: None,
         };
         self.numbers.insert(peer.node.clone(), (1, 0));
-        self.input(HubInput::Message { from: peer, body: HubMessage::Hello(hello) });
+        self.input(HubInput::Message { from: peer, body: HubMessage::Hello(Box::new(hello)) });
     }
 
     fn say(&mut self, from: &Member, batch: Batch) {

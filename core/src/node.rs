@@ -1,22 +1,24 @@
 //! A node: membership, and the hubs it takes part in.
 
+mod leave;
+mod parts;
 mod relay;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
-use core::mem;
 
+use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
 use crate::durable::Disk;
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};
-use crate::peers::departure::{self, Attempt};
+use crate::peers::departure::Attempt;
 use crate::peers::forget;
 use crate::peers::readiness::NotReady;
 use crate::peers::search::Search;
-use crate::protocol::{Attributes, HubMessage, Message};
+use crate::protocol::{Attributes, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
 use crate::steering::{Steer, SteerError};
@@ -79,15 +81,10 @@ pub struct Node {
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
     stops: Stops,
+    parts: parts::Unfinished,
+    /// Whether the last step did nothing but forward a call or its reply.
+    only_calls: bool,
     now: Time,
-}
-
-/// A leave that is in progress or finished.
-#[derive(Debug)]
-struct Leaving {
-    callers: Vec<RequestId>,
-    deadline: Time,
-    over: bool,
 }
 
 impl Node {
@@ -120,13 +117,15 @@ impl Node {
             closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
             stops: Stops::default(),
+            parts: BTreeMap::new(),
+            only_calls: false,
             now: Time::ZERO,
         })
     }
 
     /// Handles one input and appends the resulting effects. Any input is valid in any state.
     pub fn step(&mut self, now: Time, input: Input, effects: &mut Effects) {
-        self.now = self.now.max(now);
+        (self.now, self.only_calls) = (self.now.max(now), false);
         let begin = effects.len();
         self.feed_search(&input);
         match input {
@@ -163,6 +162,10 @@ impl Node {
             Input::DeferMove { hub, sequence, limit } => {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
+        }
+        self.only_calls &= self.attempts.is_empty() && self.closing.is_empty() && self.search.is_none();
+        if self.only_calls {
+            return self.route(effects, begin);
         }
         self.check_attempts(effects);
         self.review_search();
@@ -231,9 +234,11 @@ impl Node {
     }
 
     fn message(&mut self, from: Member, message: Message, effects: &mut Effects) {
-        self.membership.frame_received(self.now, &from);
+        self.membership.frame_received(self.now, &from, &message);
         match message {
             Message::Keepalive => {}
+            Message::Ping => self.with_membership(effects, |membership, _, facts| membership.pinged(&from, facts)),
+            Message::Part { offset, bytes, is_last } => self.part(from, offset, &bytes, is_last, effects),
             Message::Swim(bytes) => {
                 self.with_membership(effects, |membership, now, facts| membership.swim(now, &from, &bytes, facts));
             }
@@ -270,7 +275,7 @@ impl Node {
         // Each request to a hub has its own reply for the case that the hub is not open.
         let (hub, unknown): (_, fn(HubId) -> Reply) = match request {
             Request::OpenHub(config, options) => {
-                let opened = self.open_hub(config, options, effects);
+                let opened = self.open_hub(*config, options, effects);
                 return effects.push(Effect::Reply { id, reply: Reply::Opened(opened) });
             }
             Request::Leave { deadline } => return self.leave(id, self.now + deadline, effects),
@@ -352,46 +357,6 @@ impl Node {
         Ok(())
     }
 
-    fn leave(&mut self, id: RequestId, deadline: Time, effects: &mut Effects) {
-        let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, over: false });
-        leaving.callers.push(id);
-        leaving.deadline = leaving.deadline.min(deadline);
-        self.step_hubs(&[HubInput::Leave], effects);
-    }
-
-    fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
-        let none = Leaving { callers: Vec::new(), deadline, over: false };
-        let closing = self.closing.entry(hub.clone()).or_insert(none);
-        closing.callers.push(caller);
-        closing.deadline = closing.deadline.min(deadline);
-        self.hub_input(&hub, HubInput::Leave, effects);
-    }
-
-    /// Begins the leaves whose turn has come, and rejects those that can wait no longer.
-    fn check_attempts(&mut self, effects: &mut Effects) {
-        while !self.attempts.is_empty() {
-            self.announce_wishes(effects);
-            let mut attempts = self.attempts.iter().enumerate();
-            let decided = attempts.find_map(|(at, attempt)| Some((at, attempt.outcome(self, self.now)?)));
-            let Some((at, outcome)) = decided else { return };
-            let Attempt { id, hub, deadline, .. } = self.attempts.remove(at);
-            match (outcome, hub) {
-                (Err(why), _) => effects.push(Effect::Reply { id, reply: Reply::Stayed(why) }),
-                (Ok(()), None) => self.leave(id, deadline, effects),
-                (Ok(()), Some(hub)) => {
-                    self.request(id, Request::LeaveHub { hub, deadline: deadline.since(self.now) }, effects);
-                }
-            }
-            self.announce_wishes(effects);
-        }
-    }
-
-    fn announce_wishes(&mut self, effects: &mut Effects) {
-        for (hub, ticket) in departure::wishes(self, &self.attempts) {
-            self.hub_input(&hub, HubInput::WishToLeave(ticket), effects);
-        }
-    }
-
     /// Takes the members that the hubs have forgotten out of the list of members, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
         let digest = forget::digest(self.hubs.values());
@@ -399,65 +364,6 @@ impl Node {
             && self.membership.hide(|member| forget::is_forgotten(self.hubs.values(), member))
         {
             effects.push(Effect::ViewChanged { hub: None });
-        }
-    }
-
-    /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
-    fn check_hubs_left(&mut self, effects: &mut Effects) {
-        while let Some(hub) = self.next_closed() {
-            let (Some(closing), Some(mut closed)) = (self.closing.remove(&hub), self.hubs.remove(&hub)) else {
-                continue;
-            };
-            let left = closed.local_len() as u64;
-            closed.step(self.now, HubInput::Close, effects);
-            effects.push(Effect::HubClosed { hub: hub.clone() });
-            for id in closing.callers {
-                effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
-            }
-            self.closed.insert(hub);
-        }
-    }
-
-    fn next_closed(&self) -> Option<HubId> {
-        let over = |(hub, closing): &(&HubId, &Leaving)| {
-            closing.deadline <= self.now || self.hubs.get(*hub).is_none_or(Hub::has_left)
-        };
-        self.closing.iter().find(over).map(|(hub, _)| hub.clone())
-    }
-
-    /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
-    fn send_bye_if_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
-        if self.closed.contains(&hub) && *body != HubMessage::Bye {
-            let message = Message::Hub { hub, body: HubMessage::Bye };
-            effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
-        }
-    }
-
-    /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
-    fn check_left(&mut self, effects: &mut Effects) {
-        let Some(leaving) = &mut self.leaving else { return };
-        if leaving.over && leaving.callers.is_empty() {
-            return;
-        }
-        let in_time = self.hubs.values().all(Hub::has_left);
-        if leaving.over || leaving.deadline <= self.now || in_time {
-            let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
-            for id in mem::take(&mut leaving.callers) {
-                effects.push(Effect::Reply { id, reply: Reply::Left(left) });
-            }
-            if !mem::replace(&mut leaving.over, true) {
-                if !in_time {
-                    self.hubs.values_mut().for_each(|hub| hub.step(self.now, HubInput::Close, effects));
-                }
-                let begin = effects.len();
-                self.with_membership(effects, |membership, now, facts| membership.leave(now, facts));
-                let sends = effects.since(begin).filter_map(|effect| match effect {
-                    Effect::Send { lane, .. } if !in_time => Some(lane),
-                    _ => None,
-                });
-                // Use the bulk lane, so that the goodbye does not overtake the messages from closing the hubs.
-                sends.for_each(|lane| *lane = Lane::Bulk);
-            }
         }
     }
 
@@ -472,8 +378,9 @@ impl Node {
 
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
-        hub.step(self.now, input, effects);
+        self.only_calls = hub.run_step(self.now, [input], effects);
         if let Some(known) = hub.part.take_outlived() {
+            self.only_calls = false;
             self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
         }
     }
@@ -506,8 +413,12 @@ impl Node {
             }
             Fact::LinkUp(member) => return Some(HubInput::Reachable(member)),
             Fact::Congested(member) => return Some(HubInput::Congested(member)),
+            Fact::Drained(member) => return Some(HubInput::Drained(member)),
             // A lost link also ends its congestion, since a relay may offer another route.
-            Fact::Drained(member) | Fact::LinkDown(member) => return Some(HubInput::Drained(member)),
+            Fact::LinkDown(member) => {
+                self.parts.remove(&member);
+                return Some(HubInput::Drained(member));
+            }
             Fact::Send { to, message } => Effect::Send { to, lane: Lane::Probe, message: Packet(message) },
             Fact::Dial { addr } => Effect::Dial { addr },
             Fact::Hangup { member, reason } => Effect::Hangup { member, reason },
@@ -526,6 +437,14 @@ impl Node {
         let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
         let search = self.search.as_ref().and_then(Search::deadline);
         [self.membership.next_timeout(), hubs, leaving, closing, attempts, search].into_iter().flatten().min()
+    }
+
+    /// A shortcut for drivers. If the last step has only passed a call or its reply on, this is the time at which calls
+    /// next need a tick. No other timeout has then come nearer, and no hub's view, readiness or lease has changed.
+    #[must_use]
+    pub fn call_timeout(&self) -> Option<Time> {
+        let earliest = || self.hubs.values().filter_map(Hub::next_call_timeout).min().unwrap_or(Time(u64::MAX));
+        self.only_calls.then(earliest)
     }
 
     /// This node in its current incarnation.

@@ -80,7 +80,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let trace = || driver::Trace::new(driver::TraceContext::new([1; 16], [2; 8], 1, "a=b"), "not recorded");
     let traced = || vec![driver::QueuedMessage::new(None, "hi".into(), Some(trace()))];
     let inputs = [
-        driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()), options) },
+        driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
             id,
             request: driver::Request::GetOrStart { hub: hub(), spec: spec("c"), timeout: second },

@@ -60,7 +60,7 @@ fn costliest_messages() -> Vec<(&'static str, Vec<u8>)> {
     let seen = vec![WireSeen { origin: origin(), upto: 1, beyond: vec![1; limits::BATCH / 2 + 1] }; 400];
     let batch = |stops| HubMessage::Batch { epoch: 0, number: 0, batch: Arc::new(Batch { stops, ..Batch::default() }) };
     vec![
-        ("pairs of empty texts", encoded(HubMessage::Hello(hello))),
+        ("pairs of empty texts", encoded(HubMessage::Hello(Box::new(hello)))),
         ("stops of nothing", encoded(batch(empty))),
         ("stops of many starts", encoded(batch(stops))),
         ("gaps", encoded(HubMessage::Same { round: 0, context: WireContext { seen, ..WireContext::default() } })),

@@ -198,7 +198,7 @@ impl Replica {
             memory: WireMemory::default(),
             known: None,
         };
-        self.input(HubInput::Message { from, body: HubMessage::Hello(hello) });
+        self.input(HubInput::Message { from, body: HubMessage::Hello(Box::new(hello)) });
     }
 
     fn digest(&self) -> u64 {

@@ -4,6 +4,7 @@ use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::task::Waker;
 
 use process_hub_core::{LoadSample, Time};
 
@@ -36,6 +37,12 @@ pub trait Runtime: Clone + Send + Sync + 'static {
         LoadSample::default()
     }
 
+    /// Wakes `batch`, which in turn wakes or spawns several tasks. A runtime may put that off until the calling task has
+    /// yielded, if it can then schedule them together at less cost. Default: wakes it at once.
+    fn wake_together(&self, batch: Waker) {
+        batch.wake();
+    }
+
     /// A random number, from [`Runtime::fill`].
     fn random_u64(&self) -> u64 {
         let mut bytes = [0; 8];
@@ -54,6 +61,7 @@ trait Erased: Send + Sync {
     fn spawn(&self, future: BoxFuture<()>);
     fn now(&self) -> Time;
     fn sleep_until(&self, at: Time) -> BoxFuture<()>;
+    fn wake_together(&self, batch: Waker);
     fn load(&self) -> LoadSample;
     fn wall_clock_ms(&self) -> u64;
     fn fill(&self, bytes: &mut [u8]);
@@ -68,6 +76,9 @@ impl<R: Runtime> Erased for R {
     }
     fn sleep_until(&self, at: Time) -> BoxFuture<()> {
         Box::pin(Runtime::sleep_until(self, at))
+    }
+    fn wake_together(&self, batch: Waker) {
+        Runtime::wake_together(self, batch);
     }
     fn load(&self) -> LoadSample {
         Runtime::load(self)
@@ -92,6 +103,9 @@ impl AnyRuntime {
     }
     pub(crate) fn sleep_until(&self, at: Time) -> BoxFuture<()> {
         self.0.sleep_until(at)
+    }
+    pub(crate) fn wake_together(&self, batch: Waker) {
+        self.0.wake_together(batch);
     }
     pub(crate) fn load(&self) -> LoadSample {
         self.0.load()

@@ -5,7 +5,7 @@ pub(crate) mod support;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::Duration;
+use std::task::Waker;
 
 use process_hub_core::StopReason;
 use process_hub_core::config::HubConfig;
@@ -60,7 +60,8 @@ impl Alone {
             map_seed: 7,
             mailbox_capacity: 4,
             has_store: false,
-            keepalive: Duration::from_millis(500),
+            stall_guard: Default::default(),
+            urgent: Default::default(),
             runtime: AnyRuntime::new(TestRuntime::current()),
             commands,
             reports,
@@ -142,11 +143,11 @@ impl Alone {
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
         let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
         let payload = crate::codec::encode_state(message, crate::Encoding::default()).unwrap();
-        mailbox.push(Envelope { payload, call, trace: None }, 100).unwrap();
+        mailbox.push(Envelope { payload, call, trace: None }, 100).unwrap().into_iter().for_each(Waker::wake);
     }
 }
 
 /// Stops an instance, as a user's stop request would.
 pub(crate) fn stop(mailbox: &Mailbox) {
-    mailbox.stop(StopReason::Stopped);
+    mailbox.stop(StopReason::Stopped).into_iter().for_each(Waker::wake);
 }

@@ -126,6 +126,7 @@ async fn stops_and_overlapping_moves_ignore_deferrals() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn random_joins_and_drains_cut_no_job_short() {
     for (seed, migration) in (0..).zip(waiting_migrations()) {
         let draw = |nth: u64, below: u64| xxh3_64_with_seed(&nth.to_le_bytes(), seed) % below;

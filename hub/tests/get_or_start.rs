@@ -37,7 +37,7 @@ async fn each_runs_once(network: Network, config: HubConfig, count: usize) {
 
 #[tokio::test(start_paused = true)]
 async fn concurrently_requested_children_start_once() {
-    each_runs_once(Network::default(), config(), 10_000).await;
+    each_runs_once(Network::default(), config(), crate::size(500, 10_000)).await;
 }
 
 #[tokio::test(start_paused = true)]

@@ -233,7 +233,7 @@ async fn the_shutdown_hook_runs_once() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(200) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(15, 200)) })]
 
     #[test]
     fn changing_handlers_match_a_reference_model(bytes in prop::collection::vec(any::<u8>(), 0..300)) {

@@ -151,3 +151,30 @@ async fn bad_frames_close_links_without_loss() {
     }
     assert_eq!(bad(), 2);
 }
+
+/// One slow write makes a link send its large messages in parts, for as long as small calls share it.
+#[tokio::test(start_paused = true)]
+async fn slow_links_send_large_calls_in_parts() {
+    let network = Network::slow(Duration::from_millis(1));
+    let nodes = pair(&network, 4 * limits::WINDOW, Duration::from_secs(10)).await;
+    let (node, hub) = &nodes[0];
+    let mut remote = Vec::new();
+    for number in 0..8 {
+        let child = hub.get_or_start::<Meter>(format!("m{number}"), ()).await.unwrap();
+        remote.extend(child.pid().filter(|pid| pid.node != hub.member().node).map(|_| child));
+    }
+    let frames_of_a_large_call = async || {
+        assert_eq!(remote[0].call("small".to_owned()).await.unwrap(), 5);
+        let before = node.stats().frames_sent;
+        assert_eq!(remote[1].call("x".repeat(500_000)).await.unwrap(), 500_000);
+        node.stats().frames_sent - before
+    };
+    assert!(frames_of_a_large_call().await < 8);
+    network.stall(true);
+    let resume = async {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        network.stall(false);
+    };
+    assert_eq!(tokio::join!(remote[1].call("x".repeat(500_000)), resume).0.unwrap(), 500_000);
+    assert!(frames_of_a_large_call().await >= 8);
+}

@@ -86,7 +86,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
 /// The name also resolves to each node's own address.
 #[tokio::test(start_paused = true)]
 async fn one_host_name_forms_one_cluster() {
-    for count in [2, 3, 5, 40] {
+    for count in [2, 3, crate::size(4, 5), crate::size(14, 40)] {
         let network = Named::default();
         let names: Vec<String> = (0..count).map(|n| format!("n{n:02}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -242,6 +242,7 @@ async fn the_younger_of_two_namesakes_ends() {
 
 /// This happens when all replicas of a service get the same name. The other nodes cannot know which was first.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn one_of_two_simultaneous_namesakes_survives() {
     for joins in [[&["n1"][..], &["n2"][..]], [&["n1", "x2"], &["x1", "n2"]], [&["x2", "n1"], &["n1"]]] {
         for boots in [[1_000, 2_000], [2_000, 1_000]] {

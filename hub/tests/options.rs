@@ -209,7 +209,7 @@ async fn chatter(synchronization: Synchronization, size: usize) -> u64 {
     let network = Network::default();
     let nodes = cluster_with(&network, size, HubConfig { synchronization, ..config() }).await;
     nodes[0].1.start_children(counters(20)).await.unwrap();
-    tokio::time::sleep(Duration::from_secs(30)).await;
+    tokio::time::sleep(Duration::from_secs(crate::size(3, 30))).await;
     let before = nodes[0].0.stats().frames_sent;
     tokio::time::sleep(Duration::from_secs(10)).await;
     nodes[0].0.stats().frames_sent - before

@@ -78,7 +78,7 @@ async fn children_wait_for_their_lost_node() {
         &[("partition", "static:2")],
         &[("redundancy", "replication:2")],
     ];
-    for (settings, away) in settings.into_iter().zip([8, 0, 8, 8, 8, 0]) {
+    for (settings, away) in settings.into_iter().zip([8, 0, 8, 8, 8, 0]).take(crate::size(2, 6)) {
         let cluster = Cluster::new(settings).await;
         let before = cluster.started_on_survivors();
         cluster.nodes[2].0.shutdown().await;

@@ -1,7 +1,9 @@
 //! tokio as the hub's runtime.
 
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
+use std::task::{Context, Waker};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use process_hub::Runtime;
@@ -50,6 +52,12 @@ impl Runtime for Tokio {
     fn wall_clock_ms(&self) -> u64 {
         let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         u64::try_from(since.as_millis()).unwrap_or(u64::MAX)
+    }
+
+    fn wake_together(&self, batch: Waker) {
+        // `yield_now` has the worker wake `batch` right after it has checked its sockets. At that point tokio notifies
+        // another thread once, not for each task. It does not promise that; without it, calls would only cost more.
+        let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&batch));
     }
 
     fn load(&self) -> LoadSample {

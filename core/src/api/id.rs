@@ -1,5 +1,6 @@
 //! Identifiers of nodes, incarnations, hubs, children and instances.
 
+use core::cmp::Ordering;
 use core::fmt;
 use core::str::FromStr;
 
@@ -43,9 +44,23 @@ pub enum IdError {
 macro_rules! name {
     ($(#[$doc:meta])* $name:ident, $what:literal, $limit:literal) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize)]
+        #[derive(Clone, PartialEq, Eq, Hash, Serialize)]
         #[serde(transparent)]
         pub struct $name(SmolStr);
+
+        impl Ord for $name {
+            #[inline]
+            fn cmp(&self, other: &Self) -> Ordering {
+                compare(&self.0, &other.0)
+            }
+        }
+
+        impl PartialOrd for $name {
+            #[inline]
+            fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+                Some(self.cmp(other))
+            }
+        }
 
         impl $name {
             /// The maximum length of such a name, in bytes.
@@ -116,12 +131,22 @@ macro_rules! name {
     };
 }
 
+/// The order of the texts. Each step looks several names up in small maps, and testing short names for equality takes a
+/// fraction of the time that ordering them does.
+#[inline]
+fn compare(one: &SmolStr, other: &SmolStr) -> Ordering {
+    if one == other { Ordering::Equal } else { one.cmp(other) }
+}
+
 fn check(what: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
     if text.is_empty() {
         return Err(IdError::Empty { what, limit });
     }
     if text.len() > limit {
         return Err(IdError::TooLong { what, limit, len: text.len() });
+    }
+    if text.bytes().all(|byte| matches!(byte, b' '..=b'~')) {
+        return Ok(());
     }
     match text.char_indices().find(|(_, c)| c.is_control()) {
         Some((at, _)) => Err(IdError::Control { what, at }),

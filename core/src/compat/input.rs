@@ -204,6 +204,6 @@ convert! {
         Request::OpenHub(config) => driver::Request::open_hub(config),
     }
     down: {
-        driver::Request::OpenHub(config, options) if options == HubOptions::default() => Request::OpenHub(config),
+        driver::Request::OpenHub(config, options) if options == HubOptions::default() => Request::OpenHub(*config),
     }
 }

@@ -73,7 +73,7 @@ impl Packet {
     #[must_use]
     pub fn contents(&self) -> Contents<'_> {
         match &self.0 {
-            Message::Keepalive => Contents::Keepalive,
+            Message::Keepalive | Message::Ping => Contents::Keepalive,
             Message::Swim(bytes) => Contents::Datagram(bytes.len()),
             Message::Hub { body, .. } => Contents::Hub(body),
             Message::Relay { to, body, .. } => Contents::Relay(to, body),

@@ -25,7 +25,7 @@ use crate::wire::bounded;
 #[non_exhaustive]
 pub enum Request {
     /// Open a hub on this node. [`Request::open_hub`] uses the default options.
-    OpenHub(HubConfig, HubOptions),
+    OpenHub(Box<HubConfig>, HubOptions),
     /// Declare children and have their owners start them.
     Start {
         /// The hub.
@@ -182,7 +182,7 @@ impl Request {
     /// Opens a hub with the default [`HubOptions`].
     #[must_use]
     pub fn open_hub(config: HubConfig) -> Self {
-        Self::OpenHub(config, HubOptions::default())
+        Self::OpenHub(config.into(), HubOptions::default())
     }
 }
 

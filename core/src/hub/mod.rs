@@ -127,6 +127,21 @@ pub enum HubInput {
     },
 }
 
+impl HubInput {
+    /// Whether this is a message to a child, or its reply, at any point of its way.
+    fn is_call(&self) -> bool {
+        use {HubMessage as M, Request as R};
+        match self {
+            Self::Request { request, .. } => {
+                matches!(request, R::Call { .. } | R::Cast { .. } | R::TracedCall { .. } | R::TracedCast { .. })
+            }
+            Self::Message { body, .. } => matches!(body, M::Call { .. } | M::TracedCall { .. } | M::CallReply { .. }),
+            Self::Child { event, .. } => matches!(event, ChildEvent::Replied { .. }),
+            _ => false,
+        }
+    }
+}
+
 /// One named group of nodes and its children, as seen by one node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Hub {

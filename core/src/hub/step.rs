@@ -12,7 +12,7 @@ use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request, Trac
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::protocol::{Decision, HubMessage, Message};
+use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
 use crate::time::Time;
@@ -88,6 +88,16 @@ impl Hub {
     /// first loss with a start that the second loss forbids.
     #[cfg_attr(not(feature = "internals"), doc(hidden))]
     pub fn step_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
+        self.run_step(now, inputs, effects);
+    }
+
+    /// [`Hub::step_all`]. Returns whether the step has only passed calls on, so that nothing else has changed.
+    pub(crate) fn run_step(
+        &mut self,
+        now: Time,
+        inputs: impl IntoIterator<Item = HubInput>,
+        effects: &mut Effects,
+    ) -> bool {
         let step = &mut Step {
             now,
             fx: effects,
@@ -102,9 +112,11 @@ impl Hub {
             awaited: Vec::new(),
             named: VecDeque::new(),
         };
+        let effects_before = step.fx.len();
         self.review(step);
-        let (mut tick, mut only) = (false, true);
+        let (mut tick, mut only, mut only_calls) = (false, true, self.is_steady() && step.fx.len() == effects_before);
         for input in inputs {
+            only_calls &= input.is_call();
             tick |= matches!(input, HubInput::Tick);
             only &= matches!(input, HubInput::Tick);
             match input {
@@ -121,7 +133,10 @@ impl Hub {
                 HubInput::Load(sample) => self.load(step, sample),
                 HubInput::Leave => self.leave(step),
                 HubInput::WishToLeave(ticket) => self.wish_to_leave(step, ticket),
-                HubInput::Close => return self.close(step),
+                HubInput::Close => {
+                    self.close(step);
+                    return false;
+                }
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
                 HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
@@ -131,9 +146,20 @@ impl Hub {
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => self.send_datagram(step, &to, payload),
             }
+            only_calls &= step.named.is_empty();
             self.reconcile_named(step);
         }
-        self.finish(step, tick, only);
+        // A call unblocks nothing in a steady hub, and the checks of `finish` would cost more than the call itself.
+        only_calls &= step.decided.is_empty() && step.awaited.is_empty();
+        if !only_calls {
+            self.finish(step, tick, only);
+        }
+        only_calls
+    }
+
+    /// Whether this node is ready in a complete view, and no child is moving.
+    fn is_steady(&self) -> bool {
+        self.phase == Phase::Ready && self.view.is_complete() && self.migrations.is_empty()
     }
 
     pub(crate) fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
@@ -247,7 +273,7 @@ impl Hub {
         match body {
             HubMessage::Hello(_) if self.is_restoring() => (),
             HubMessage::Hello(hello) => {
-                self.hello(step, &from.node, hello, delivery);
+                self.hello(step, &from.node, *hello, delivery);
                 // The member may have considered this node down, and dropped its calls meanwhile.
                 self.inquire(step, &from);
             }

@@ -90,6 +90,11 @@ impl Hub {
         Timer::ALL.iter().fold(None, |next, timer| earlier(next, self.due_at(*timer)))
     }
 
+    /// The earliest of the timers that a call can set.
+    pub(crate) fn next_call_timeout(&self) -> Option<Time> {
+        earlier(self.due_at(Timer::Call), self.due_at(Timer::Inquiry))
+    }
+
     /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
         #[cfg(feature = "sabotage")]

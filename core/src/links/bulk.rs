@@ -5,15 +5,20 @@
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use crate::driver::Packet;
 use crate::id::ChildId;
 use crate::protocol::{HubMessage, Message};
+use crate::wire::version::PARTS_SINCE;
 
 /// The maximum size in bytes of a message that may overtake others.
 const SMALL: usize = 8 << 10;
 /// The maximum number of places by which a message can be overtaken. A receiver treats a call as a duplicate if it
 /// arrives after 4,096 later ones.
 const LEAD: u64 = 2_048;
+/// Large messages go in parts if a small call or reply was among this many last messages.
+const LATELY: u64 = 64;
 
 #[derive(Debug, Default)]
 pub(super) struct Bulk {
@@ -21,6 +26,10 @@ pub(super) struct Bulk {
     rest: VecDeque<Entry>,
     /// How many calls to each child are in `rest`.
     behind: BTreeMap<ChildId, usize>,
+    /// The first message of `rest` in its encoding, and how much of that has gone in parts.
+    split: Option<(Bytes, usize)>,
+    /// The place of the last message in `express`.
+    last_express: Option<u64>,
     pushed: u64,
     bytes: usize,
 }
@@ -39,8 +48,8 @@ impl Bulk {
     }
 
     pub(super) fn push(&mut self, message: Packet, weight: usize) {
-        let overtakes = match &message.0 {
-            Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } => {
+        let overtakes = match (callee(&message), &message.0) {
+            (Some(id), _) => {
                 let overtakes = weight <= SMALL && !self.behind.contains_key(id);
                 if !overtakes {
                     *self.behind.entry(id.clone()).or_default() += 1;
@@ -48,24 +57,36 @@ impl Bulk {
                 overtakes
             }
             // `Finishing` must stay ahead of the instance's last reply.
-            Message::Hub { body: HubMessage::CallReply { .. } | HubMessage::Finishing { .. }, .. } => weight <= SMALL,
+            (_, Message::Hub { body: HubMessage::CallReply { .. } | HubMessage::Finishing { .. }, .. }) => {
+                weight <= SMALL
+            }
             _ => false,
         };
         self.pushed += 1;
         self.bytes += weight;
+        self.last_express = overtakes.then_some(self.pushed).or(self.last_express);
         let queue = if overtakes { &mut self.express } else { &mut self.rest };
         queue.push_back(Entry { place: self.pushed, weight, message });
     }
 
     /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves
-    /// the other.
-    pub(super) fn take(&mut self, room: usize, into: &mut Vec<Packet>) {
-        let last = self.rest.front().map_or(u64::MAX, |first| first.place + LEAD);
-        self.bytes -= take(&mut self.express, last, room, into);
-        let (last, from) = (self.express.front().map_or(u64::MAX, |first| first.place), into.len());
-        self.bytes -= take(&mut self.rest, last, room, into);
-        for Packet(message) in &into[from..] {
-            if let Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } = message
+    /// the other. With the link's `version`, a large message may go in parts.
+    pub(super) fn take(&mut self, room: usize, version: Option<u16>, into: &mut Vec<Packet>) {
+        let (last, mut taken) = (self.rest.front().map_or(u64::MAX, |first| first.place + LEAD), 0);
+        while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.place <= last) {
+            taken += entry.weight;
+            into.push(entry.message);
+        }
+        self.bytes -= taken;
+        let (last, mut taken) = (self.express.front().map_or(u64::MAX, |first| first.place), 0);
+        while taken < room && self.rest.front().is_some_and(|entry| entry.place <= last) {
+            let part = self.next_part(room, version);
+            if self.split.is_some() {
+                return into.extend(part);
+            }
+            let Some(Entry { weight, message, .. }) = self.rest.pop_front() else { return };
+            (taken, self.bytes) = (taken + weight, self.bytes - weight);
+            if let Some(id) = callee(&message)
                 && let Some(count) = self.behind.get_mut(id)
             {
                 *count -= 1;
@@ -73,24 +94,39 @@ impl Bulk {
                     self.behind.remove(id);
                 }
             }
+            into.push(part.unwrap_or(message));
         }
+    }
+
+    /// The next `room` bytes of the first message in `rest`, if that goes in parts. Parts cost copies, so only a link
+    /// that has carried small calls lately uses them.
+    fn next_part(&mut self, room: usize, version: Option<u16>) -> Option<Packet> {
+        let first = self.rest.front()?;
+        let is_shared = self.last_express.is_some_and(|place| self.pushed - place < LATELY);
+        let begins = self.split.is_none() && is_shared && first.weight > 2 * room;
+        if let Some(version) = version.filter(|version| begins && *version >= PARTS_SINCE) {
+            let mut encoded = Vec::with_capacity(first.weight);
+            first.message.encode(version, &mut encoded).ok()?;
+            self.split = Some((encoded.into(), 0));
+        }
+        let (whole, from) = self.split.take()?;
+        let to = whole.len().min(from + room);
+        let (offset, bytes, is_last) = (u32::try_from(from).ok()?, whole.slice(from..to), to == whole.len());
+        self.split = (!is_last).then_some((whole, to));
+        Some(Packet(Message::Part { offset, bytes, is_last }))
     }
 }
 
-/// Moves about `room` bytes of entries whose `place` is at most `last` to `into`. Returns their estimated size.
-fn take(queue: &mut VecDeque<Entry>, last: u64, room: usize, into: &mut Vec<Packet>) -> usize {
-    let mut taken = 0;
-    while let Some(entry) = queue.pop_front_if(|entry| taken < room && entry.place <= last) {
-        taken += entry.weight;
-        into.push(entry.message);
+/// The child that a message calls.
+fn callee(Packet(message): &Packet) -> Option<&ChildId> {
+    match message {
+        Message::Hub { body: HubMessage::Call { id, .. } | HubMessage::TracedCall { id, .. }, .. } => Some(id),
+        _ => None,
     }
-    taken
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-
     use super::*;
     use crate::id::HubId;
 
@@ -107,7 +143,7 @@ mod tests {
     fn written(bulk: &mut Bulk) -> Vec<u64> {
         let mut messages = Vec::new();
         while bulk.bytes() > 0 {
-            bulk.take(ROOM, &mut messages);
+            bulk.take(ROOM, None, &mut messages);
         }
         assert!(bulk.behind.is_empty());
         let number = |Packet(message)| match message {
@@ -126,6 +162,39 @@ mod tests {
             call(&mut bulk, child, weight);
         }
         assert_eq!(written(&mut bulk), [3, 0, 1, 2, 4, 5]);
+    }
+
+    /// Takes from a link on which a small call has preceded a large one, and pushes more after the first take.
+    fn large_between_small(version: u16) -> Vec<Packet> {
+        let (mut bulk, mut messages) = (Bulk::default(), Vec::new());
+        let (id, payload) = (ChildId::new("large").unwrap(), Bytes::from(alloc::vec![7; 3 * ROOM]));
+        call(&mut bulk, "a", 64);
+        let body = HubMessage::Call { number: 1, id, sequence: 1, reply: true, payload };
+        bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
+        bulk.take(ROOM, Some(version), &mut messages);
+        ["large", "a"].iter().for_each(|child| call(&mut bulk, child, 64));
+        // A message that has begun in parts ends in parts.
+        while bulk.bytes() > 0 {
+            bulk.take(ROOM, None, &mut messages);
+        }
+        assert!(bulk.behind.is_empty());
+        messages
+    }
+
+    #[test]
+    fn small_calls_to_other_children_travel_between_parts() {
+        let name = |packet| callee(packet).map_or("part", ChildId::as_str);
+        let (split, whole) = (large_between_small(PARTS_SINCE), large_between_small(PARTS_SINCE - 1));
+        assert!(split.iter().map(name).eq(["a", "part", "a", "part", "part", "part", "large"]), "{}", split.len());
+        assert!(whole.iter().map(name).eq(["a", "large", "large", "a"]));
+        let mut joined = Vec::new();
+        for Packet(message) in &split {
+            if let Message::Part { offset, bytes, is_last } = message {
+                assert_eq!((*offset as usize, *is_last), (joined.len(), bytes.len() < ROOM));
+                joined.extend_from_slice(bytes);
+            }
+        }
+        assert!(Packet::decode(&joined).unwrap() == whole[1]);
     }
 
     #[test]

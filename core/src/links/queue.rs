@@ -30,13 +30,21 @@ pub struct SendQueue {
     probe_bytes: usize,
     bulk: Bulk,
     congested: bool,
+    version: Option<u16>,
 }
 
 impl SendQueue {
     /// Creates a queue that becomes congested above `high` bytes, and recovers when it drains to a quarter of that.
     #[must_use]
     pub fn new(high: usize) -> Self {
-        Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false }
+        Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false, version: None }
+    }
+
+    /// Lets large messages leave in parts, if the link's [version](crate::wire::Peer::version) has them, so that small
+    /// calls do not wait for a whole one. The receiving node joins the parts. They cost copies, and so pay only on a
+    /// slow link. `None`, the default, turns them off.
+    pub fn allow_parts(&mut self, version: Option<u16>) {
+        self.version = version;
     }
 
     /// Appends a message to its lane.
@@ -66,7 +74,7 @@ impl SendQueue {
     pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
         into.extend(self.probes.drain(..));
         self.probe_bytes = 0;
-        self.bulk.take(room, into);
+        self.bulk.take(room, self.version, into);
         let drained = self.congested && self.bulk.bytes() <= self.high / 4;
         self.congested &= !drained;
         drained

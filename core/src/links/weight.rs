@@ -13,7 +13,7 @@ const GONE: usize = 12;
 /// Estimates a message's size in memory and on the wire, in bytes.
 pub(super) fn weight(message: &Message) -> usize {
     let carried = match message {
-        Message::Swim(bytes) => bytes.len(),
+        Message::Swim(bytes) | Message::Part { bytes, .. } => bytes.len(),
         Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body_weight(body),
         _ => 0,
     };

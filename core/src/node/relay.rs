@@ -29,16 +29,20 @@ impl Node {
 
     /// Routes hub messages for members without a link through a relay. A relay decodes each message that it forwards,
     /// so it must speak a version that has the message.
-    pub(super) fn route(&self, effects: &mut Effects, begin: usize) {
+    pub(super) fn route(&mut self, effects: &mut Effects, begin: usize) {
         for effect in effects.since(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
-            let Message::Hub { hub, body } = &*message else { continue };
-            let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
-            if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
-                let target = mem::replace(to, relay);
-                if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
-                    *message = Message::Relay { to: target, hub, body };
+            if let Message::Hub { hub, body } = &*message {
+                let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
+                if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
+                    let target = mem::replace(to, relay);
+                    if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {
+                        *message = Message::Relay { to: target, hub, body };
+                    }
                 }
+            }
+            if message.is_for_hubs() {
+                self.membership.frame_sent(self.now, to);
             }
         }
     }

@@ -42,7 +42,7 @@ impl Hub {
             memory: self.wire_memory(step.now),
             known: self.part.incarnations.past(&member),
         };
-        self.send(step, &member, HubMessage::Hello(hello));
+        self.send(step, &member, HubMessage::Hello(hello.into()));
     }
 
     /// The phase for hellos and stream openings: `Joining` until this node may have started something. The change to

@@ -15,6 +15,7 @@ mod seen;
 mod start;
 mod terms;
 
+use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -81,15 +82,32 @@ pub enum Message {
         /// The recipient that could not be reached.
         to: Member,
     },
+    /// Asks for one keep-alive, and for no unsolicited ones on this link. Older versions get it as a keep-alive.
+    Ping,
+    /// A piece of a large encoded message. Small calls and probes travel between the pieces.
+    Part {
+        /// Where the piece begins in the message.
+        offset: u32,
+        /// The piece.
+        #[serde(deserialize_with = "bounded::bytes")]
+        bytes: Bytes,
+        /// Whether the message ends with it.
+        is_last: bool,
+    },
 }
 
 impl Message {
+    /// Whether it carries a message between hubs, or a part of one.
+    pub(crate) fn is_for_hubs(&self) -> bool {
+        matches!(self, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. } | Message::Part { .. })
+    }
+
     /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead. A member's
     /// goodbye is not urgent: the messages that it overtook would be dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
-            Message::Keepalive | Message::Refused { .. } => true,
+            Message::Keepalive | Message::Ping | Message::Refused { .. } => true,
             Message::Swim(bytes) => !crate::swim::is_goodbye(bytes),
             _ => false,
         }
@@ -138,7 +156,7 @@ pub enum Phase {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HubMessage {
     /// Opens or resumes the streams between two members.
-    Hello(Hello),
+    Hello(Box<Hello>),
     /// One message of the sender's numbered stream of changes.
     Batch {
         /// Identifies the sender's stream to the receiver. A new epoch starts the stream from scratch.

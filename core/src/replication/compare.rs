@@ -23,6 +23,9 @@ pub(crate) const LISTING_BYTES: usize = 192 << 10;
 /// The maximum size of a causal context in a message. It leaves room for a listing, or for all nodes' incarnations.
 const CONTEXT_BYTES: usize = 320 << 10;
 
+/// The most members that a node compares with in one sync interval, unless gossip sets the number.
+const COMPARISONS: usize = 12;
+
 /// The most dots beyond a gap that one entry of a context carries.
 const MOST_BEYOND: usize = limits::BATCH / 8;
 
@@ -52,7 +55,7 @@ pub(crate) struct Taken {
 }
 
 impl Hub {
-    /// Runs once per sync interval: queues a comparison with every member, or with a few under gossip.
+    /// Runs once per sync interval: queues a comparison with every member of a small hub, else with a few.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
         // A custom strategy may return zero after it was validated.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
@@ -63,8 +66,17 @@ impl Hub {
             self.replication.sync_at += late;
         }
         let accepted = self.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
-        let most = self.config.synchronization.recipients().unwrap_or(usize::MAX);
-        for (node, ()) in choose(accepted.collect(), &self.me.node, step.now.0, most) {
+        let mut accepted: Vec<(NodeId, ())> = accepted.collect();
+        let recipients = self.config.synchronization.recipients();
+        if recipients.is_none() && accepted.len() > COMPARISONS {
+            // Take the members in turn: past incarnations are closed only after a comparison with each of them.
+            let turn = u128::from(step.now.0) / sync_interval.as_micros() * COMPARISONS as u128;
+            let first = accepted.partition_point(|(node, ())| *node < self.me.node) as u128 + turn;
+            let first = usize::try_from(first % accepted.len() as u128).unwrap_or(0);
+            accepted.rotate_left(first);
+            accepted.truncate(COMPARISONS);
+        }
+        for (node, ()) in choose(accepted, &self.me.node, step.now.0, recipients.unwrap_or(usize::MAX)) {
             self.replication.pulls.want(&node);
         }
         // The quorum may have changed without any acknowledgement arriving.
@@ -467,7 +479,7 @@ mod tests {
             known: None,
         };
         feed(&mut hub, HubInput::MemberUp(member("n2")));
-        let first = feed(&mut hub, from_peer(HubMessage::Hello(hello))).unwrap();
+        let first = feed(&mut hub, from_peer(HubMessage::Hello(hello.into()))).unwrap();
         let batch = Batch { snapshot: Snapshot::Last, phase: Some(Phase::Ready), ..Batch::default() };
         feed(&mut hub, from_peer(HubMessage::Batch { epoch: 1, number: 0, batch: Arc::new(batch) }));
         let next = feed(&mut hub, same(first)).unwrap();

@@ -233,10 +233,11 @@ impl Outbox {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
-/// The sustained interval between broadcasts.
-const GAP: Duration = Duration::from_micros(500);
+/// The sustained interval between broadcasts. A broadcast that has to wait often waits a whole millisecond for the
+/// runtime's timer, so the limit must be out of reach of one caller that awaits its starts.
+const GAP: Duration = Duration::from_micros(125);
 /// The burst size, in broadcasts.
-const AT_ONCE: u32 = 4;
+const AT_ONCE: u32 = 8;
 
 impl Pace {
     /// The earliest time of the next broadcast.
@@ -278,12 +279,12 @@ mod tests {
     fn broadcasts_are_paced_after_a_burst() {
         let mut pace = Pace::default();
         let mut sent = Vec::new();
-        for now in (0..4_000).map(|step| Time(1_000_000 + step)) {
+        for now in (0..500).map(|step| Time(1_000_000 + step)) {
             if now >= pace.next() {
                 pace.record(now);
                 sent.push(now.0 - 1_000_000);
             }
         }
-        assert_eq!(sent, [0, 1, 2, 3, 500, 1_000, 1_500, 2_000, 2_500, 3_000, 3_500]);
+        assert_eq!(sent, [0, 1, 2, 3, 4, 5, 6, 7, 125, 250, 375]);
     }
 }

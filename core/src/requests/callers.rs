@@ -45,7 +45,8 @@ struct Recent {
     boot: Boot,
     /// All numbers up to this one count as seen.
     floor: u64,
-    numbers: BTreeSet<u64>,
+    /// The numbers above `floor` that have been seen, sorted. Nearly all arrive in order.
+    numbers: VecDeque<u64>,
     /// The calls that have arrived, and have no reply yet.
     open: BTreeSet<u64>,
     /// The latest fates, oldest first, and their weight.
@@ -59,15 +60,15 @@ struct Recent {
 
 impl Recent {
     fn highest(&self) -> u64 {
-        self.numbers.last().copied().unwrap_or(self.floor)
+        self.numbers.back().copied().unwrap_or(self.floor)
     }
 
     fn is_first(&mut self, number: u64) -> bool {
-        if number <= self.floor || !self.numbers.insert(number) {
-            return false;
-        }
+        let place = if number > self.highest() { Err(self.numbers.len()) } else { self.numbers.binary_search(&number) };
+        let Some(at) = place.err().filter(|_| number > self.floor) else { return false };
+        self.numbers.insert(at, number);
         if self.numbers.len() > REMEMBERED {
-            self.floor = self.numbers.pop_first().unwrap_or(self.floor);
+            self.floor = self.numbers.pop_front().unwrap_or(self.floor);
         }
         true
     }
@@ -155,7 +156,7 @@ impl Callers {
         }
         if let Some(recent) = self.0.get_mut(&caller.node) {
             (recent.floor, recent.gone) = (recent.highest(), Some(now));
-            recent.numbers.clear();
+            recent.numbers = VecDeque::new();
         }
     }
 

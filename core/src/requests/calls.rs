@@ -1,5 +1,6 @@
 //! Tracks messages to children: those that local callers have sent, and those delivered to local instances.
 
+use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -67,7 +68,8 @@ const INQUIRY: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Calls {
     next: u64,
-    open: BTreeMap<u64, Call>,
+    /// Boxed, because a B-tree moves its values whenever a neighbour comes or goes.
+    open: BTreeMap<u64, Box<Call>>,
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
     delivered: BTreeSet<(u64, CallKey)>,
@@ -87,7 +89,7 @@ impl Calls {
 
     pub(crate) fn insert(&mut self, number: u64, call: Call) {
         self.deadlines.insert((call.deadline, number));
-        self.open.insert(number, call);
+        self.open.insert(number, Box::new(call));
     }
 
     /// Opens a call for a start that `get_or_start` forwards to `starter`, and returns the call's number.
@@ -102,14 +104,14 @@ impl Calls {
     }
 
     pub(crate) fn get_mut(&mut self, number: u64) -> Option<&mut Call> {
-        self.open.get_mut(&number)
+        self.open.get_mut(&number).map(Box::as_mut)
     }
 
     pub(crate) fn get(&self, number: u64) -> Option<&Call> {
-        self.open.get(&number)
+        self.open.get(&number).map(Box::as_ref)
     }
 
-    pub(crate) fn remove(&mut self, number: u64) -> Option<Call> {
+    pub(crate) fn remove(&mut self, number: u64) -> Option<Box<Call>> {
         let call = self.open.remove(&number)?;
         self.deadlines.remove(&(call.deadline, number));
         if self.open.is_empty() {
@@ -128,7 +130,7 @@ impl Calls {
     pub(crate) fn renumber(&mut self, number: u64) -> Option<u64> {
         let call = self.remove(number)?;
         let number = self.number();
-        self.insert(number, Call { is_remote: false, ..call });
+        self.insert(number, Call { is_remote: false, ..*call });
         Some(number)
     }
 

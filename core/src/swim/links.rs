@@ -1,4 +1,4 @@
-//! Opens links to other members, detects silent ones, and reopens them.
+//! Opens links to other members, and reopens them.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,7 +23,6 @@ const OFTEN: u32 = 8;
 const DOUBT: Duration = Duration::from_millis(100);
 
 pub(super) const RAISED: &str = "one end of this link goes on under a higher boot";
-const SILENT: &str = "silent for three keep-alive periods";
 pub(super) const OUTLIVED: &str = "a later life of this name is known";
 
 impl Membership {
@@ -60,11 +59,11 @@ impl Membership {
     }
 
     /// Records that a frame arrived on the link to `from`.
-    pub(crate) fn frame_received(&mut self, now: Time, from: &Member) {
+    pub(crate) fn frame_received(&mut self, now: Time, from: &Member, message: &Message) {
         self.advance_clock(now);
-        let link = self.names.get_mut(&from.node).and_then(|name| name.link.as_mut());
-        if let Some(link) = link.filter(|link| link.boot == from.boot) {
-            link.received = self.now;
+        if let Some(link) = self.names.link_mut(from) {
+            (link.received, link.awaited) = (self.now, None);
+            link.owes |= message.is_for_hubs();
         }
     }
 
@@ -298,41 +297,5 @@ impl Membership {
             is_urgent.then(|| (self.config.keepalive / 4).min(self.config.redial_max))
         };
         self.dials.failed(addr, wait, self.now, &mut self.queue);
-    }
-
-    /// Sends keep-alives on idle links, and closes links on which nothing arrives. So a link works in both directions
-    /// or not at all.
-    pub(super) fn beat(&mut self, facts: &mut Vec<Fact>) {
-        let silence = self.config.keepalive * 3 * self.timeout_factor();
-        let Self { names, swim, config, now, .. } = self;
-        let half = config.keepalive / 2;
-        let mut silent = Vec::new();
-        for (node, name) in names.iter_mut() {
-            let Some(link) = &mut name.link else { continue };
-            let member = || Member { node: node.clone(), boot: link.boot };
-            if now.since(link.received) >= silence {
-                silent.push(member());
-                continue;
-            }
-            if now.since(link.sent) + half > config.keepalive {
-                facts.push(Fact::Send { to: member(), message: Message::Keepalive });
-                link.sent = *now;
-            }
-            if name.up.is_none() && !name.id.has_left() {
-                // The exchange makes the side that was declared down rejoin.
-                swim.announce(name.id.clone());
-            }
-        }
-        for member in silent {
-            self.hang_up(&member, SILENT, facts);
-            if let Some(name) = self.names.get_mut(&member.node) {
-                name.fell_silent = true;
-            }
-            self.suspect(&member.node);
-        }
-        self.beating = self.names.linked().next().is_some();
-        if self.beating {
-            self.queue.push(self.now + half, Due::Beat);
-        }
     }
 }

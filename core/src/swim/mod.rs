@@ -7,6 +7,7 @@ mod datagram;
 mod dials;
 mod health;
 mod identity;
+mod keepalive;
 mod library;
 mod links;
 mod names;
@@ -92,7 +93,7 @@ enum Due {
     Swim(Timer<Id>),
     /// Dial an address, or time out the dial that is in flight.
     Dial(Addr),
-    /// Send keep-alives and close silent links.
+    /// Send keep-alives and pings, and close silent links.
     Beat,
     /// This node announces its identity on all links.
     Announce,
@@ -142,6 +143,8 @@ pub(crate) struct Membership {
     started: bool,
     /// Whether a [`Due::Beat`] is scheduled.
     beating: bool,
+    /// Whether this node has ever had so many links that it pings them.
+    has_pinged: bool,
     /// Whether this incarnation has linked to a node that did not know its boot. From then on gossip may spread it.
     introduced: bool,
     /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this boot.
@@ -178,6 +181,7 @@ impl Membership {
             suspects: Vec::new(),
             started: false,
             beating: false,
+            has_pinged: false,
             introduced: false,
             doubtful: false,
             announcing: false,
@@ -209,6 +213,10 @@ impl Membership {
             Some(name) => name.up == Some(member.boot),
             None => *member == self.me && !self.left,
         }
+    }
+
+    pub(crate) fn has_link(&self, member: &Member) -> bool {
+        self.names.has_link(member)
     }
 
     /// The boot that a handshake reports for this name: a new incarnation must not be below it.

@@ -21,6 +21,14 @@ pub(super) struct Link {
     pub(super) received: Time,
     /// When membership last sent a message on this link.
     pub(super) sent: Time,
+    /// When this node last pinged the peer, which then no longer has to send keep-alives.
+    pub(super) pinged: Option<Time>,
+    /// Whether the peer has pinged, and so needs no keep-alives.
+    pub(super) peer_pings: bool,
+    /// Whether a hub message has arrived since the last keep-alive or ping.
+    pub(super) owes: bool,
+    /// Since when this node has waited for a frame. It counts only on a link that it pings.
+    pub(super) awaited: Option<Time>,
 }
 
 /// The most unanswered probes that are tracked for one member.
@@ -103,7 +111,16 @@ impl Name {
     }
 
     pub(super) fn linked(&mut self, boot: Boot, now: Time) {
-        self.link = Some(Link { boot, since: now, received: now, sent: now });
+        self.link = Some(Link {
+            boot,
+            since: now,
+            received: now,
+            sent: now,
+            pinged: None,
+            peer_pings: false,
+            owes: false,
+            awaited: None,
+        });
         self.met = true;
         self.fell_silent = false;
         self.probes.clear();
@@ -167,6 +184,10 @@ impl Names {
         self.names.get(&member.node).and_then(|name| name.link.as_ref()).is_some_and(|link| link.boot == member.boot)
     }
 
+    pub(super) fn link_mut(&mut self, member: &Member) -> Option<&mut Link> {
+        self.names.get_mut(&member.node)?.link.as_mut().filter(|link| link.boot == member.boot)
+    }
+
     /// Records that `by` has just probed this incarnation of `node` with success.
     pub(super) fn vouch(&mut self, node: &str, boot: Boot, by: &NodeId, now: Time) {
         if let Some(name) = self.names.get_mut(node).filter(|name| name.id.boot == boot) {
@@ -194,6 +215,9 @@ impl Names {
             name.probes.remove(0);
         }
         name.probes.push((number, now));
+        if let Some(link) = &mut name.link {
+            link.awaited.get_or_insert(now);
+        }
     }
 
     /// Whether another name fits. This node's own name counts towards the limit.
@@ -230,6 +254,7 @@ impl Names {
             if let Some(link) = &mut name.link {
                 link.since += span;
                 link.received += span;
+                link.awaited = link.awaited.map(|since| since + span);
             }
             name.probes.iter_mut().for_each(|(_, sent)| *sent += span);
         }

@@ -8,7 +8,7 @@ use foca::{State, Timer};
 
 use super::datagram::{self, Datagram, RawUpdate};
 use super::identity::{Id, MANY, is_farewell, is_forged};
-use super::names::Name;
+use super::names::{Link, Name};
 use super::{Due, Fact, LastCall, Membership};
 use crate::config::MembershipConfig;
 use crate::id::{Boot, Member, NodeId};
@@ -96,6 +96,9 @@ impl Membership {
             return;
         }
         name.contested = Some(self.now);
+        if let Some(link) = &mut name.link {
+            link.awaited.get_or_insert(self.now);
+        }
         let bytes = datagram::make(self.swim.id(), id, foca::Message::TurnUndead, None);
         if self.names.sent(&id.node, id.boot, self.now) {
             facts.push(Fact::Send { to: id.member(), message: Message::Swim(bytes.into()) });
@@ -290,7 +293,11 @@ impl Membership {
 fn is_premature(name: &Name, update: &RawUpdate<'_>, config: &MembershipConfig, now: Time) -> bool {
     let current = update.id.boot == name.id.boot && update.id.generation >= name.id.generation;
     let left = update.id.generation == u32::MAX;
-    update.state == State::Down && current && !left && is_alive(name, update.id.boot, config.keepalive * 2, now)
+    let lately = config.keepalive * 2;
+    // A link that is pinged may rest for a long time. It is alive unless it owes a frame.
+    let is_resting = |link: &Link| link.pinged.is_some() && link.awaited.is_none_or(|since| now.since(since) < lately);
+    let lately = if name.link.as_ref().is_some_and(is_resting) { Duration::MAX } else { lately };
+    update.state == State::Down && current && !left && is_alive(name, update.id.boot, lately, now)
 }
 
 /// Whether an update is about an incarnation that is down here, or superseded by one that is.

@@ -67,14 +67,14 @@ impl<'de, T: Deserialize<'de>, const MAX: usize> Visitor<'de> for List<T, MAX> {
 
 /// Bytes stored without spare capacity. That saves memory, since every child's spec holds such a value.
 pub(crate) mod boxed {
-    use super::{Box, Deserializer, Serializer};
+    use super::{Box, Deserializer, Serializer, Vec};
 
     pub(crate) fn serialize<S: Serializer>(bytes: &[u8], to: S) -> Result<S::Ok, S::Error> {
         to.serialize_bytes(bytes)
     }
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Box<[u8]>, D::Error> {
-        super::bytes(from).map(|bytes| Box::from(&bytes[..]))
+        super::bytes(from).map(|bytes| Vec::from(bytes).into_boxed_slice())
     }
 }
 
@@ -166,7 +166,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
                     return Err(Error::custom("a key stands twice in metadata"));
                 }
             }
-            Ok(map.into_iter().collect())
+            Ok(if map.is_empty() { Metadata::new() } else { map.into_iter().collect() })
         }
     }
 

@@ -19,6 +19,9 @@ pub const PROTOCOL: u16 = 4;
 /// The oldest protocol version that this build speaks.
 pub(crate) const OLDEST: u16 = 2;
 
+/// The first protocol version in which a message can travel in parts.
+pub(crate) const PARTS_SINCE: u16 = 4;
+
 /// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
 /// ends speak, and the handshake refuses a node that has none of them.
 pub const VERSIONS: RangeInclusive<u16> = OLDEST..=PROTOCOL;
@@ -117,6 +120,9 @@ impl Message {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         match self {
+            // Older versions have it as a `Keepalive`.
+            Message::Ping => OLDEST,
+            Message::Part { .. } => PARTS_SINCE,
             Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => OLDEST,
             Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => body.since(),
         }
@@ -127,6 +133,9 @@ impl Message {
     pub(super) fn in_version(&self, version: u16) -> Option<Cow<'_, Message>> {
         if self.since() > version {
             return None;
+        }
+        if version <= 3 && matches!(self, Message::Ping) {
+            return Some(Cow::Owned(Message::Keepalive));
         }
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));

@@ -11,7 +11,7 @@ use migration_fsm::{Next, Pair, STRATEGIES};
 mod migration_fsm;
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(150) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(20, 150)) })]
 
     #[test]
     fn moves_finish_despite_any_fault(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
@@ -43,16 +43,16 @@ fn go(pair: &mut Pair, steps: usize) -> bool {
 fn moves_survive_interruption_at_each_step() {
     let late = Duration::from_secs(40);
     let orders: [&[Next]; 3] = [&[], &[Next::Late(0, late)], &[Next::Late(1, late)]];
-    let mut broken_off = [0; STRATEGIES as usize];
+    let (mut broken_off, every) = ([0; STRATEGIES as usize], crate::size(4, 1));
     for strategy in 0..STRATEGIES {
         for event in [Next::Cut, Next::Fail(0), Next::Fail(1)] {
             for order in orders.iter().filter(|order| event == Next::Cut || order.is_empty()) {
-                for steps in 0.. {
+                for steps in (0..).step_by(every) {
                     let mut pair = Pair::new(strategy);
                     if !go(&mut pair, steps) {
                         break;
                     }
-                    broken_off[usize::from(strategy)] += 1;
+                    broken_off[usize::from(strategy)] += every;
                     pair.next(event);
                     order.iter().for_each(|next| pair.next(*next));
                     pair.rest();

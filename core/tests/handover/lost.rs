@@ -371,7 +371,7 @@ fn hello_does_not_complete_a_pending_stop() {
     other.step(world.now, HubInput::MemberUp(n2.clone()), &mut effects);
     for effect in effects {
         if let Effect::Send { message: Packet(Message::Hub { body: HubMessage::Hello(said), .. }), .. } = effect {
-            hello = Some(Hello { answer: true, ..said });
+            hello = Some(Box::new(Hello { answer: true, ..*said }));
         }
     }
     world.next += 1;

@@ -7,7 +7,7 @@ use proptest::test_runner::RngSeed;
 mod core_sequence;
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(400) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(60, 400)) })]
 
     #[test]
     fn one_node_survives_arbitrary_inputs(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {

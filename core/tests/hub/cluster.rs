@@ -226,7 +226,7 @@ fn child_declared_in_incomplete_view_starts() {
     // n3 enters the view but never marks (confirms) it, so the view stays incomplete.
     for name in ["n1", "n2"] {
         world.input(name, HubInput::MemberUp(ghost.clone()));
-        let body = HubMessage::Hello(hello(&world));
+        let body = HubMessage::Hello(Box::new(hello(&world)));
         world.input(name, HubInput::Message { from: ghost.clone(), body });
     }
     world.run();
@@ -282,7 +282,7 @@ fn interim_owner_prevents_a_second_copy() {
         known: None,
     };
     let from = world.member("n3").unwrap();
-    world.input("n1", HubInput::Message { from, body: HubMessage::Hello(hello) });
+    world.input("n1", HubInput::Message { from, body: HubMessage::Hello(Box::new(hello)) });
     // n1 owns the child again, and a caller on n1 starts it too.
     assert_eq!(world.hubs[&node("n1")].owner(&child), Some(&node("n1")));
     world.next += 1;
@@ -459,7 +459,7 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
     }
     let ghost = Member { node: node("n4"), boot: Boot(1) };
     world.input("n1", HubInput::MemberUp(ghost.clone()));
-    let body = HubMessage::Hello(hello(&world));
+    let body = HubMessage::Hello(Box::new(hello(&world)));
     world.input("n1", HubInput::Message { from: ghost.clone(), body });
     (0..20).for_each(|_| world.input("n1", HubInput::Tick));
     world.down("n1", &ghost);

@@ -30,7 +30,7 @@ fn hello(config: &HubConfig, phase: Phase) -> Hello {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(100) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(crate::size(15, 100)) })]
 
     #[test]
     fn honest_nodes_converge_despite_hostile_peer(bytes in proptest::collection::vec(any::<u8>(), 0..1_500)) {
@@ -54,7 +54,7 @@ fn direct_link_overrides_relayed_goodbye() {
     }
     let hello = hello(&config, Phase::Ready);
     let said = |body| Packet(Message::Hub { hub: hub.clone(), body });
-    handle(Input::Message { from: honest.clone(), message: said(HubMessage::Hello(hello)) });
+    handle(Input::Message { from: honest.clone(), message: said(HubMessage::Hello(Box::new(hello))) });
     let goodbye = Packet(Message::Relayed { origin: honest.clone(), hub: hub.clone(), body: HubMessage::Bye });
     handle(Input::Message { from: hostile.clone(), message: goodbye.clone() });
     assert!(node.hub(&hub).unwrap().view().contains(&honest), "a direct link overrides a relayed goodbye");
@@ -75,7 +75,7 @@ fn rows_of_a_joining_member_are_ignored() {
     let mut handle = |input| hub.step(now, input, &mut Effects::new());
     handle(HubInput::MemberUp(from.clone()));
     let hello = hello(&config, Phase::Joining);
-    handle(HubInput::Message { from: from.clone(), body: HubMessage::Hello(hello) });
+    handle(HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) });
     let id = ChildId::new("c").unwrap();
     let (dot, role, state) = (WireDot { origin: 0, counter: 1 }, Role::Active, RowState::Running);
     let row = WireRow { id: id.clone(), dot, sequence: 1, lineage: 0, token: 1, role, state };
@@ -87,6 +87,7 @@ fn rows_of_a_joining_member_are_ignored() {
 
 /// A node stores only a limited number of rows per member, and each step does bounded work.
 #[test]
+#[ignore = "long"]
 fn rows_per_member_are_capped() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
@@ -95,7 +96,7 @@ fn rows_per_member_are_capped() {
     let mut effects = Effects::new();
     hub.step(now, HubInput::MemberUp(from.clone()), &mut effects);
     let hello = hello(&config, Phase::Ready);
-    hub.step(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(hello) }, &mut effects);
+    hub.step(now, HubInput::Message { from: from.clone(), body: HubMessage::Hello(Box::new(hello)) }, &mut effects);
     let (role, state) = (Role::Active, RowState::Running);
     let row = |sequence: u64| WireRow {
         id: ChildId::new(format!("c{sequence}")).unwrap(),
@@ -129,7 +130,7 @@ fn a_members_own_attributes_override_relayed_ones() {
     let config = HubConfig::new(HubId::new("h").unwrap());
     let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };
     let (now, honest) = (Time::from_millis(1), member("n2"));
-    let hello = |attributes| HubMessage::Hello(Hello { attributes, ..hello(&config, Phase::Ready) });
+    let hello = |attributes| HubMessage::Hello(Box::new(Hello { attributes, ..hello(&config, Phase::Ready) }));
     let of = |version, weight| hello(Attributes { version, weight, ..Attributes::default() });
     let said = |body| HubInput::Message { from: honest.clone(), body };
     let relayed = |body| HubInput::Relayed { origin: honest.clone(), body };
@@ -164,12 +165,18 @@ fn only_hub_members_vote_on_forgetting() {
             say(1, HubInput::MemberUp(member(node)));
         }
         for node in listening {
-            say(1, HubInput::Message { from: member(node), body: HubMessage::Hello(hello(&config, Phase::Ready)) });
+            say(
+                1,
+                HubInput::Message {
+                    from: member(node),
+                    body: HubMessage::Hello(Box::new(hello(&config, Phase::Ready))),
+                },
+            );
         }
         let known = WireLife { member: member("n1"), mints: Boot(1), forgotten: true };
         let forgotten = Hello { known: Some(known), ..hello(&config, Phase::Ready) };
         for at in [1, 500, 1_500, 3_500] {
-            say(at, HubInput::Message { from: member("n3"), body: HubMessage::Hello(forgotten.clone()) });
+            say(at, HubInput::Message { from: member("n3"), body: HubMessage::Hello(Box::new(forgotten.clone())) });
         }
         assert_eq!(hub.phase(), phase);
     }

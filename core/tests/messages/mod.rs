@@ -184,7 +184,7 @@ fn bodies() -> Vec<HubMessage> {
         payload: Bytes::from_static(b"add 3"),
     };
     vec![
-        HubMessage::Hello(hello()),
+        HubMessage::Hello(Box::new(hello())),
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(Vec::new())) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(batch().failures)) },
@@ -260,6 +260,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
         Message::Relay { to: member("n3"), hub: hub(), body: ack() },
         Message::Relayed { origin: member("n3"), hub: hub(), body: ack() },
         Message::RelayFailed { to: member("n3") },
+        Message::Ping,
+        Message::Part { offset: 65_536, bytes: Bytes::from_static(&[1, 2, 3]), is_last: true },
     ];
     messages.extend(bodies().into_iter().map(|body| Message::Hub { hub: hub(), body }));
     messages.into_iter().map(|message| (name(&message), message)).collect()
@@ -269,6 +271,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
 fn name(message: &Message) -> String {
     match message {
         Message::Keepalive => "keepalive".into(),
+        Message::Ping => "ping".into(),
+        Message::Part { .. } => "part".into(),
         Message::Swim(_) => "swim".into(),
         Message::Refused { .. } => "refused".into(),
         Message::Relay { .. } => "relay".into(),

@@ -147,7 +147,7 @@ fn older_members_count_without_an_answer() {
     let mut net = Net::new(&NAMES[..3]);
     let mut options = HubOptions::default();
     options.max_protocol = 3;
-    net.request("n3", Request::OpenHub(founding("majority:3"), options));
+    net.request("n3", Request::OpenHub(founding("majority:3").into(), options));
     open(&mut net, &NAMES[..2], &founding("majority:3"));
     assert_eq!(leave_together(&mut net, &["n1"]), ["n1"]);
     assert_eq!(leave_together(&mut net, &["n2"]), [""; 0]);

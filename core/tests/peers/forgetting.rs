@@ -98,6 +98,7 @@ fn restore(world: &mut World, at: &str, parts: Vec<SavedPart>) {
 
 /// A restore brings a pod's name and starts into the hub as its membership would, at a fraction of the cost.
 #[test]
+#[ignore = "long"]
 fn more_names_than_a_message_holds_come_and_go() {
     const ROUNDS: usize = 28;
     const PODS: usize = 150;

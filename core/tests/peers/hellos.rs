@@ -43,7 +43,10 @@ fn change_after_hello_starts_a_new_batch() {
     // Cordon, answer a hello and uncordon, all before n2 flushes its next batch.
     let request = |id, act| HubInput::Request { id: RequestId(id), request: steer(act) };
     world.input("n2", request(101, Steer::Cordon));
-    world.input("n2", HubInput::Message { from: n1, body: HubMessage::Hello(Hello { answer: true, ..question }) });
+    world.input(
+        "n2",
+        HubInput::Message { from: n1, body: HubMessage::Hello(Box::new(Hello { answer: true, ..*question })) },
+    );
     world.input("n2", request(102, Steer::Uncordon));
     let late = world.wires.iter().rposition(|message| hello(message).is_some()).unwrap();
     let (from, _, body) = world.wires.remove(late).unwrap();

@@ -38,7 +38,7 @@ fn hello(hub: &Hub) -> HubMessage {
 }
 
 fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
-    HubMessage::Hello(Hello {
+    HubMessage::Hello(Box::new(Hello {
         config: hub.config().digest(),
         terms: Default::default(),
         phase: Phase::Ready,
@@ -49,7 +49,7 @@ fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
         attributes: Attributes::default(),
         memory: WireMemory::default(),
         known: None,
-    })
+    }))
 }
 
 /// Filters the batches out of a list of messages.

@@ -50,7 +50,7 @@ fn agrees_with_brute_force(old: &Ring, new: &Ring, random: &[u64]) -> Result<(),
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+    #![proptest_config(ProptestConfig::with_cases(crate::size(8, 64)))]
 
     #[test]
     fn a_ring_is_a_function_of_the_set(

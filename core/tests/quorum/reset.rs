@@ -47,7 +47,7 @@ impl Restarted {
 
     /// The hello of a peer with the given phase and quorum memory.
     fn hello(&self, phase: Phase, memory: WireMemory) -> HubMessage {
-        HubMessage::Hello(Hello {
+        HubMessage::Hello(Box::new(Hello {
             config: self.hub.config().digest(),
             terms: Default::default(),
             phase,
@@ -58,7 +58,7 @@ impl Restarted {
             attributes: Attributes::default(),
             memory,
             known: None,
-        })
+        }))
     }
 
     fn sent_after(&mut self, input: HubInput) -> Vec<HubMessage> {

@@ -53,7 +53,7 @@ fn send_hello(hub: &mut Hub) {
         memory: WireMemory::default(),
         known: None,
     };
-    receive(hub, HubMessage::Hello(hello));
+    receive(hub, HubMessage::Hello(Box::new(hello)));
 }
 
 /// The other member's complete listing: one child, with the given token.

@@ -2,4 +2,5 @@
 
 mod codec;
 mod handshake;
+mod parts;
 mod versions;

@@ -24,7 +24,7 @@ fn older_versions_match_released_bytes() {
 fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
     let is_converted = |name: &str| {
-        matches!(name, "hub.handover.offer_with_id" | "hub.traced_call")
+        matches!(name, "hub.handover.offer_with_id" | "hub.traced_call" | "ping")
             || version == 2 && name == "hub.batch.unreadable"
     };
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
@@ -71,10 +71,14 @@ fn version_2_omits_new_fields() {
 }
 
 #[test]
-fn older_versions_omit_state_ids_and_traces() {
+fn older_versions_omit_state_ids_traces_and_pings() {
     let named = |name: &str| one_of_each().into_iter().find(|(its, _)| its == name).unwrap().1;
     for version in [2, 3] {
-        for (new, old) in [("hub.handover.offer_with_id", "hub.handover.offer"), ("hub.traced_call", "hub.call")] {
+        for (new, old) in [
+            ("hub.handover.offer_with_id", "hub.handover.offer"),
+            ("hub.traced_call", "hub.call"),
+            ("ping", "keepalive"),
+        ] {
             let mut bytes = Vec::new();
             encode_in(version, &named(new), &mut bytes).unwrap();
             assert_eq!(decode(&bytes), Ok(named(old)));
@@ -114,7 +118,7 @@ fn max_protocol_must_be_supported() {
     let mut open = |max_protocol| {
         let (mut options, mut effects) = (HubOptions::default(), Effects::new());
         options.max_protocol = max_protocol;
-        let request = Request::OpenHub(HubConfig::new(hub_id()), options);
+        let request = Request::OpenHub(HubConfig::new(hub_id()).into(), options);
         held.step(Time::ZERO, Input::Request { id: RequestId(1), request }, &mut effects);
         match effects.into_iter().last() {
             Some(Effect::Reply { reply: Reply::Opened(opened), .. }) => opened,

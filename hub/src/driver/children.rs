@@ -16,16 +16,19 @@ use crate::child::StartCause;
 use crate::driver::blocked::Blocked;
 use crate::driver::id_map::IdMap;
 use crate::driver::takeovers::Takeovers;
+use crate::driver::wakeups::Wakeups;
 use crate::hooks::Queue;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
+use crate::runtime::AnyRuntime;
 use crate::shared::{Hub, OnBlocked};
 
 /// All instances that have not ended, by hub and sequence, and the deadlines of those that are stopping.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Children {
     hubs: BTreeMap<HubId, Local>,
     deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
+    pub(super) wakeups: Wakeups,
 }
 
 #[derive(Debug)]
@@ -71,9 +74,9 @@ const KILL_MARGIN: Duration = Duration::from_millis(50);
 const TAKEOVERS: usize = 1_024;
 
 /// Spawns the task of an instance whose kind the hub knows.
-fn spawn(hub: &Hub, job: Job) {
+fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
     if let Some(kind) = hub.shared().kinds.get(&job.spec.kind) {
-        hub.runtime().spawn(kind.task(job));
+        wakeups.spawn(kind.task(job));
     }
 }
 
@@ -101,6 +104,10 @@ impl Local {
 }
 
 impl Children {
+    pub(crate) fn new(runtime: AnyRuntime) -> Self {
+        Self { hubs: BTreeMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
+    }
+
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Queue::open(hub.clone());
         let (instances, routed, blocked, takeovers) = Default::default();
@@ -137,7 +144,9 @@ impl Children {
     /// Starts instances that have waited long enough for a lost node.
     pub(crate) fn take_over(&mut self, now: Time) {
         for Local { hub, takeovers, .. } in self.hubs.values_mut() {
-            std::iter::from_fn(|| takeovers.next_due(now)).take(TAKEOVERS).for_each(|job| spawn(hub, job));
+            std::iter::from_fn(|| takeovers.next_due(now))
+                .take(TAKEOVERS)
+                .for_each(|job| spawn(&mut self.wakeups, hub, job));
         }
     }
 
@@ -178,7 +187,7 @@ impl Children {
             Some((node, delay)) => local.takeovers.hold(job, node, delay),
             None => Some(job),
         };
-        job.into_iter().for_each(|job| spawn(&local.hub, job));
+        job.into_iter().for_each(|job| spawn(&mut self.wakeups, &local.hub, job));
         Ok(())
     }
 
@@ -200,7 +209,8 @@ impl Children {
         if instance.ending.is_none() {
             let next = now + (within - KILL_MARGIN.min(within / 4));
             instance.ending = Some(Ending { next, last: now + within });
-            instance.mailbox.stop(why);
+            let waker = instance.mailbox.stop(why);
+            self.wakeups.wake(waker);
             self.deadlines.insert((next, hub.clone(), sequence), id);
         }
     }
@@ -256,10 +266,12 @@ impl Children {
         let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
         let capacity = local.hub.shared().node.mailbox_capacity;
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
-        instance.mailbox.push(envelope, capacity).map_err(|refused| {
+        let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.one();
             refused.call
-        })
+        })?;
+        self.wakeups.delivered(waker, capacity);
+        Ok(())
     }
 
     /// Opens a direct route to an instance if it has none and serves as the active copy. The driver must have carried

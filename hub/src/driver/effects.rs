@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, PoisonError, RwLockWriteGuard};
 
-use process_hub_core::driver::{ChildEvent, Effect, Input, LinkEvent, Packet, Reply};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{ChildId, HubId, Member, RequestId};
 use process_hub_core::links::Pushed;
@@ -19,6 +19,9 @@ use crate::hooks::{Change, HookError, discard};
 use crate::instance::mailbox::{Envelope, Take};
 use crate::shared::HubSlot;
 use crate::view::ReadView;
+
+/// From this many effects on, a step is worth a prefetch.
+const MANY_EFFECTS: usize = 32;
 
 impl Driver {
     pub(super) fn apply_effect(&mut self, now: Time, effect: Effect) {
@@ -118,6 +121,21 @@ impl Driver {
             #[cfg(not(feature = "streams"))]
             Effect::Datagram { .. } => {}
             other => tracing::error!(effect = ?other, "the driver does not know this effect of the core"),
+        }
+    }
+
+    /// Prepares the read view for a large step's changes to the registry.
+    pub(super) fn prefetch(&self, effects: &Effects) {
+        if effects.len() < MANY_EFFECTS {
+            return;
+        }
+        let changes = effects.iter().filter_map(|effect| match effect {
+            Effect::RegistryChanged { hub, id } => Some((hub, id)),
+            _ => None,
+        });
+        let mut changes = changes.peekable();
+        if let Some(hub) = changes.peek().and_then(|(hub, _)| self.children.hub(hub)) {
+            hub.shared().view.prefetch(changes.map(|(_, id)| id));
         }
     }
 
@@ -268,6 +286,9 @@ impl Driver {
         match (self.callers.remove(&id), reply) {
             // It is no error if the caller has stopped waiting, so failed sends are ignored.
             (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
+            (Some(Caller::Handle(answer)), reply @ (Reply::Call(_) | Reply::Cast(_))) => {
+                self.children.wakeups.reply(answer, reply);
+            }
             (Some(Caller::Handle(answer) | Caller::GetOrStart(_, answer)), reply) => drop(answer.send(reply)),
             (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
             (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {

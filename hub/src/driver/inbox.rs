@@ -2,9 +2,11 @@
 //! the store.
 
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU8, Ordering};
+use std::task::{Context, Poll, Wake, Waker};
 
+use futures_util::task::AtomicWaker;
 use process_hub_core::Time;
 use tokio::sync::mpsc;
 
@@ -22,11 +24,68 @@ pub(crate) struct Inbox {
     from_children: mpsc::UnboundedReceiver<ChildReport>,
     from_links: mpsc::Receiver<SessionEvent>,
     from_store: mpsc::UnboundedReceiver<WriteResult>,
-    written: Vec<WriteResult>,
+    signals: Arc<Signals>,
+    wakers: [Waker; 4],
+    /// The channels that do not hold their waker at present, and so must be polled without a signal.
+    unregistered: u8,
+    pub(crate) written: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
     pub(crate) reports: Vec<ChildReport>,
     pub(crate) news: Vec<SessionEvent>,
-    sleep: Option<(Time, BoxFuture<()>)>,
+    pub(super) alarm: Alarm,
+}
+
+/// The driver's one timer.
+#[derive(Default)]
+pub(super) struct Alarm(Option<(Time, BoxFuture<()>)>);
+
+impl Alarm {
+    /// Makes it ring at `at` or sooner. An earlier timer is kept: most timers never expire, and creating one costs more
+    /// than a spurious wake-up.
+    pub(super) fn set(&mut self, runtime: &AnyRuntime, at: Time) {
+        if self.0.as_ref().is_none_or(|(ends, _)| *ends > at) {
+            self.0 = Some((at, runtime.sleep_until(at)));
+        }
+    }
+
+    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let rung = self.0.as_mut().map_or(Poll::Pending, |(_, sleep)| sleep.as_mut().poll(cx));
+        rung.map(|()| self.0 = None)
+    }
+}
+
+/// One of the channels.
+#[derive(Clone, Copy)]
+enum Source {
+    Handles,
+    Children,
+    Links,
+    Store,
+}
+
+impl Source {
+    const ALL: [Self; 4] = [Self::Handles, Self::Children, Self::Links, Self::Store];
+
+    fn bit(self) -> u8 {
+        1 << self as u8
+    }
+}
+
+/// The channels that have woken the driver. It polls only those.
+#[derive(Default)]
+struct Signals {
+    bits: AtomicU8,
+    driver: AtomicWaker,
+}
+
+/// The waker of one channel.
+struct Signal(Arc<Signals>, Source);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        self.0.bits.fetch_or(self.1.bit(), Ordering::AcqRel);
+        self.0.driver.wake();
+    }
 }
 
 /// Why a wait ended.
@@ -48,7 +107,11 @@ impl Inbox {
         from_store: mpsc::UnboundedReceiver<WriteResult>,
     ) -> Self {
         let (commands, reports, news) = (Vec::new(), Vec::new(), Vec::new());
+        let signals = Arc::new(Signals::default());
         Self {
+            wakers: Source::ALL.map(|source| Arc::new(Signal(signals.clone(), source)).into()),
+            signals,
+            unregistered: u8::MAX,
             from_handles,
             from_children,
             from_links,
@@ -57,11 +120,11 @@ impl Inbox {
             commands,
             reports,
             news,
-            sleep: None,
+            alarm: Alarm::default(),
         }
     }
 
-    /// Takes the results of all state writes that have finished.
+    /// Takes the results of all state writes that have finished, without waiting.
     pub(crate) fn take_written(&mut self) -> Vec<WriteResult> {
         self.written.extend(std::iter::from_fn(|| self.from_store.try_recv().ok()));
         std::mem::take(&mut self.written)
@@ -70,39 +133,38 @@ impl Inbox {
     /// Waits for an input, or until the time `wake`. `now` may be slightly out of date.
     pub(crate) async fn wait(&mut self, runtime: &AnyRuntime, now: Time, wake: Option<Time>) -> Woken {
         let due = wake.is_some_and(|at| at <= now);
-        // Keep an existing timer that ends too early: most timers never expire, and creating one costs more than a
-        // spurious wake-up.
-        let ends = self.sleep.as_ref().map(|(at, _)| *at);
-        if let Some(wake) = wake.filter(|wake| !due && ends.is_none_or(|at| at > *wake)) {
-            self.sleep = Some((wake, runtime.sleep_until(wake)));
+        if let Some(wake) = wake.filter(|_| !due) {
+            self.alarm.set(runtime, wake);
         }
         poll_fn(|cx| {
+            self.signals.driver.register(cx.waker());
+            let signalled = self.signals.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.unregistered);
             let mut any = false;
-            // The driver holds a sender of each, so no channel ever ends.
-            any |= matches!(self.from_handles.poll_recv_many(cx, &mut self.commands, BATCH), Poll::Ready(1..));
-            // Take all reports. Their number is bounded by the messages delivered to children, which can exceed a
-            // batch.
-            let reports = self.from_children.len().max(1);
-            any |= matches!(self.from_children.poll_recv_many(cx, &mut self.reports, reports), Poll::Ready(1..));
-            any |= matches!(self.from_links.poll_recv_many(cx, &mut self.news, BATCH), Poll::Ready(1..));
-            // This channel has ended if the node keeps no states.
-            any |= matches!(self.from_store.poll_recv_many(cx, &mut self.written, BATCH), Poll::Ready(1..));
+            for (source, waker) in Source::ALL.into_iter().zip(&self.wakers).filter(|(it, _)| signalled & it.bit() != 0)
+            {
+                let cx = &mut Context::from_waker(waker);
+                let received = match source {
+                    Source::Handles => self.from_handles.poll_recv_many(cx, &mut self.commands, BATCH),
+                    // Take all reports. Their number is bounded by the messages delivered to children.
+                    Source::Children => {
+                        let reports = self.from_children.len().max(1);
+                        self.from_children.poll_recv_many(cx, &mut self.reports, reports)
+                    }
+                    Source::Links => self.from_links.poll_recv_many(cx, &mut self.news, BATCH),
+                    Source::Store => self.from_store.poll_recv_many(cx, &mut self.written, BATCH),
+                };
+                // A channel that has ended is not polled again. Only that of the store does, on a node without one.
+                if matches!(received, Poll::Ready(1..)) {
+                    (any, self.unregistered) = (true, self.unregistered | source.bit());
+                }
+            }
             if any {
                 return Poll::Ready(Woken::Inputs);
             }
             if due {
                 return Poll::Ready(Woken::Busy);
             }
-            match &mut self.sleep {
-                Some((_, sleep)) => {
-                    let woken = Pin::new(sleep).poll(cx).map(|()| Woken::Time);
-                    if woken.is_ready() {
-                        self.sleep = None;
-                    }
-                    woken
-                }
-                None => Poll::Pending,
-            }
+            self.alarm.poll(cx).map(|()| Woken::Time)
         })
         .await
     }

@@ -5,6 +5,7 @@ use process_hub_core::id::Member;
 use process_hub_core::{DialFailure, Lane, Time};
 
 use crate::driver::Driver;
+use crate::session::urgent::Activity;
 use crate::session::{Dialled, Opened, SessionEvent};
 
 impl Driver {
@@ -45,16 +46,24 @@ impl Driver {
 
     /// Handles the links' urgent messages, ahead of all queued inputs.
     pub(super) fn handle_urgent(&mut self) {
-        for (link, from, message) in self.links.urgent() {
-            if self.links.is_open(link, &from) {
-                self.handle(self.now(), Input::Message { from, message });
+        let Some(members) = self.shared.urgent.take() else { return };
+        for from in members {
+            let Some((link, messages)) = self.links.urgent(&from) else { continue };
+            for message in messages {
+                if self.links.is_open(link, &from) {
+                    self.handle(self.now(), Input::Message { from: from.clone(), message });
+                }
             }
         }
     }
 
     /// Passes the core a keep-alive for each peer that has sent data, because its real messages may still be queued.
     pub(super) fn report_live_peers(&mut self) {
-        for from in self.links.heard() {
+        for (from, activity) in self.links.heard() {
+            if activity == Activity::Backlog {
+                // The peer may be waiting for the answer to a ping that has not arrived yet.
+                self.links.send(&from, Lane::Probe, Packet::KEEPALIVE);
+            }
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
         }
     }

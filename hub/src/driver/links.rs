@@ -8,11 +8,13 @@ use process_hub_core::id::{Member, NodeId};
 use process_hub_core::links::{LinkId, OpenLink, Pushed, Table};
 
 use crate::session::outbox::Outbox;
-use crate::session::urgent::Urgent;
+use crate::session::urgent::{Activity, Urgent};
 
 /// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
 /// would travel as one batch, and the two nodes would alternate instead of working in parallel.
 const FLUSH_BATCH: usize = 32;
+/// The driver writes to this many links itself, which is cheaper than waking their writers.
+const FEW_LINKS: usize = 4;
 
 #[derive(Debug)]
 pub(crate) struct Links {
@@ -63,20 +65,15 @@ impl Links {
         self.open.is_open(id, member)
     }
 
-    /// Takes the urgent messages that have arrived.
-    pub(crate) fn urgent(&self) -> Vec<(LinkId, Member, Packet)> {
-        let mut all = Vec::new();
-        for link in self.open.links() {
-            for message in link.data.urgent.take() {
-                all.push((link.id, link.member.clone(), message));
-            }
-        }
-        all
+    /// Takes the urgent messages that have arrived from `member`, and returns them with the link's id.
+    pub(crate) fn urgent(&mut self, member: &Member) -> Option<(LinkId, Vec<Packet>)> {
+        self.open.to(member).map(|link| (link.id, link.data.urgent.take()))
     }
 
     /// The members that have sent bytes since the last call, even if their messages are not handled yet.
-    pub(crate) fn heard(&self) -> Vec<Member> {
-        self.open.links().filter(|link| link.data.urgent.take_activity()).map(|link| link.member.clone()).collect()
+    pub(crate) fn heard(&self) -> Vec<(Member, Activity)> {
+        let activity = |link: &OpenLink<Queues>| link.data.urgent.take_activity().map(|it| (link.member.clone(), it));
+        self.open.links().filter_map(activity).collect()
     }
 
     /// Queues a message for `to`; `None` when there is no such link.
@@ -93,10 +90,9 @@ impl Links {
         Some(pushed)
     }
 
-    /// Wakes the writers of all links with new messages. If the turn had a single input (`lone`) and only one link has
-    /// messages, the driver writes them itself.
-    pub(crate) fn flush(&mut self, lone: bool) {
-        let here = lone && self.unflushed.len() == 1;
+    /// Writes the new messages of all links, or wakes their writers if there are many.
+    pub(crate) fn flush(&mut self) {
+        let here = self.unflushed.len() <= FEW_LINKS;
         for member in self.unflushed.drain(..) {
             if let Some(OpenLink { data: link, .. }) = self.open.to(&member) {
                 link.unflushed = 0;

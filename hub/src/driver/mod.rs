@@ -23,26 +23,26 @@ mod restoring;
 mod saving;
 mod search;
 mod settings;
+mod spawn;
 mod start_cause;
 mod takeovers;
 mod unreadable;
+mod wakeups;
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use process_hub_core::config::{HubOptions, NodeConfig};
+use process_hub_core::config::HubOptions;
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
 use process_hub_core::hook::HookKind;
-use process_hub_core::id::{Boot, HubId, RequestId};
-use process_hub_core::wire::record::Beginning;
+use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::{Node, Time};
-use tokio::sync::{mpsc, oneshot};
-use tracing::Instrument;
+use tokio::sync::oneshot;
 
 use crate::driver::children::Children;
-use crate::driver::dialler::{Dial, Dialler};
+use crate::driver::dialler::Dial;
 use crate::driver::id_map::IdMap;
 use crate::driver::inbox::{Inbox, Woken};
 use crate::driver::journal::Journal;
@@ -54,109 +54,27 @@ use crate::driver::persisting::Persister;
 use crate::driver::restoring::Restores;
 use crate::driver::saving::Saver;
 use crate::driver::start_cause::Unseen;
-use crate::error::{OpenHubError, StartNodeError};
+use crate::error::OpenHubError;
 use crate::instance::yield_now;
-use crate::options::NodeOptions;
 use crate::record::Recorder;
-use crate::runtime::{AnyRuntime, Runtime};
-use crate::session::{self, Credentials, SessionEvent, Stop};
+use crate::session::{SessionEvent, Stop};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
-use crate::stats::Stats;
-use crate::transport::{Listener, Transport};
-use crate::watch;
 
-/// Capacity of the command channel. When it is full, callers wait.
-const COMMANDS: usize = 1_024;
-/// Capacity of the session event channel. When it is full, the links' readers wait, which slows their peers down.
-const SESSION_EVENTS: usize = 256;
+pub(crate) use self::spawn::spawn;
+
 /// How long shutdown waits for the links to write their queued messages.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
 /// burst of other work, peers would consider this node dead.
 const TURN: Duration = Duration::from_millis(5);
 
+/// How often a reading of the clock is used again while the steps only pass calls on.
+const CLOCK_REUSES: u8 = 8;
+/// How often a driver that only passes calls on does its periodic work.
+const CHORES_PERIOD: Duration = Duration::from_millis(20);
+
 /// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
 const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
-
-/// Binds the node's address and spawns the driver and the tasks of its links.
-pub(crate) async fn spawn<R: Runtime, T: Transport>(
-    options: NodeOptions,
-    runtime: R,
-    transport: T,
-) -> Result<Arc<NodeShared>, StartNodeError> {
-    options.check()?;
-    let listener = transport
-        .listen(&options.listen)
-        .await
-        .map_err(|source| StartNodeError::Listen { addr: options.listen.clone(), source })?;
-    let listens_at = listener.local_addr();
-    let advertises = options.advertise.clone().unwrap_or_else(|| listens_at.clone());
-    let mut config = NodeConfig::new(options.name.clone(), &advertises);
-    config.join.clone_from(&options.join);
-    if config.join.is_empty() && options.awaits_others {
-        // With its own address as the only one to join, the node dials no peer, but waits for others to find it instead
-        // of assuming that it is the first node.
-        config.join.push(advertises.clone());
-    }
-    config.membership = options.membership.clone();
-    (config.weight, config.labels) = (options.weight, options.labels.clone());
-    let boot = options.boot.unwrap_or_else(|| boot(&runtime));
-    let seed = runtime.random_u64();
-    let beginning = options.record.is_some().then(|| Beginning { config: config.clone(), boot, seed });
-    let node = Node::new(config, boot, seed)?;
-
-    let credentials = Credentials::new(&options, node.member(), &advertises)?;
-    let (commands, from_handles) = mpsc::channel(COMMANDS);
-    let (reports, from_children) = mpsc::unbounded_channel();
-    let shared = Arc::new(NodeShared {
-        member: node.member().clone(),
-        boot: AtomicU64::new(node.member().boot.0),
-        cluster: options.cluster.clone(),
-        listens_at,
-        advertises,
-        started: runtime.now(),
-        has_cancelled: Default::default(),
-        failure: Default::default(),
-        map_seed: runtime.random_u64(),
-        mailbox_capacity: options.mailbox_capacity,
-        has_store: options.store.is_some(),
-        keepalive: options.membership.keepalive,
-        runtime: AnyRuntime::new(runtime.clone()),
-        commands,
-        reports,
-        members: watch::Sender::new(node.members().into()),
-        hubs: Default::default(),
-        stats: Stats::default(),
-    });
-    let (news, from_links) = mpsc::channel(SESSION_EVENTS);
-    let (stop, stopped) = oneshot::channel();
-    let links = session::Links::new(runtime.clone(), transport, shared.clone(), options.limits, credentials, news);
-    let links = Arc::new(links);
-    let span = tracing::info_span!("node", node = %shared.member.node, boot = shared.member.boot.0);
-    let dialler = Dialler { links: links.clone(), span: span.clone() };
-    let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop);
-    driver.name_conflict = NameConflict::new(&options.membership);
-    let (written, from_store) = mpsc::unbounded_channel();
-    driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
-    driver.saver = options.store.map(Saver::new);
-    driver.recorder = options.record.zip(beginning).and_then(|(sink, beginning)| Recorder::begin(sink, beginning));
-    driver.settings_monitor.configured = (options.weight, options.labels.clone());
-    driver.hub_options.max_protocol = options.max_protocol;
-    driver.begin_search(&options.join);
-    for addr in &options.join {
-        runtime.spawn(session::resolve_periodically(links.clone(), addr.clone()).instrument(span.clone()));
-    }
-    let inbox = Inbox::new(from_handles, from_children, from_links, from_store);
-    runtime.spawn(session::accept(links, listener, stopped).instrument(span.clone()));
-    runtime.spawn(driver.run(inbox).instrument(span));
-    Ok(shared)
-}
-
-/// Makes a boot number from the wall clock, so that it exceeds this node's earlier ones. The high bits are
-/// milliseconds; 20 random low bits separate two starts within one millisecond.
-fn boot(runtime: &impl Runtime) -> Boot {
-    Boot(runtime.wall_clock_ms() << 20 | runtime.random_u64() >> 44)
-}
 
 /// The state of the driver loop.
 struct Driver {
@@ -188,10 +106,12 @@ struct Driver {
     heard: Time,
     // When the driver last yielded its thread to other tasks.
     yielded_at: Time,
-    // The core's next timeout, cached. Each step clears it.
+    // The last reading of the clock, and how often it may still be used.
+    clock: (Time, u8),
+    // When the periodic work is due, unless a step does more than to pass a call on.
+    chores_at: Time,
+    // The core's next timeout, or an earlier time. Cleared by each step that does more than to pass a call on.
     timeout: Option<Option<Time>>,
-    // The number of core steps since the driver last waited.
-    steps: usize,
     stopping: bool,
     /// The flight recorder, if recording is on.
     recorder: Option<Recorder>,
@@ -244,7 +164,7 @@ impl Driver {
         Self {
             node,
             hub_options: HubOptions::default(),
-            children: Children::default(),
+            children: Children::new(shared.runtime.clone()),
             links: Links::new(shared.member.node.clone()),
             journal: Journal::new(shared.member.node.clone()),
             #[cfg(feature = "metrics")]
@@ -262,8 +182,9 @@ impl Driver {
             maintained_at: Time::ZERO,
             heard: Time::ZERO,
             yielded_at: Time::ZERO,
+            clock: (Time::ZERO, 0),
+            chores_at: Time::ZERO,
             timeout: None,
-            steps: 0,
             stopping: false,
             recorder: None,
             restores: Restores::default(),
@@ -288,19 +209,21 @@ impl Driver {
             let wake =
                 if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
-            (self.maintained_at, self.steps) = (self.now(), 0);
+            self.maintained_at = self.read_clock();
             self.journal.stalls.woke(self.maintained_at, wake);
             match woken {
                 Woken::Inputs => self.take(&mut inbox).await,
                 Woken::Time => {}
                 Woken::Busy => self.yield_to_tasks().await,
             }
-            // Under load, let the tasks that this turn has woken run first. Otherwise the first of them to answer would
-            // wake the driver again, and each message would cost a separate turn and write.
-            let gathers = self.steps > 1;
             self.maintain();
-            if gathers || self.maintained_at.since(self.yielded_at) >= TURN {
+            if self.children.wakeups.len() > 1 {
+                self.children.wakeups.release_together(&mut inbox.alarm, self.maintained_at + TURN).await;
+                self.yielded_at = self.read_clock();
+            } else if self.maintained_at.since(self.yielded_at) >= TURN {
                 self.yield_to_tasks().await;
+            } else {
+                self.children.wakeups.release();
             }
         }
         self.close(inbox).await;
@@ -308,7 +231,8 @@ impl Driver {
 
     /// Handles urgent messages, runs due timers and periodic work, and flushes the links.
     fn maintain(&mut self) {
-        let now = self.now();
+        let now = self.recent_time();
+        self.shared.stall_guard.turned(now);
         self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
         self.journal.stalls.ran(now);
         self.handle_urgent();
@@ -316,12 +240,9 @@ impl Driver {
             self.heard = now;
             self.report_live_peers();
         }
-        let is_lone = self.steps == 1;
         self.continue_restores(now);
         self.tick(now);
-        self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
-        self.links.flush(is_lone);
-        self.publish_readiness();
+        self.links.flush();
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
@@ -331,26 +252,49 @@ impl Driver {
         if let Some(persister) = &mut self.persister {
             persister.retry_due(now);
         }
-        self.maintained_at = self.now();
-        self.journal.look(self.maintained_at, &self.node, &self.children);
+        self.maintained_at = self.recent_time();
+        if self.chores_at <= self.maintained_at {
+            self.do_chores(self.maintained_at);
+        }
+    }
+
+    /// Publishes the node's state to handles, logs and metrics.
+    fn do_chores(&mut self, now: Time) {
+        self.chores_at = now + CHORES_PERIOD;
+        self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
+        self.publish_readiness();
+        self.journal.look(now, &self.node, &self.children);
         #[cfg(feature = "metrics")]
-        self.measure_if_due(self.maintained_at);
-        self.check_mismatches(self.maintained_at);
-        self.check_settings(self.maintained_at);
-        self.check_quorums(self.maintained_at);
-        self.check_search(self.maintained_at);
+        self.measure_if_due(now);
+        self.check_mismatches(now);
+        self.check_settings(now);
+        self.check_quorums(now);
+        self.check_search(now);
+    }
+
+    fn read_clock(&mut self) -> Time {
+        self.clock = (self.now(), CLOCK_REUSES);
+        self.clock.0
+    }
+
+    /// The time, as of a few calls ago at most.
+    fn recent_time(&mut self) -> Time {
+        let Some(uses) = self.clock.1.checked_sub(1) else { return self.read_clock() };
+        self.clock.1 = uses;
+        self.clock.0
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
     /// thread, where no other thread can steal it. It would starve for as long as inputs keep coming.
     async fn yield_to_tasks(&mut self) {
+        self.children.wakeups.release();
         yield_now().await;
-        self.yielded_at = self.now();
+        self.yielded_at = self.read_clock();
     }
 
     /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time at which it was called.
     fn maintain_if_due(&mut self) -> Time {
-        let now = self.now();
+        let now = self.recent_time();
         if now.since(self.maintained_at) >= TURN {
             self.maintain();
         }
@@ -364,12 +308,12 @@ impl Driver {
             return now;
         }
         self.yield_to_tasks().await;
-        self.now()
+        self.yielded_at
     }
 
     /// Handles all inputs that the inbox has received.
     async fn take(&mut self, inbox: &mut Inbox) {
-        for result in inbox.take_written() {
+        for result in inbox.written.drain(..) {
             let now = self.now();
             if let Some(confirmation) = self.persister.as_mut().and_then(|persister| persister.finished(now, result)) {
                 self.handle(now, confirmation);
@@ -493,7 +437,7 @@ impl Driver {
         if let Some(disk) = self.persister.as_ref().map(|it| it.load(hub.id(), &self.shared.member.node)) {
             self.step(now, disk);
         }
-        let request = Request::OpenHub(hub.config().clone(), self.hub_options.clone());
+        let request = Request::OpenHub(hub.config().clone().into(), self.hub_options.clone());
         // Answer after the first part of the restore: until then a node without seeds looks ready.
         let (opened, mut outcome) = oneshot::channel();
         self.request(now, request, Caller::Open(hub.clone(), opened));
@@ -515,12 +459,15 @@ impl Driver {
 
     fn step(&mut self, now: Time, input: Input) {
         self.shared.stats.inputs.one();
-        (self.timeout, self.steps) = (None, self.steps + 1);
         let mut effects = std::mem::take(&mut self.effects);
         if let Some(recorder) = &mut self.recorder {
             recorder.input(now, &input);
         }
         self.node.step(now, input, &mut effects);
+        match self.node.call_timeout() {
+            Some(at) => self.timeout = self.timeout.map(|cached| Some(cached.map_or(at, |cached| cached.min(at)))),
+            None => (self.timeout, self.clock.1, self.chores_at) = (None, 0, Time::ZERO),
+        }
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }
@@ -528,6 +475,7 @@ impl Driver {
         // boot before applying the effects, because links that they open must use the new one.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
+        self.prefetch(&effects);
         for effect in effects.drain() {
             self.apply_effect(now, effect);
         }

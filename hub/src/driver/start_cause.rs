@@ -1,6 +1,6 @@
 //! Derives an instance's [`StartCause`] from the child's history as this node has seen it.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, HashSet};
 
 use process_hub_core::id::{ChildId, HubId, Member};
 use process_hub_core::registry::Lookup;
@@ -13,13 +13,16 @@ use crate::shared::Hub;
 /// Per hub, the children that were declared before this node joined and that it has never seen running. They start as
 /// [`StartCause::Recovered`]. For children that it has seen running, the read view knows the previous instance.
 #[derive(Debug, Default)]
-pub(super) struct Unseen(BTreeMap<HubId, BTreeSet<ChildId>>);
+pub(super) struct Unseen(BTreeMap<HubId, HashSet<ChildId>>);
 
 impl Unseen {
     pub(super) fn update(&mut self, hub: &Hub, id: &ChildId, lookup: Option<&Lookup>) {
         if lookup.is_none_or(|lookup| !lookup.placements.is_empty()) {
             if let Some(ids) = self.0.get_mut(hub.id()) {
                 ids.remove(id);
+                if ids.is_empty() {
+                    self.0.remove(hub.id());
+                }
             }
         } else if *hub.shared().phase.borrow() == Some(Phase::Joining) {
             self.0.entry(hub.id().clone()).or_default().insert(id.clone());

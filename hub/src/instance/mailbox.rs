@@ -114,15 +114,15 @@ struct PendingCommands {
 }
 
 impl Mailbox {
-    /// Appends a message. Returns it as the error if `capacity` messages are already queued.
-    pub(crate) fn push(&self, envelope: Envelope, capacity: usize) -> Result<(), Envelope> {
+    /// Appends a message, and returns the waker that the caller must wake. Returns the message as the error if
+    /// `capacity` messages are already queued.
+    pub(crate) fn push(&self, envelope: Envelope, capacity: usize) -> Result<Option<Waker>, Envelope> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
             return Err(envelope);
         }
         state.queue.push_back(Letter::Encoded(envelope));
-        wake(state, WaitsFor::Message);
-        Ok(())
+        Ok(state.take_waker(WaitsFor::Message))
     }
 
     /// Appends a direct call. Returns whether the caller must add this mailbox to the watchdog; `None` if the mailbox
@@ -182,11 +182,12 @@ impl Mailbox {
         }
     }
 
-    /// Stops the instance after the current callback.
-    pub(crate) fn stop(&self, why: StopReason) {
+    /// Stops the instance after the current callback. Returns the waker that the caller must wake.
+    #[must_use]
+    pub(crate) fn stop(&self, why: StopReason) -> Option<Waker> {
         let mut state = self.state();
         state.stop.get_or_insert(why);
-        wake(state, WaitsFor::Order);
+        state.take_waker(WaitsFor::Order)
     }
 
     /// Notifies the instance of its role, ahead of any queued message.
@@ -296,6 +297,13 @@ impl Mailbox {
     }
 }
 
+impl State {
+    /// The task's waker, if it waits for this kind of event.
+    fn take_waker(&mut self, event: WaitsFor) -> Option<Waker> {
+        self.waker.take_if(|_| event >= self.waits_for)
+    }
+}
+
 impl Letter {
     /// Takes the trace in which the message was sent.
     pub(crate) fn take_trace(&mut self) -> Option<Trace> {
@@ -345,10 +353,7 @@ fn register(state: &mut State, cx: &Context<'_>) {
 }
 
 fn wake(mut state: MutexGuard<'_, State>, news: WaitsFor) {
-    if news < state.waits_for {
-        return;
-    }
-    let waker = state.waker.take();
+    let waker = state.take_waker(news);
     drop(state);
     if let Some(waker) = waker {
         waker.wake();

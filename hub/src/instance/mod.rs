@@ -72,7 +72,10 @@ pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
         let mut alive = beginning.await;
         let Some(here) = &mut alive else { return };
         report(&here.ctx, ChildEvent::Started);
-        yield_now().await;
+        here.should_park = here.ctx.waits_only_for_messages();
+        if !here.should_park {
+            yield_now().await;
+        }
         let reason = {
             // User code also runs between callbacks and may panic there: decoding messages, and creating timer
             // messages.

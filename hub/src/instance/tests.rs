@@ -163,7 +163,7 @@ async fn kills_drop_hanging_callbacks() {
     let starting = alone.run::<Puppet>(2, Begin::Never);
     let stopping = alone.run::<Puppet>(3, Begin::Well);
     assert_eq!(alone.event().await, Started);
-    stopping.stop(StopReason::Moved);
+    stopping.stop(StopReason::Moved).into_iter().for_each(std::task::Waker::wake);
     tokio::time::sleep(Duration::from_millis(1)).await;
     for mailbox in [&hanging, &starting, &stopping] {
         mailbox.kill();
@@ -182,7 +182,11 @@ async fn undecodable_messages_are_refused_harmlessly() {
     let mailbox = alone.run::<Puppet>(1, Begin::Well);
     assert_eq!(alone.event().await, Started);
     let call = Some(process_hub_core::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
-    mailbox.push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None }, 4).unwrap();
+    mailbox
+        .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None }, 4)
+        .unwrap()
+        .into_iter()
+        .for_each(std::task::Waker::wake);
     let (number, refused) = reply(alone.event().await);
     assert_eq!(number, 5);
     assert!(refused.unwrap_err().starts_with("the message does not fit kind `puppet`"));

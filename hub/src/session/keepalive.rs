@@ -1,61 +1,65 @@
-//! Keep-alives that a link's writer sends while the driver is too busy to send them.
+//! Keep-alives that are sent in the driver's place while it is too busy to send them, or to answer pings.
 
-use std::task::{Context, Poll};
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use process_hub_core::Time;
+use process_hub_core::driver::Packet;
+use process_hub_core::{Lane, Time};
 
-use crate::runtime::{BoxFuture, Runtime};
+use crate::runtime::Runtime;
+use crate::session::LinkId;
+use crate::session::outbox::Outbox;
 
-/// For how long the writer sends keep-alives in the driver's place. One step of the driver may take this long; after
-/// that the driver counts as stuck.
+/// For how long keep-alives are sent in the driver's place. One step of the driver may take this long; after that the
+/// driver counts as stuck.
 const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
 
-/// The timer for a writer's own keep-alives. The driver normally sends one per period, so it fires only if the driver
-/// is late.
-pub(crate) struct Idle<R> {
-    runtime: R,
-    /// How long the link may be idle before the writer sends a keep-alive.
-    period: Duration,
-    /// When the driver last sent a message (`driven`), and when the link last sent any (`sent`).
-    driven: Time,
-    sent: Time,
-    sleep: BoxFuture<()>,
+/// Watches the driver for stalls. A driver with links has a turn at least twice in each keep-alive period.
+#[derive(Debug, Default)]
+pub(crate) struct StallGuard {
+    /// When the driver last had a turn.
+    turned: AtomicU64,
+    outboxes: Mutex<BTreeMap<LinkId, Arc<Outbox>>>,
 }
 
-impl<R: Runtime> Idle<R> {
-    pub(crate) fn new(runtime: &R, keepalive: Duration) -> Self {
-        let (now, period) = (runtime.now(), keepalive + keepalive / 2);
-        let sleep = Box::pin(runtime.sleep_until(now + period));
-        Self { runtime: runtime.clone(), period, driven: now, sent: now, sleep }
+impl StallGuard {
+    pub(crate) fn turned(&self, now: Time) {
+        self.turned.store(now.0, Ordering::Relaxed);
     }
 
-    /// Records that the driver has sent a message, which restarts the timer.
-    pub(crate) fn reset(&mut self) {
-        self.driven = self.runtime.now();
-        self.sent = self.driven;
+    pub(crate) fn add(&self, link: LinkId, outbox: Arc<Outbox>) {
+        self.outboxes().insert(link, outbox);
     }
 
-    /// Ready when a keep-alive is due that the driver has not sent.
-    pub(crate) fn poll_due(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        while self.sleep.as_mut().poll(cx).is_ready() {
-            let now = self.runtime.now();
-            let due = now.since(self.sent) >= self.period;
-            if due {
-                self.sent = now;
+    pub(crate) fn remove(&self, link: LinkId) {
+        self.outboxes().remove(&link);
+    }
+
+    /// Sends a keep-alive on every link for each `period` without a turn, and calls `sent` for each. Never returns.
+    pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, sent: impl Fn()) {
+        loop {
+            let (now, turned) = (runtime.now(), Time(self.turned.load(Ordering::Relaxed)));
+            if (period..MAX_DRIVER_STALL).contains(&now.since(turned)) {
+                for outbox in self.outboxes().values() {
+                    outbox.push(Lane::Probe, Packet::KEEPALIVE);
+                    outbox.flush();
+                    sent();
+                }
             }
-            self.sleep = Box::pin(self.runtime.sleep_until(self.sent + self.period));
-            if due && now.since(self.driven) < MAX_DRIVER_STALL {
-                return Poll::Ready(());
-            }
+            runtime.sleep_until(if now.since(turned) < period { turned } else { now } + period).await;
         }
-        Poll::Pending
+    }
+
+    fn outboxes(&self) -> MutexGuard<'_, BTreeMap<LinkId, Arc<Outbox>>> {
+        self.outboxes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::future::poll_fn;
+    use std::task::{Context, Waker};
 
     use super::*;
     use crate::testing::TestRuntime;
@@ -63,35 +67,35 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_millis(500);
 
-    /// The times at which keep-alives are due during `span`, in milliseconds from its start.
-    async fn due(runtime: &TestRuntime, idle: &mut Idle<TestRuntime>, span: Duration) -> Vec<u64> {
-        let began = runtime.now();
-        let mut due = Vec::new();
-        while within(runtime, span.saturating_sub(runtime.now().since(began)), poll_fn(|cx| idle.poll_due(cx)))
-            .await
-            .is_some()
-        {
-            due.push(runtime.now().since(began).as_millis() as u64);
-        }
-        due
+    /// The times in milliseconds at which keep-alives were queued in a minute, with a turn of the driver every `turns`.
+    async fn keepalives(turns: Duration) -> Vec<u64> {
+        let (runtime, guard, outbox) = (TestRuntime::current(), StallGuard::default(), Arc::new(Outbox::new(1_024)));
+        let (began, times) = (runtime.now(), Mutex::new(Vec::new()));
+        guard.add(LinkId(1), outbox.clone());
+        let driver = async {
+            loop {
+                guard.turned(runtime.now());
+                runtime.sleep_until(runtime.now() + turns).await;
+            }
+        };
+        let sent = || times.lock().unwrap().push(runtime.now().since(began).as_millis() as u64);
+        let both = futures_util::future::join(driver, guard.run(&runtime, PERIOD, sent));
+        within(&runtime, Duration::from_secs(60), both).await;
+        let (times, mut queued) = (times.into_inner().unwrap(), Vec::new());
+        let _ = outbox.poll_take(&mut Context::from_waker(Waker::noop()), 1_024, &mut queued);
+        assert_eq!(queued, vec![Packet::KEEPALIVE; times.len()]);
+        times
     }
 
     #[tokio::test(start_paused = true)]
-    async fn writer_keepalives_stop_after_ten_seconds() {
-        let runtime = TestRuntime::current();
-        let mut idle = Idle::new(&runtime, PERIOD);
-        let due = due(&runtime, &mut idle, Duration::from_secs(60)).await;
-        assert!(due.len() >= 12 && due[0] >= 750 && due.windows(2).all(|two| two[1] - two[0] <= 800), "{due:?}");
+    async fn keepalives_of_a_stall_stop_after_ten_seconds() {
+        let due = keepalives(Duration::from_secs(3_600)).await;
+        assert!(due.len() >= 12 && due[0] >= 500 && due.windows(2).all(|two| two[1] - two[0] <= 550), "{due:?}");
         assert!(due.last().is_some_and(|last| *last < 10_000), "{due:?}");
     }
 
     #[tokio::test(start_paused = true)]
-    async fn punctual_driver_needs_no_writer_keepalives() {
-        let runtime = TestRuntime::current();
-        let mut idle = Idle::new(&runtime, PERIOD);
-        for _ in 0..60 {
-            assert_eq!(due(&runtime, &mut idle, PERIOD).await, [0; 0]);
-            idle.reset();
-        }
+    async fn punctual_driver_needs_no_extra_keepalives() {
+        assert_eq!(keepalives(PERIOD / 2).await, [0; 0]);
     }
 }

@@ -3,9 +3,9 @@
 use std::future::poll_fn;
 use std::io;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
+use process_hub_core::Time;
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
 use process_hub_core::wire::FrameReader;
@@ -15,7 +15,6 @@ use tokio::sync::oneshot;
 
 use crate::log_backoff::Trouble;
 use crate::runtime::Runtime;
-use crate::session::keepalive::Idle;
 use crate::session::outbox::{Outbox, Work};
 use crate::session::urgent::Urgent;
 use crate::session::writer::Writer;
@@ -27,6 +26,9 @@ use crate::wait::{unless, within, write_all};
 pub(crate) const CHUNK: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is shrunk again.
 const BUFFER: usize = 256 << 10;
+/// If a large write takes this long, the link counts as slow for [`SLOW_FOR`], and sends large messages in parts.
+const SLOW_WRITE: Duration = Duration::from_millis(20);
+const SLOW_FOR: Duration = Duration::from_secs(60);
 /// How long a link that this node has closed keeps reading, while it waits for the peer to close it too.
 const LINGER: Duration = Duration::from_millis(500);
 
@@ -57,11 +59,13 @@ impl<R: Runtime> Link<R> {
         let (writing, written) = oneshot::channel();
         let writer = Writer::new(Box::pin(this.clone().write(writer, read, writing)));
         this.outbox.attach(&writer);
+        this.node.stall_guard.add(this.id, this.outbox.clone());
         this.runtime.spawn(writer.run());
         let why = match unless(written, this.read(reader, frames)).await {
             Ok(why) => why,
             Err(written) => written.ok().flatten().unwrap_or(SmolStr::new_static("closed here")),
         };
+        this.node.stall_guard.remove(this.id);
         this.outbox.abort();
         drop(reading);
         let news = SessionEvent::Lost { link: this.id, member: this.member.clone(), why };
@@ -86,7 +90,7 @@ impl<R: Runtime> Link<R> {
             match stream.read(&mut chunk).await {
                 Ok(0) => return SmolStr::new_static("closed there"),
                 Ok(count) => {
-                    self.urgent.heard();
+                    self.urgent.heard(count);
                     self.node.stats.bytes_received.add(count as u64);
                     frames.push(&chunk[..count]);
                 }
@@ -102,6 +106,7 @@ impl<R: Runtime> Link<R> {
     /// Sends messages to the driver, and waits for room if necessary. Returns false if the driver has ended.
     async fn report(&self, mut messages: Vec<Packet>) -> bool {
         if self.urgent.extract_urgent(&mut messages) {
+            self.node.urgent.add(&self.member);
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.news.try_send(SessionEvent::Urgent);
         }
@@ -153,13 +158,19 @@ impl<R: Runtime> Link<R> {
         let mut messages = Vec::new();
         let mut buffer = Vec::new();
         let mut unsent = Trouble::default();
-        let mut idle = Idle::new(&self.runtime, self.node.keepalive);
+        let mut slow_until = Time::ZERO;
         loop {
-            match poll_fn(|cx| self.poll_work(cx, &mut idle, &mut messages)).await {
+            match poll_fn(|cx| self.outbox.poll_take(cx, CHUNK, &mut messages)).await {
                 Work::Close => return Ok(()),
                 Work::Write { drained } => {
                     self.encode(&mut messages, &mut buffer, &mut unsent);
+                    let began = (buffer.len() >= CHUNK).then(|| self.runtime.now());
                     write_all(&self.runtime, self.write_timeout, stream, &buffer).await?;
+                    if let Some(began) = began {
+                        let now = self.runtime.now();
+                        slow_until = if now.since(began) >= SLOW_WRITE { now + SLOW_FOR } else { slow_until };
+                        self.outbox.allow_parts((now < slow_until).then_some(self.version));
+                    }
                     self.node.stats.bytes_sent.add(buffer.len() as u64);
                     if drained {
                         let news = SessionEvent::Drained { link: self.id, member: self.member.clone() };
@@ -170,20 +181,6 @@ impl<R: Runtime> Link<R> {
             buffer.clear();
             buffer.shrink_to(BUFFER);
         }
-    }
-
-    /// Takes the next messages to write: those that the driver has queued, or a keep-alive if the driver is late.
-    fn poll_work(&self, cx: &mut Context<'_>, idle: &mut Idle<R>, messages: &mut Vec<Packet>) -> Poll<Work> {
-        let work = self.outbox.poll_take(cx, CHUNK, messages);
-        if work.is_ready() {
-            idle.reset();
-            return work;
-        }
-        idle.poll_due(cx).map(|()| {
-            self.node.stats.keepalives_late.one();
-            messages.push(Packet::KEEPALIVE);
-            Work::Write { drained: false }
-        })
     }
 
     /// Moves `messages` into `buffer`, as frames.

@@ -8,7 +8,7 @@ mod addresses;
 mod admission;
 mod dial;
 mod handshake;
-mod keepalive;
+pub(crate) mod keepalive;
 mod link;
 pub(crate) mod outbox;
 pub(crate) mod urgent;

@@ -48,6 +48,11 @@ impl Outbox {
         if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
     }
 
+    /// See [`SendQueue::allow_parts`].
+    pub(super) fn allow_parts(&self, version: Option<u16>) {
+        self.state().queue.allow_parts(version);
+    }
+
     /// Wakes the writer if it waits.
     pub(crate) fn flush(&self) {
         let waker = self.state().waker.take();

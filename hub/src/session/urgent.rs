@@ -1,19 +1,32 @@
 //! Urgent incoming messages of a link, such as probes, which bypass the driver's input queue.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use process_hub_core::driver::Packet;
+use process_hub_core::id::Member;
 
 /// The most urgent messages queued per link. Further ones go through the normal queue.
 const MAX_QUEUED: usize = 256;
+
+/// From this many bytes between two checks on, more may be on their way.
+const BACKLOG: usize = 1_024;
+
+/// How much a peer has sent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Activity {
+    Light,
+    /// So much that its pings may be waiting behind other data.
+    Backlog,
+}
 
 /// The urgent messages of one link. The link's reader adds them, and the driver takes them in each turn.
 #[derive(Debug, Default)]
 pub(crate) struct Urgent {
     messages: Mutex<Vec<Packet>>,
-    /// Whether bytes have arrived since the driver last checked.
-    heard: AtomicBool,
+    /// How many bytes have arrived since the driver last checked.
+    heard: AtomicUsize,
     /// Whether the reader is waiting for room in the driver's queue. It reads nothing meanwhile, so the peer must not
     /// count as silent.
     held_up: AtomicBool,
@@ -21,13 +34,13 @@ pub(crate) struct Urgent {
 
 impl Urgent {
     /// Records that bytes have arrived from the peer.
-    pub(crate) fn heard(&self) {
-        self.heard.store(true, Ordering::Release);
+    pub(crate) fn heard(&self, bytes: usize) {
+        self.heard.fetch_add(bytes, Ordering::AcqRel);
     }
 
     pub(crate) fn held_up(&self, held_up: bool) {
         self.held_up.store(held_up, Ordering::Release);
-        self.heard();
+        self.heard(1);
     }
 
     /// Moves the urgent messages out of `messages`, as far as there is room. Returns whether there were any.
@@ -50,15 +63,32 @@ impl Urgent {
         std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether the peer has sent bytes since the last call, or the reader is waiting for the driver.
-    pub(crate) fn take_activity(&self) -> bool {
-        self.heard.swap(false, Ordering::AcqRel) | self.held_up.load(Ordering::Acquire)
+    /// The peer's activity since the last call, if it has sent bytes or the reader is waiting for the driver.
+    pub(crate) fn take_activity(&self) -> Option<Activity> {
+        let bytes = self.heard.swap(0, Ordering::AcqRel);
+        let is_backlog = bytes >= BACKLOG || self.held_up.load(Ordering::Acquire);
+        if is_backlog { Some(Activity::Backlog) } else { (bytes > 0).then_some(Activity::Light) }
+    }
+}
+
+/// The members whose links have urgent messages, so that the driver need not look at every link in every turn.
+#[derive(Debug, Default)]
+pub(crate) struct UrgentMembers(Mutex<BTreeSet<Member>>);
+
+impl UrgentMembers {
+    pub(crate) fn add(&self, member: &Member) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(member.clone());
+    }
+
+    pub(crate) fn take(&self) -> Option<BTreeSet<Member>> {
+        let mut members = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        (!members.is_empty()).then(|| std::mem::take(&mut *members))
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use process_hub_core::id::{Boot, HubId, Member, NodeId};
+    use process_hub_core::id::{Boot, HubId, NodeId};
     use process_hub_core::internals::{HubMessage, Message};
 
     use super::*;
@@ -92,11 +122,14 @@ mod tests {
     #[test]
     fn blocked_reader_keeps_its_peer_alive() {
         let urgent = Urgent::default();
-        urgent.heard();
-        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, false]);
+        let twice = || [urgent.take_activity(), urgent.take_activity()];
+        urgent.heard(5);
+        assert_eq!(twice(), [Some(Activity::Light), None]);
+        urgent.heard(BACKLOG);
+        assert_eq!(twice(), [Some(Activity::Backlog), None]);
         urgent.held_up(true);
-        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, true]);
+        assert_eq!(twice(), [Some(Activity::Backlog); 2]);
         urgent.held_up(false);
-        assert_eq!([urgent.take_activity(), urgent.take_activity()], [true, false]);
+        assert_eq!(twice(), [Some(Activity::Light), None]);
     }
 }

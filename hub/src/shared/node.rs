@@ -3,7 +3,6 @@
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, RwLock};
-use std::time::Duration;
 
 use process_hub_core::id::{Addr, Boot, Member};
 use process_hub_core::{MemberInfo, Time, links};
@@ -12,6 +11,8 @@ use tokio::sync::mpsc;
 
 use crate::error::NodeFailure;
 use crate::runtime::AnyRuntime;
+use crate::session::keepalive::StallGuard;
+use crate::session::urgent::UrgentMembers;
 use crate::shared::{ChildReports, Command, HubSlot};
 use crate::stats::Stats;
 use crate::watch;
@@ -35,8 +36,8 @@ pub(crate) struct NodeShared {
     pub(crate) map_seed: u64,
     pub(crate) mailbox_capacity: usize,
     pub(crate) has_store: bool,
-    /// The keep-alive period: each link sends at least one message per period.
-    pub(crate) keepalive: Duration,
+    pub(crate) stall_guard: StallGuard,
+    pub(crate) urgent: UrgentMembers,
     pub(crate) runtime: AnyRuntime,
     pub(crate) commands: mpsc::Sender<Command>,
     pub(crate) reports: ChildReports,

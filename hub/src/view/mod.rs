@@ -6,14 +6,13 @@
 
 mod lookup;
 mod page;
+mod table;
 
 use std::collections::BTreeMap;
-use std::collections::HashMap;
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 
-use hashbrown::HashTable;
 use process_hub_core::Mismatch;
 use process_hub_core::id::{ChildId, Member, NodeId, Pid, Token};
 use process_hub_core::registry::{Lookup, Placement};
@@ -22,6 +21,8 @@ use process_hub_core::steering::{SharedSettings, Steering};
 use process_hub_core::{Lock, Margin};
 use smallvec::SmallVec;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use table::Table;
 
 pub use lookup::{ChildList, ChildLookup};
 pub use page::{RegistryPage, RegistryRow};
@@ -35,12 +36,12 @@ type Selected = (Arc<ChildSpec>, Option<NodeId>);
 pub(crate) struct ReadView {
     // The hash seed. It is secret, so that ids cannot be chosen to collide.
     seed: u64,
-    shards: Box<[RwLock<HashTable<Row>>]>,
+    shards: Box<[RwLock<Table>]>,
     members: RwLock<Arc<[Member]>>,
     local: NodeId,
     /// How many copies of each child are to run.
     wanted: AtomicUsize,
-    cells: Mutex<HashMap<Member, Arc<MemberCell>>>,
+    cells: Mutex<BTreeMap<Member, Arc<MemberCell>>>,
     /// Counts the hub's locks and unlocks. Odd while the hub has no quorum, and the view may be out of date.
     locks: AtomicU64,
     /// The margin of the quorum, and the cause of a lock.
@@ -151,7 +152,7 @@ impl ReadView {
             placed: lookup.placements.into_iter().map(|placement| self.placed(placement, found)).collect(),
         });
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        let old = shard.find_mut(hash, |row| row.id == *id);
+        let old = shard.get_mut(hash, id);
         recount(old.as_deref(), row.as_ref());
         match (old, row) {
             (Some(old), Some(mut new)) => {
@@ -162,14 +163,8 @@ impl ReadView {
                 *old = new;
                 return before;
             }
-            (None, Some(new)) => {
-                shard.insert_unique(hash, new, |row| self.hash(&row.id));
-            }
-            (Some(_), None) => {
-                if let Ok(entry) = shard.find_entry(hash, |row| row.id == *id) {
-                    entry.remove();
-                }
-            }
+            (None, Some(new)) => shard.insert(hash, new),
+            (Some(_), None) => shard.remove(id, |id| self.hash(id)),
             (None, None) => {}
         }
         None
@@ -180,7 +175,7 @@ impl ReadView {
         let hash = self.hash(id);
         let member = self.cell(pid.member());
         let mut shard = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner);
-        let Some(row) = shard.find_mut(hash, |row| row.id == *id) else { return };
+        let Some(row) = shard.get_mut(hash, id) else { return };
         if row.placed.len() < self.wanted.load(Ordering::Relaxed) && !row.is_on(&pid.node) {
             let (sequence, role) = (pid.sequence, Role::Active);
             row.placed.push(Placed {
@@ -217,7 +212,7 @@ impl ReadView {
     pub(crate) fn close(&self) {
         self.install(Vec::new(), &[]);
         for shard in &self.shards {
-            *shard.write().unwrap_or_else(PoisonError::into_inner) = HashTable::new();
+            *shard.write().unwrap_or_else(PoisonError::into_inner) = Table::default();
         }
     }
 
@@ -264,14 +259,14 @@ impl ReadView {
     pub(crate) fn pid(&self, id: &ChildId) -> Option<Pid> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        shard.find(hash, |row| row.id == *id)?.live().next().map(Placed::pid)
+        shard.get(hash, id)?.live().next().map(Placed::pid)
     }
 
     /// The spec of a declared child, and whether a get-or-start finds it.
     pub(crate) fn declared(&self, id: &ChildId) -> Option<(Arc<ChildSpec>, bool)> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        let row = shard.find(hash, |row| row.id == *id)?;
+        let row = shard.get(hash, id)?;
         Some((row.spec.clone()?, row.live().any(|placed| placed.found)))
     }
 
@@ -279,7 +274,7 @@ impl ReadView {
     pub(crate) fn predecessor(&self, id: &ChildId) -> Option<Member> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        let known = shard.find(hash, |row| row.id == *id)?.placed.iter().filter(|placed| !placed.former);
+        let known = shard.get(hash, id)?.placed.iter().filter(|placed| !placed.former);
         let all_run = known.clone().count() >= self.wanted.load(Ordering::Relaxed);
         let replaced = known.filter(|placed| all_run || !placed.is_live());
         Some(replaced.min_by_key(|placed| (*placed.node() != self.local, placed.is_live()))?.member.member.clone())
@@ -288,13 +283,13 @@ impl ReadView {
     pub(crate) fn pids(&self, id: &ChildId) -> Vec<Pid> {
         let hash = self.hash(id);
         let shard = self.read(hash);
-        let row = shard.find(hash, |row| row.id == *id);
+        let row = shard.get(hash, id);
         row.map_or_else(Vec::new, |row| row.live().map(Placed::pid).collect())
     }
 
     pub(crate) fn lookup(&self, id: &ChildId) -> Option<ChildLookup> {
         let hash = self.hash(id);
-        let (found, stale) = self.marked(|| self.read(hash).find(hash, |row| row.id == *id)?.lookup());
+        let (found, stale) = self.marked(|| self.read(hash).get(hash, id)?.lookup());
         found.map(|lookup| marked(lookup, stale))
     }
 
@@ -407,13 +402,11 @@ impl ReadView {
         xxh3_64_with_seed(id.as_str().as_bytes(), self.seed)
     }
 
-    fn shard(&self, hash: u64) -> &RwLock<HashTable<Row>> {
-        // The hash table uses the low bits and the top seven, so pick the shard by other bits.
-        let shard = usize::try_from(hash >> 32).unwrap_or_default() % SHARDS;
-        &self.shards[shard]
+    fn shard(&self, hash: u64) -> &RwLock<Table> {
+        &self.shards[shard_of(hash)]
     }
 
-    fn read(&self, hash: u64) -> RwLockReadGuard<'_, HashTable<Row>> {
+    fn read(&self, hash: u64) -> RwLockReadGuard<'_, Table> {
         self.shard(hash).read().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -508,6 +501,11 @@ impl Placed {
         let token = Token { lineage: self.lineage, counter: self.counter, node, boot };
         Placement { pid: self.pid(), role: self.role, token }
     }
+}
+
+/// A hash's shard. Its table uses the other half of the hash.
+fn shard_of(hash: u64) -> usize {
+    usize::try_from(hash >> 32).unwrap_or_default() % SHARDS
 }
 
 fn is_odd(locks: u64) -> bool {

@@ -90,7 +90,7 @@ impl World {
         self.note_wish(host, &hub);
         self.check_disk(host);
         self.mount(host);
-        self.request(host, Request::OpenHub(hub, options.clone()));
+        self.request(host, Request::OpenHub(hub.into(), options.clone()));
         if self.altering {
             self.arrive(host, Arrival::Altering);
         }

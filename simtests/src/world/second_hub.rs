@@ -41,7 +41,7 @@ impl World {
         if !self.has_neighbour {
             return;
         }
-        self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }, options));
+        self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }.into(), options));
         self.start_neighbours_children(host);
     }
 

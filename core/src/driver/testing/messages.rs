@@ -23,7 +23,15 @@ impl Draw<'_> {
     /// Draws any message, most often a hub message.
     pub fn packet(&mut self, config: &HubConfig, me: &Member) -> Packet {
         Packet(match self.below(12) {
-            0 => Message::Keepalive,
+            0 => match self.below(3) {
+                0 => Message::Keepalive,
+                1 => Message::Ping,
+                _ => Message::Part {
+                    offset: self.byte().into(),
+                    bytes: self.frame(config, me).into(),
+                    is_last: self.coin(),
+                },
+            },
             1 => Message::Swim(self.datagram(me)),
             2 => Message::Refused { member: self.member() },
             3 => Message::Relay { to: self.member(), hub: hub(), body: self.hub_message(config) },
@@ -90,7 +98,7 @@ impl Draw<'_> {
     /// Any message of a hub. The feature `internals` exports its type.
     pub fn hub_message(&mut self, config: &HubConfig) -> HubMessage {
         match self.below(22) {
-            0..3 => HubMessage::Hello(self.hello(config)),
+            0..3 => HubMessage::Hello(self.hello(config).into()),
             3..7 => HubMessage::Batch { epoch: self.short(), number: self.number(), batch: self.batch().into() },
             7 => {
                 HubMessage::BatchAck { epoch: self.short(), number: self.number(), told: (self.short(), self.number()) }

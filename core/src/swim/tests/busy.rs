@@ -8,6 +8,7 @@ use foca::Message;
 
 use super::cluster::{Cluster, name};
 use super::hostile::id;
+use super::seeds;
 use super::steps::{at, knows};
 use crate::config::NodeConfig;
 use crate::driver::testing::Power;
@@ -16,8 +17,6 @@ use crate::id::{Boot, Member};
 use crate::protocol;
 use crate::swim::datagram::{self, Datagram};
 use crate::swim::{Fact, Membership};
-
-const SEEDS: u64 = 20;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -33,7 +32,7 @@ fn starved(seed: u64) -> Cluster {
 
 #[test]
 fn busy_machine_causes_no_false_deaths() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let cluster = starved(seed);
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
         assert!(cluster.machines.iter().any(|machine| machine.membership.timeout_factor() > 1));
@@ -42,7 +41,7 @@ fn busy_machine_causes_no_false_deaths() {
 
 #[test]
 fn busy_nodes_still_detect_failures() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = starved(seed);
         cluster.silence(3);
         cluster
@@ -52,7 +51,7 @@ fn busy_nodes_still_detect_failures() {
 
 #[test]
 fn detection_speed_recovers_after_overload() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = starved(seed);
         (0..5).for_each(|at| cluster.starve(at, None));
         cluster.run(secs(10));

@@ -29,6 +29,8 @@ pub(super) struct Detector {
     /// The reported `Up`, `Down` and `Left` facts, in order.
     pub(super) history: Vec<(Time, Fact)>,
     pub(super) raised: usize,
+    /// How many frames it has sent.
+    pub(super) frames: usize,
     /// A running hash of all reported facts. A test enables it by setting `Some`.
     pub(super) trace: Option<u64>,
 }
@@ -54,6 +56,7 @@ impl Detector {
             traffic: Vec::new(),
             history: Vec::new(),
             raised: 0,
+            frames: 0,
             trace: None,
         }
     }
@@ -85,7 +88,10 @@ impl Detector {
                 assert_eq!(me.boot, boot);
                 self.raised += 1;
             }
-            Fact::Send { to, message } => self.traffic.push(Traffic::Send(to, Packet(message))),
+            Fact::Send { to, message } => {
+                self.frames += 1;
+                self.traffic.push(Traffic::Send(to, Packet(message)));
+            }
             Fact::Dial { addr } => {
                 assert!(self.dialling.insert(addr.clone()), "{me}: one dial at a time");
                 self.traffic.push(Traffic::Dial(addr));
@@ -120,9 +126,10 @@ impl Machine for Detector {
             }
             Input::Link(event) => membership.link(now, event, facts),
             Input::Message { from, message: Packet(message) } => {
-                membership.frame_received(now, &from);
+                membership.frame_received(now, &from, &message);
                 match message {
                     Message::Swim(bytes) => membership.swim(now, &from, &bytes, facts),
+                    Message::Ping => membership.pinged(&from, facts),
                     Message::Refused { member } => membership.refused(now, &from, &member, facts),
                     _ => {}
                 }

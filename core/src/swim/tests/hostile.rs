@@ -57,7 +57,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
                 // A corrupted datagram raised a boot, which closed the link. Reopen it.
                 membership.link(now, up(&from), &mut facts);
             }
-            membership.frame_received(now, &from);
+            membership.frame_received(now, &from, &crate::protocol::Message::Keepalive);
             membership.swim(now, &from, &bytes, &mut facts);
             membership.tick(now, &mut facts);
         }
@@ -266,7 +266,7 @@ fn alias_is_redialled_only_after_link_loss() {
                 membership.link(now, LinkEvent::Down { member: member.clone() }, &mut facts);
                 dialled.clear();
             }
-            membership.frame_received(now, &member);
+            membership.frame_received(now, &member, &crate::protocol::Message::Keepalive);
             membership.tick(now, &mut facts);
             for fact in core::mem::take(&mut facts) {
                 let Fact::Dial { addr } = fact else { continue };

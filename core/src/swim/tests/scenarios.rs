@@ -2,12 +2,10 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::cluster::{Cluster, name};
-use super::std;
+use super::{seeds, std};
 use crate::id::{Boot, Member};
 use crate::node::MemberState;
 use crate::swim::{Fact, Route};
-
-const SEEDS: u64 = 20;
 
 fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
@@ -19,9 +17,9 @@ fn millis(millis: u64) -> Duration {
 
 /// The longest of the times that `run` takes over many seeds.
 fn worst(run: impl Fn(u64) -> Duration) -> Duration {
-    let mut times: Vec<Duration> = (0..SEEDS).map(run).collect();
+    let mut times: Vec<Duration> = (0..seeds()).map(run).collect();
     times.sort_unstable();
-    std::println!("of {SEEDS}: median {:?}, worst {:?}", times[times.len() / 2], times[times.len() - 1]);
+    std::println!("of {}: median {:?}, worst {:?}", times.len(), times[times.len() / 2], times[times.len() - 1]);
     times[times.len() - 1]
 }
 
@@ -103,7 +101,7 @@ fn two_nodes_alone_find_each_other_again() {
 
 #[test]
 fn short_partition_causes_no_deaths() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(10, seed);
         cluster.split(4);
         cluster.run(millis(1_000));
@@ -146,7 +144,7 @@ fn restart_supersedes_the_old_incarnation() {
 
 #[test]
 fn relay_bypasses_a_cut_link() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut(1, 3);
         cluster.run(secs(60));
@@ -182,7 +180,7 @@ fn relay_bypasses_a_cut_link() {
 
 #[test]
 fn the_only_working_relay_is_found_after_one_failure() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(7, seed);
         (2..7).for_each(|other| cluster.cut(0, other));
         cluster.run(secs(10));
@@ -196,7 +194,7 @@ fn the_only_working_relay_is_found_after_one_failure() {
 
 #[test]
 fn one_way_cut_is_relayed_both_ways() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.cut_one_way(1, 3);
         cluster.run(secs(5));
@@ -210,7 +208,7 @@ fn one_way_cut_is_relayed_both_ways() {
 
 #[test]
 fn partial_refusals_cause_no_deaths() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.refuse(1, 3);
         cluster.run(secs(20));
@@ -239,7 +237,7 @@ fn refuted_suspicions_cause_no_deaths() {
 
 #[test]
 fn bridge_node_keeps_both_sides_up() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(5, seed);
         for one in 0..2 {
             for other in 3..5 {
@@ -253,7 +251,7 @@ fn bridge_node_keeps_both_sides_up() {
 
 #[test]
 fn a_mute_member_is_declared_down_and_rejoins() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(6, seed);
         for other in 0..5 {
             cluster.cut_one_way(5, other);
@@ -268,7 +266,7 @@ fn a_mute_member_is_declared_down_and_rejoins() {
 
 #[test]
 fn goodbye_is_reported_promptly_as_left() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(10, seed);
         // Node 6 learns of the leave only by gossip.
         cluster.cut(4, 6);
@@ -307,7 +305,7 @@ fn fifty_simultaneous_joiners_converge() {
 
 #[test]
 fn stalled_node_declares_no_peer_down() {
-    for seed in 0..SEEDS {
+    for seed in 0..seeds() {
         let mut cluster = Cluster::formed(5, seed);
         cluster.pause(2, secs(10));
         cluster.run(secs(10));
@@ -364,7 +362,7 @@ fn the_same_seed_gives_the_same_trace() {
 
 #[test]
 fn lost_datagrams_cause_no_deaths() {
-    for seed in 0..5 {
+    for seed in 0..seeds().div_ceil(4) {
         let mut cluster = Cluster::formed(10, seed);
         cluster.loss = 50;
         cluster.run(secs(600));

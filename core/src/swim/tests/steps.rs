@@ -249,7 +249,7 @@ fn reassigned_address_is_dialled_rarely() {
     let mut dials = 0;
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(300_000)) {
         let mut facts = Vec::new();
-        membership.frame_received(now, &Member { node: name(2), boot: Boot(5) });
+        membership.frame_received(now, &Member { node: name(2), boot: Boot(5) }, &crate::protocol::Message::Keepalive);
         membership.tick(now, &mut facts);
         for _ in facts.iter().filter(|fact| **fact == Fact::Dial { addr: addr.clone() }) {
             dials += 1;

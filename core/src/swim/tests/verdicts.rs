@@ -51,7 +51,7 @@ fn pass(membership: &mut Membership, end: u64) -> Vec<(Time, Fact)> {
     while let Some(now) = membership.next_timeout().filter(|now| *now <= at(end)) {
         let linked = membership.names.linked().map(|(_, name)| name.id.member());
         for member in linked.collect::<Vec<_>>() {
-            membership.frame_received(now, &member);
+            membership.frame_received(now, &member, &crate::protocol::Message::Keepalive);
         }
         let mut facts = Vec::new();
         membership.tick(now, &mut facts);
@@ -97,7 +97,7 @@ fn recent_frame_overrides_a_death_report() {
     for (heard, now, alive) in [(0, 1, false), (1, 1_000, true), (1, 1_001, false)] {
         let mut membership = second();
         link(&mut membership, up(3));
-        membership.frame_received(at(heard), &member(3, 1));
+        membership.frame_received(at(heard), &member(3, 1), &crate::protocol::Message::Keepalive);
         membership.now = at(now);
         let facts = gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (alive, alive));
@@ -117,7 +117,7 @@ fn stale_death_reports_are_not_contested() {
         let mut membership = second();
         link(&mut membership, self::up(3));
         gossip_from_peer(&mut membership, id("n003", 1, 1), 0, State::Alive);
-        membership.frame_received(at(1), &member(3, 1));
+        membership.frame_received(at(1), &member(3, 1), &crate::protocol::Message::Keepalive);
         let facts = gossip_from_peer(&mut membership, id("n003", 1, generation), 0, state);
         assert_eq!((is_contested(&facts, &member(3, 1)), membership.is_up(&member(3, 1))), (contested, up));
     }
@@ -128,7 +128,7 @@ fn a_death_is_contested_once_a_period() {
     let mut membership = second();
     link(&mut membership, up(3));
     let contested = [1, 500, 501].map(|now| {
-        membership.frame_received(at(now), &member(3, 1));
+        membership.frame_received(at(now), &member(3, 1), &crate::protocol::Message::Keepalive);
         is_contested(&gossip_from_peer(&mut membership, id("n003", 1, 0), 0, State::Down), &member(3, 1))
     });
     assert_eq!(contested, [true, false, true]);

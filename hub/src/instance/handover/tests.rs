@@ -56,7 +56,7 @@ impl Child for Sum {
             Mood::Refusing => Err(ChildError::new("not now")),
             Mood::Panicking => panic!("no state"),
             Mood::Hanging => std::future::pending().await,
-            Mood::Huge => State::of(&vec![u64::MAX; State::MAX_LEN / 8]).map(Some),
+            Mood::Huge => State::of(&"x".repeat(State::MAX_LEN)).map(Some),
             Mood::Stateless => Ok(None),
         }
     }
@@ -121,14 +121,18 @@ async fn frozen_instances_return_queued_messages_in_order() {
     assert_eq!(numbers(&queued), [2, 3]);
     // The move is aborted: the instance resumes with a new token, and can be frozen again.
     for QueuedMessage { call, payload, trace, .. } in queued {
-        mailbox.push(crate::instance::Envelope { payload, call, trace }, 10).unwrap();
+        mailbox
+            .push(crate::instance::Envelope { payload, call, trace }, 10)
+            .unwrap()
+            .into_iter()
+            .for_each(std::task::Waker::wake);
     }
     mailbox.serve(token(9));
     assert_eq!(reply(alone.event().await), (2, 15));
     assert_eq!(reply(alone.event().await), (3, 35));
     freeze(&mailbox, 8);
     assert_eq!(alone.event().await, prepared(8, Ok(35)));
-    mailbox.stop(StopReason::Moved);
+    mailbox.stop(StopReason::Moved).into_iter().for_each(std::task::Waker::wake);
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
 }
 
@@ -162,7 +166,7 @@ async fn stateless_children_hand_over_empty_states() {
 
 #[tokio::test(start_paused = true)]
 async fn instances_resume_after_a_failed_snapshot() {
-    let too_large = "the value has 75497481 bytes encoded, the limit is 67108864: make it smaller";
+    let too_large = "the value has 67108873 bytes encoded, the limit is 67108864: make it smaller";
     let cases = [(Mood::Refusing, "not now"), (Mood::Hanging, "it took too long"), (Mood::Huge, too_large)];
     for (mood, why) in cases {
         let mut alone = Alone::new();
@@ -205,7 +209,7 @@ async fn undecodable_or_slow_states_are_refused() {
     assert_eq!(alone.event().await, Started);
     handover(&slow, &State::of(&70_u64).unwrap().into_bytes());
     assert_eq!(alone.event().await, StateTaken { result: Err("it took too long".into()) });
-    slow.stop(StopReason::Superseded);
+    slow.stop(StopReason::Superseded).into_iter().for_each(std::task::Waker::wake);
     assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
 }
 

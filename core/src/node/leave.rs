@@ -1,0 +1,121 @@
+//! Leaving: of the whole node, or of one of its hubs.
+
+use alloc::vec::Vec;
+use core::mem;
+
+use super::Node;
+use crate::driver::{Effect, Effects, Lane, Packet, Reply, Request};
+use crate::hub::{Hub, HubInput};
+use crate::id::{HubId, Member, RequestId};
+use crate::peers::departure::{self, Attempt};
+use crate::protocol::{HubMessage, Message};
+use crate::time::Time;
+
+/// A leave that is in progress or finished.
+#[derive(Debug)]
+pub(super) struct Leaving {
+    callers: Vec<RequestId>,
+    pub(super) deadline: Time,
+    pub(super) over: bool,
+}
+
+impl Node {
+    pub(super) fn leave(&mut self, id: RequestId, deadline: Time, effects: &mut Effects) {
+        let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, over: false });
+        leaving.callers.push(id);
+        leaving.deadline = leaving.deadline.min(deadline);
+        self.step_hubs(&[HubInput::Leave], effects);
+    }
+
+    pub(super) fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
+        let none = Leaving { callers: Vec::new(), deadline, over: false };
+        let closing = self.closing.entry(hub.clone()).or_insert(none);
+        closing.callers.push(caller);
+        closing.deadline = closing.deadline.min(deadline);
+        self.hub_input(&hub, HubInput::Leave, effects);
+    }
+
+    /// Begins the leaves whose turn has come, and rejects those that can wait no longer.
+    pub(super) fn check_attempts(&mut self, effects: &mut Effects) {
+        while !self.attempts.is_empty() {
+            self.announce_wishes(effects);
+            let mut attempts = self.attempts.iter().enumerate();
+            let decided = attempts.find_map(|(at, attempt)| Some((at, attempt.outcome(self, self.now)?)));
+            let Some((at, outcome)) = decided else { return };
+            let Attempt { id, hub, deadline, .. } = self.attempts.remove(at);
+            match (outcome, hub) {
+                (Err(why), _) => effects.push(Effect::Reply { id, reply: Reply::Stayed(why) }),
+                (Ok(()), None) => self.leave(id, deadline, effects),
+                (Ok(()), Some(hub)) => {
+                    self.request(id, Request::LeaveHub { hub, deadline: deadline.since(self.now) }, effects);
+                }
+            }
+            self.announce_wishes(effects);
+        }
+    }
+
+    fn announce_wishes(&mut self, effects: &mut Effects) {
+        for (hub, ticket) in departure::wishes(self, &self.attempts) {
+            self.hub_input(&hub, HubInput::WishToLeave(ticket), effects);
+        }
+    }
+
+    /// Closes each hub that this node is leaving, once the hub has finished leaving or its deadline has passed.
+    pub(super) fn check_hubs_left(&mut self, effects: &mut Effects) {
+        while let Some(hub) = self.next_closed() {
+            let (Some(closing), Some(mut closed)) = (self.closing.remove(&hub), self.hubs.remove(&hub)) else {
+                continue;
+            };
+            let left = closed.local_len() as u64;
+            closed.step(self.now, HubInput::Close, effects);
+            effects.push(Effect::HubClosed { hub: hub.clone() });
+            for id in closing.callers {
+                effects.push(Effect::Reply { id, reply: Reply::HubLeft(Ok(left)) });
+            }
+            self.closed.insert(hub);
+        }
+    }
+
+    fn next_closed(&self) -> Option<HubId> {
+        let over = |(hub, closing): &(&HubId, &Leaving)| {
+            closing.deadline <= self.now || self.hubs.get(*hub).is_none_or(Hub::has_left)
+        };
+        self.closing.iter().find(over).map(|(hub, _)| hub.clone())
+    }
+
+    /// Replies with `Bye` to a member that sends a message to a hub that this node has left.
+    pub(super) fn send_bye_if_closed(&self, hub: HubId, from: Member, body: &HubMessage, effects: &mut Effects) {
+        if self.closed.contains(&hub) && *body != HubMessage::Bye {
+            let message = Message::Hub { hub, body: HubMessage::Bye };
+            effects.push(Effect::Send { to: from, lane: Lane::Bulk, message: Packet(message) });
+        }
+    }
+
+    /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
+    pub(super) fn check_left(&mut self, effects: &mut Effects) {
+        let Some(leaving) = &mut self.leaving else { return };
+        if leaving.over && leaving.callers.is_empty() {
+            return;
+        }
+        let in_time = self.hubs.values().all(Hub::has_left);
+        if leaving.over || leaving.deadline <= self.now || in_time {
+            let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
+            for id in mem::take(&mut leaving.callers) {
+                effects.push(Effect::Reply { id, reply: Reply::Left(left) });
+            }
+            if !mem::replace(&mut leaving.over, true) {
+                if !in_time {
+                    self.hubs.values_mut().for_each(|hub| hub.step(self.now, HubInput::Close, effects));
+                }
+                let begin = effects.len();
+                self.with_membership(effects, |membership, now, facts| membership.leave(now, facts));
+                let sends = effects.since(begin).filter_map(|effect| match effect {
+                    Effect::Send { lane, .. } if !in_time => Some(lane),
+                    _ => None,
+                });
+                // Use the bulk lane, so that the goodbye does not overtake the messages from closing the hubs.
+                sends.for_each(|lane| *lane = Lane::Bulk);
+            }
+        }
+    }
+}

@@ -1,0 +1,40 @@
+//! Joins the parts of large messages, which a link sends between small ones.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::Node;
+use crate::config::limits;
+use crate::driver::{Effect, Effects};
+use crate::id::Member;
+use crate::protocol::Message;
+use crate::wire::codec;
+
+/// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
+pub(super) type Unfinished = BTreeMap<Member, Vec<u8>>;
+
+impl Node {
+    /// Handles the bytes of an encoded message from `offset` on, and the message itself if they are its last.
+    pub(super) fn part(&mut self, from: Member, offset: u32, bytes: &[u8], is_last: bool, effects: &mut Effects) {
+        let mut whole = self.parts.remove(&from).filter(|_| offset > 0).unwrap_or_default();
+        // After a gap the message is lost, like any other that a link drops.
+        if u32::try_from(whole.len()) != Ok(offset) || !self.membership.has_link(&from) {
+            return;
+        }
+        if whole.len() + bytes.len() > limits::FRAME {
+            return effects
+                .push(Effect::Hangup { member: from, reason: "bad frame: its parts exceed the limit".into() });
+        }
+        whole.extend_from_slice(bytes);
+        if !is_last {
+            self.parts.insert(from, whole);
+            return;
+        }
+        let reason = match codec::decode(&whole) {
+            Ok(Message::Part { .. }) => "bad frame: a part within a part".into(),
+            Ok(message) => return self.message(from, message, effects),
+            Err(error) => smol_str::format_smolstr!("bad frame: {error}"),
+        };
+        effects.push(Effect::Hangup { member: from, reason });
+    }
+}

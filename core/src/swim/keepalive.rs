@@ -1,0 +1,87 @@
+//! Finds silent links, so that a link works in both directions or not at all.
+//!
+//! In a small cluster both ends of a link send a keep-alive in every period. In a large one that would be most of an
+//! idle node's work, so a node pings instead, and only where it waits for something: after it has sent a message or a
+//! probe, and on all links while any member is suspect. The first ping on a link releases the peer from sending
+//! keep-alives, except while hub messages arrive: on a slow link a ping would wait behind those.
+//! Each end decides for itself, so the two need not agree on the size of the cluster.
+
+use alloc::vec::Vec;
+
+use super::{Due, Fact, Membership};
+use crate::id::Member;
+use crate::protocol::Message;
+use crate::time::Time;
+
+/// A node with more links than this pings instead of expecting keep-alives.
+pub(super) const FEW_LINKS: usize = 12;
+
+const SILENT: &str = "silent for three keep-alive periods";
+
+impl Membership {
+    /// Records that a hub has sent a message on the link to `to`.
+    pub(crate) fn frame_sent(&mut self, now: Time, to: &Member) {
+        if self.has_pinged
+            && let Some(link) = self.names.link_mut(to)
+        {
+            link.awaited.get_or_insert(now);
+        }
+    }
+
+    /// Answers a ping.
+    pub(crate) fn pinged(&mut self, from: &Member, facts: &mut Vec<Fact>) {
+        if let Some(link) = self.names.link_mut(from).filter(|_| !self.left) {
+            (link.peer_pings, link.sent) = (true, self.now);
+            facts.push(Fact::Send { to: from.clone(), message: Message::Keepalive });
+        }
+    }
+
+    /// Sends the keep-alives and pings that are due, and closes the links on which nothing arrives.
+    pub(super) fn beat(&mut self, facts: &mut Vec<Fact>) {
+        let silence = self.config.keepalive * 3 * self.timeout_factor();
+        let is_large = self.names.linked().nth(FEW_LINKS).is_some();
+        self.has_pinged |= is_large;
+        let Self { names, swim, config, now, suspects, .. } = self;
+        let half = config.keepalive / 2;
+        let mut silent = Vec::new();
+        for (node, name) in names.iter_mut() {
+            let Some(link) = &mut name.link else { continue };
+            let boot = link.boot;
+            let member = || Member { node: node.clone(), boot };
+            let silent_since = if link.pinged.is_some() { link.awaited } else { Some(link.received) };
+            if silent_since.is_some_and(|since| now.since(since) >= silence) {
+                silent.push(member());
+                continue;
+            }
+            let is_due = |last| now.since(last) + half > config.keepalive;
+            let pings = match link.pinged {
+                Some(last) => is_due(last) && link.awaited.is_some_and(|since| now.since(since) >= half),
+                None => is_large,
+            };
+            if pings || ((link.owes || !link.peer_pings) && is_due(link.sent)) {
+                facts
+                    .push(Fact::Send { to: member(), message: if pings { Message::Ping } else { Message::Keepalive } });
+                (link.sent, link.pinged, link.owes) = (*now, pings.then_some(*now).or(link.pinged), false);
+            }
+            // A peer that does not ping would not notice that its own frames are lost.
+            if pings || !link.peer_pings || name.up.is_none() || !suspects.is_empty() {
+                link.awaited.get_or_insert(*now);
+            }
+            if name.up.is_none() && !name.id.has_left() {
+                // The exchange makes the side that was declared down rejoin.
+                swim.announce(name.id.clone());
+            }
+        }
+        for member in silent {
+            self.hang_up(&member, SILENT, facts);
+            if let Some(name) = self.names.get_mut(&member.node) {
+                name.fell_silent = true;
+            }
+            self.suspect(&member.node);
+        }
+        self.beating = self.names.linked().next().is_some();
+        if self.beating {
+            self.queue.push(self.now + half, Due::Beat);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Tasks to start or to wake once the driver has handled its present inputs.
+//!
+//! A runtime with several threads wakes an idle thread for a ready task, and that costs more than a call. Woken one by
+//! one, each task would find that thread asleep again. Woken together, they share one wake-up, and their answers reach
+//! the driver as one batch.
+
+use std::future::poll_fn;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::task::{Poll, Wake, Waker};
+use std::{fmt, mem};
+
+use process_hub_core::Time;
+use process_hub_core::driver::Reply;
+use tokio::sync::oneshot;
+
+use crate::driver::inbox::Alarm;
+use crate::runtime::{AnyRuntime, BoxFuture};
+
+enum Wakeup {
+    Spawn(BoxFuture<()>),
+    Wake(Waker),
+    Reply(oneshot::Sender<Reply>, Reply),
+}
+
+impl Wakeup {
+    fn run(self, runtime: &AnyRuntime) {
+        match self {
+            Wakeup::Spawn(task) => runtime.spawn(task),
+            Wakeup::Wake(waker) => waker.wake(),
+            // It is no error if the caller has stopped waiting.
+            Wakeup::Reply(answer, reply) => drop(answer.send(reply)),
+        }
+    }
+}
+
+/// The pending wake-ups, in the order of their effects.
+pub(super) struct Wakeups {
+    runtime: AnyRuntime,
+    pending: Vec<Wakeup>,
+    /// How many messages were delivered since the last release.
+    messages: usize,
+}
+
+/// Wake-ups that were handed to the runtime. Waking the batch runs them.
+struct Batch {
+    runtime: AnyRuntime,
+    wakeups: Mutex<Vec<Wakeup>>,
+}
+
+impl Wakeups {
+    pub(super) fn new(runtime: AnyRuntime) -> Self {
+        Self { runtime, pending: Vec::new(), messages: 0 }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    pub(super) fn spawn(&mut self, task: BoxFuture<()>) {
+        self.pending.push(Wakeup::Spawn(task));
+    }
+
+    pub(super) fn wake(&mut self, waker: Option<Waker>) {
+        self.pending.extend(waker.map(Wakeup::Wake));
+    }
+
+    /// Like `wake`, after a message was put into a mailbox of this capacity. Releases early, so that a burst cannot
+    /// fill the mailbox of a task that is still asleep.
+    pub(super) fn delivered(&mut self, waker: Option<Waker>, capacity: usize) {
+        self.wake(waker);
+        self.messages += 1;
+        if self.messages > capacity / 2 {
+            self.release();
+        }
+    }
+
+    pub(super) fn reply(&mut self, answer: oneshot::Sender<Reply>, reply: Reply) {
+        self.pending.push(Wakeup::Reply(answer, reply));
+    }
+
+    /// Runs the wake-ups one by one.
+    pub(super) fn release(&mut self) {
+        self.messages = 0;
+        self.pending.drain(..).for_each(|wakeup| wakeup.run(&self.runtime));
+    }
+
+    /// Has the runtime run the wake-ups together, and continues behind their tasks. If the runtime has not got to them
+    /// by `until`, for example because a child blocks its thread, they are run here.
+    pub(super) async fn release_together(&mut self, alarm: &mut Alarm, until: Time) {
+        let batch = Arc::new(Batch { runtime: self.runtime.clone(), wakeups: Mutex::default() });
+        self.messages = 0;
+        alarm.set(&self.runtime, until);
+        let mut has_begun = false;
+        poll_fn(|cx| {
+            if mem::replace(&mut has_begun, true) {
+                batch.wake_by_ref();
+                return Poll::Ready(());
+            }
+            // Second to last, because tokio runs the task that it has woken last ahead of the others.
+            self.pending.insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
+            *batch.wakeups() = mem::take(&mut self.pending);
+            self.runtime.wake_together(batch.clone().into());
+            if alarm.poll(cx).is_ready() {
+                cx.waker().wake_by_ref();
+            }
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl Batch {
+    fn wakeups(&self) -> MutexGuard<'_, Vec<Wakeup>> {
+        self.wakeups.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Wake for Batch {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        let wakeups = mem::take(&mut *self.wakeups());
+        wakeups.into_iter().for_each(|wakeup| wakeup.run(&self.runtime));
+    }
+}
+
+impl Drop for Wakeups {
+    /// A task whose waker is here would otherwise sleep forever, even after a kill.
+    fn drop(&mut self) {
+        self.pending.retain(|wakeup| !matches!(wakeup, Wakeup::Spawn(_)));
+        self.release();
+    }
+}
+
+impl fmt::Debug for Wakeups {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Wakeups").field("pending", &self.len()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::runtime::Runtime;
+    use crate::testing::TestRuntime;
+
+    /// A runtime that never gets to a batch, as if a child blocked its thread.
+    #[derive(Clone)]
+    struct Blocked(TestRuntime);
+
+    impl Runtime for Blocked {
+        fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
+            self.0.spawn(future);
+        }
+        fn now(&self) -> Time {
+            self.0.now()
+        }
+        fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
+            self.0.sleep_until(at)
+        }
+        fn wall_clock_ms(&self) -> u64 {
+            0
+        }
+        fn fill(&self, _: &mut [u8]) {}
+        fn wake_together(&self, _: Waker) {}
+    }
+
+    fn with_a_reply() -> (Wakeups, oneshot::Receiver<Reply>) {
+        let mut wakeups = Wakeups::new(AnyRuntime::new(Blocked(TestRuntime::current())));
+        let (answer, reply) = oneshot::channel();
+        wakeups.reply(answer, Reply::Cast(Ok(())));
+        (wakeups, reply)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn driver_runs_a_batch_that_the_runtime_does_not() {
+        let (mut wakeups, mut reply) = with_a_reply();
+        let until = wakeups.runtime.now() + Duration::from_millis(5);
+        wakeups.release_together(&mut Alarm::default(), until).await;
+        assert!(reply.try_recv().is_ok() && wakeups.runtime.now() >= until);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn wakeups_are_released_before_a_mailbox_can_fill() {
+        let (mut wakeups, mut reply) = with_a_reply();
+        (0..4).for_each(|_| wakeups.delivered(None, 8));
+        assert!(reply.try_recv().is_err());
+        wakeups.delivered(None, 8);
+        assert!(reply.try_recv().is_ok());
+    }
+}
