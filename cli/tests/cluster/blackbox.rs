@@ -317,6 +317,7 @@ fn callers_see_single_instances_on_five_processes() {
 /// Runs the black-box test with a separate network namespace for each node.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "long"]
 fn callers_see_single_instances_on_five_hosts() {
     if let Some(network) = Namespaces::or_skipped(&NAMES) {
         network.callers().within(|| run("namespaces", Box::new(network)));

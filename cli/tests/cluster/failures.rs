@@ -221,6 +221,7 @@ fn a_node_of_another_cluster_is_refused() {
 /// A node must neither exit when a log write fails nor block when its log pipe is full.
 #[cfg(target_os = "linux")]
 #[test]
+#[ignore = "long"]
 fn node_survives_an_unwritable_log() {
     use std::io::{BufRead, BufReader};
     use std::process::{Command, Stdio};

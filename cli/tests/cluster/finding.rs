@@ -75,6 +75,7 @@ fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, No
 
 /// Each node resolves the name to its own address first, as with a Kubernetes headless service.
 #[test]
+#[ignore = "long"]
 fn shared_dns_name_forms_one_cluster() {
     if !supports_private_hosts() {
         return;

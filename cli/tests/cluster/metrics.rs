@@ -168,6 +168,7 @@ fn metrics_route_requires_the_token() {
 
 /// A persistent save failure is logged once when it begins and once when it ends.
 #[test]
+#[ignore = "long"]
 fn save_failure_and_recovery_log_once() {
     let dir = tempfile::tempdir().unwrap();
     let node = Node::start("n1", &["--data-dir", dir.path().to_str().unwrap()]);

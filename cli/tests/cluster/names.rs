@@ -14,6 +14,7 @@ fn links(node: &Node) -> usize {
 
 /// Two processes get the same node name if, for example, they run on one machine and both use its host name.
 #[test]
+#[ignore = "long"]
 fn duplicate_node_name_exits_with_error() {
     let n1 = Node::start("n1", &[]);
     let first = Node::start("host", &["--join", &n1.listen]);

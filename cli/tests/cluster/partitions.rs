@@ -30,6 +30,7 @@ fn three(network: &Network, told: &[&str]) -> [Node; 3] {
 }
 
 #[test]
+#[ignore = "long"]
 fn calls_route_around_a_cut_link() {
     let network = Network::default();
     let [alpha, bravo, cedar] = three(&network, &[]);
@@ -91,6 +92,7 @@ fn stops_survive_a_partition_heal() {
 /// The periodic comparison of registries delivers the changes that a node missed during a partition. This is scenario
 /// I6 in `simtests/CONFORMANCE.md`.
 #[test]
+#[ignore = "long"]
 fn gossip_catches_up_after_a_heal() {
     let network = Network::default();
     let [alpha, bravo, cedar] = three(&network, &["--sync", "gossip:recipients=1:sync_interval=1s"]);

@@ -73,6 +73,7 @@ fn listens(nodes: &[Node; 3]) -> [String; 3] {
 
 /// Kills all nodes with SIGKILL, then kills them again before the recovery has settled.
 #[test]
+#[ignore = "long"]
 fn children_recover_after_killing_all_nodes() {
     let disks = Disks(tempfile::tempdir().unwrap());
     let nodes = disks.cluster(None);

@@ -47,6 +47,7 @@ fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
 }
 
 #[test]
+#[ignore = "long"]
 fn two_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2"], First::Alone);
 }
@@ -57,21 +58,25 @@ fn two_nodes_roll_joining_each_other() {
 }
 
 #[test]
+#[ignore = "long"]
 fn three_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2", "n3"], First::Alone);
 }
 
 #[test]
+#[ignore = "long"]
 fn three_nodes_roll_with_first_joining_all() {
     nothing_is_lost(["n1", "n2", "n3"], First::Joins);
 }
 
 #[test]
+#[ignore = "long"]
 fn four_nodes_roll_joining_the_first() {
     nothing_is_lost(["n1", "n2", "n3", "n4"], First::Alone);
 }
 
 #[test]
+#[ignore = "long"]
 fn five_nodes_roll_with_first_joining_all() {
     nothing_is_lost(["n1", "n2", "n3", "n4", "n5"], First::Joins);
 }

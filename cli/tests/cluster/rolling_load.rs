@@ -12,6 +12,7 @@ use crate::support::{until, when};
 const HANDOVER: [&str; 3] = ["--migration", "hot", "--handover"];
 
 #[test]
+#[ignore = "long"]
 fn rolling_restart_fails_no_calls() {
     let full = std::env::var("ROLLING_LOAD").is_ok_and(|form| form == "full");
     let (children, rounds) = if full { (1_000, 3) } else { (200, 1) };

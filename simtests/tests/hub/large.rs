@@ -22,6 +22,7 @@ fn per_mille(now: u64, before: u64, children: usize) -> u64 {
 /// agree each time, the work is proportional to the children that move, and idle nodes send nothing about their
 /// children.
 #[test]
+#[ignore = "long"]
 fn f1_f2_f3_large_registries_converge_cheaply() {
     let mut c = Cluster::unbooted(4, |_| {});
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
@@ -101,6 +102,7 @@ fn a_step_never_goes_through_all_children() {
 /// Steps stay bounded during large requests: a start during which nodes leave and join and a link breaks, a start that
 /// fails and is rolled back, and an operator's move of many children.
 #[test]
+#[ignore = "long"]
 fn large_requests_run_in_bounded_steps() {
     let mut c = Cluster::unbooted(5, |hub| hub.slice = Some(8));
     ["n1", "n2", "n3", "n5"].iter().for_each(|node| c.boot(node));

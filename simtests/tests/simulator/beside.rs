@@ -64,6 +64,7 @@ fn passing_run_omits_one_cause() {
 
 /// A cause that is scripted twice must be omitted twice, and nothing else may be omitted.
 #[test]
+#[ignore = "long"]
 fn passing_run_omits_minimal_causes() {
     assert_eq!(compared(&two_sides_serve(&EIGHT, 2)).without, ["n3 is cut from n1 (20.000000 s)"; 2]);
 }

@@ -11,7 +11,7 @@ mod decisions_load;
 const WRITTEN: &str = include_str!("../../../fuzz/seeds/decisions_load/each_act.json");
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(2_000) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(if crate::long() { 2_000 } else { 200 }) })]
 
     #[test]
     fn any_text_parses_or_is_rejected(changes in proptest::collection::vec((0..WRITTEN.len(), 0_usize..12, "[0-9a-z\"{}\\[\\],:]{0,12}"), 0..4)) {
@@ -44,7 +44,7 @@ fn a_run_is_repeated_exactly_from_its_decisions() {
 #[test]
 fn custom_strategies_replay_exactly() {
     let own = ["own-distribution", "own-redundancy", "own-migration", "own-sync", "own-rule"];
-    for seed in 200..204 {
+    for seed in 200..if crate::long() { 204 } else { 201 } {
         let options = Options { seed, seconds: Some(4), ..Options::default() };
         let options = own.into_iter().try_fold(options, Options::with).expect("they go together");
         let (report, decisions) = record(&options);

@@ -19,6 +19,7 @@ proptest! {
 
 /// Runs from random bytes must exercise the oracles and contain real faults, or fuzzing them would prove little.
 #[test]
+#[ignore = "long"]
 fn random_decisions_exercise_oracles_and_faults() {
     let (mut checked, mut faults) = (BTreeSet::new(), BTreeSet::new());
     let mut state = 7_u32;
