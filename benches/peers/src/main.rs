@@ -1,108 +1,56 @@
-//! Benchmarks local calls against kameo and ractor, and remote calls between two processes over loopback.
+//! Benchmarks of ProcessHub beside kameo, ractor, bare tokio and an earlier commit. `benches/run` builds and runs them.
 //!
-//! ```sh
-//! cargo run --release --manifest-path benches/peers/Cargo.toml [-- local|remote]
-//! ```
-//!
-//! Each of 64 actors replies with the payload that it received. The frameworks take turns in short rounds, and a ratio
-//! is the median of the rounds' ratios, so that a busy machine slows all alike. Compare figures only within one run.
+//! Each measurement runs in fresh processes with tokio's default runtime, and prints its figures as `name value` lines.
+//! The code uses only the API of `2fa9f2a`, so that it builds against that commit and every later one.
 
+#![allow(deprecated, reason = "the same source builds against earlier commits")]
+
+mod calls;
+mod cluster;
 mod echo;
-mod remote;
+mod floor;
+mod plot;
+mod process;
+mod table;
+mod turns;
 
 use std::error::Error;
-use std::time::{Duration, Instant};
-
-use bytes::Bytes;
-use kameo::actor::Spawn;
-use process_hub::prelude::*;
-use process_hub_tcp::Node;
-use tokio::task::JoinSet;
-
-use crate::echo::{Address, Echo};
+use std::process::ExitCode;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-type Result<T> = std::result::Result<T, Box<dyn Error>>;
+type Result<T> = std::result::Result<T, Box<dyn Error + Send + Sync>>;
 
-const ACTORS: usize = 64;
-const PAYLOADS: [usize; 2] = [8, 1_024];
-const CALLERS: [usize; 3] = [1, 64, 512];
-const ROUNDS: usize = 15;
-const ROUND: Duration = Duration::from_millis(100);
-
-#[tokio::main]
-async fn main() -> Result<()> {
+fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
-    match args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
-        [] => local().await.and(remote::compare()),
-        ["local"] => local().await,
-        ["remote"] => remote::compare(),
-        ["profile", len, callers, calls] => remote::profile(len.parse()?, callers.parse()?, calls.parse()?).await,
-        ["caller", busy] => remote::caller(busy.parse()?).await,
-        ["host", busy, join] => remote::host(busy.parse()?, join).await,
-        _ => Err("usage: peers [local | remote | profile BYTES CALLERS CALLS]".into()),
+    let result = match &args.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["measure", what @ ..] => measure(what),
+        options => turns::run(options),
+    };
+    result.inspect_err(|error| eprintln!("{error}")).map_or(ExitCode::FAILURE, |()| ExitCode::SUCCESS)
+}
+
+/// Runs one measurement, or one of the processes that a measurement starts.
+#[tokio::main]
+async fn measure(what: &[&str]) -> Result<()> {
+    match *what {
+        ["local"] => calls::local().await,
+        ["remote"] => calls::remote().await,
+        ["callers", callers, calls] => calls::fixed(callers.parse()?, calls.parse()?).await,
+        ["floor"] => floor::client().await,
+        ["floor-server"] => floor::server().await,
+        ["starts"] => cluster::starts_join_and_kill(),
+        ["starts", count] => cluster::starts_only(count.parse()?),
+        ["visible"] => cluster::visible().await,
+        ["rest", nodes] => cluster::rest(nodes.parse()?),
+        ["node", name, ref join @ ..] => process::serve(name, join).await,
+        _ => Err(format!("there is no measurement `{}`", what.join(" ")).into()),
     }
 }
 
-async fn local() -> Result<()> {
-    let node = Node::builder("caller").listen("127.0.0.1:0").start().await?;
-    let ours = children(&open(&node).await?).await?;
-    let (mut kameo, mut ractor) = (Vec::new(), Vec::new());
-    for _ in 0..ACTORS {
-        kameo.push(<Echo as Spawn>::spawn(Echo));
-        ractor.push(<Echo as ractor::Actor>::spawn(None, Echo, ()).await?.0);
-    }
-    println!("| local: bytes | callers | ProcessHub k/s | kameo k/s | ractor k/s | to kameo | to ractor |");
-    println!("|---|---|---|---|---|---|---|");
-    for (len, callers) in cases() {
-        let mut rounds = Vec::new();
-        for _ in 0..ROUNDS {
-            rounds.push([
-                rate(&ours, len, callers).await,
-                rate(&kameo, len, callers).await,
-                rate(&ractor, len, callers).await,
-            ]);
-        }
-        let [ours, kameo, ractor] = [0, 1, 2].map(|at| median(rounds.iter().map(|round| round[at])));
-        let [to_kameo, to_ractor] = [1, 2].map(|at| median(rounds.iter().map(|round| round[0] / round[at])));
-        println!("| {len} | {callers} | {ours:.0} | {kameo:.0} | {ractor:.0} | {to_kameo:.2} | {to_ractor:.2} |");
-    }
-    node.shutdown().await;
-    Ok(())
-}
-
-async fn open(node: &process_hub::NodeHandle) -> Result<Hub> {
-    Ok(node.hub(HubConfig::new("bench".parse()?)).child::<Echo>().start().await?)
-}
-
-async fn children(hub: &Hub) -> Result<Vec<ChildRef<Echo>>> {
-    let mut children = Vec::new();
-    for number in 0..ACTORS {
-        children.push(hub.get_or_start(format!("echo-{number}"), ()).await?);
-    }
-    Ok(children)
-}
-
-fn cases() -> impl Iterator<Item = (usize, usize)> {
-    PAYLOADS.into_iter().flat_map(|len| CALLERS.map(|callers| (len, callers)))
-}
-
-/// Runs one round and returns its rate in thousands of calls per second.
-async fn rate(actors: &[impl Address], len: usize, callers: usize) -> f64 {
-    let (began, mut tasks) = (Instant::now(), JoinSet::new());
-    for actor in actors.iter().cycle().take(callers).cloned() {
-        tasks.spawn(async move {
-            let (payload, mut calls) = (vec![7; len], 0_u32);
-            while calls % 16 != 0 || began.elapsed() < ROUND {
-                assert_eq!(actor.echo(Bytes::copy_from_slice(&payload)).await.len(), len);
-                calls += 1;
-            }
-            calls
-        });
-    }
-    f64::from(tasks.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64() / 1e3
+fn report(name: &str, value: f64) {
+    println!("{name} {value}");
 }
 
 fn median(values: impl IntoIterator<Item = f64>) -> f64 {

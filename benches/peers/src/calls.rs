@@ -1,0 +1,129 @@
+//! Measurements of calls: local ones beside kameo and ractor, and remote ones between two processes over loopback.
+//! Each of 64 actors replies with the payload that it received.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use kameo::actor::Spawn;
+use process_hub::prelude::*;
+use process_hub_tcp::Node;
+use tokio::task::JoinSet;
+
+use crate::echo::{Address, Echo};
+use crate::process::{Process, members, open};
+use crate::{Result, median, report};
+
+const ACTORS: usize = 64;
+/// A rate is the median of this many short rounds, in which the frameworks take turns.
+const ROUNDS: usize = 7;
+const ROUND: Duration = Duration::from_millis(100);
+/// The latency of one caller is measured for this long.
+pub const SPAN: Duration = Duration::from_secs(1);
+pub const SMALL: usize = 8;
+const LARGE: usize = 500 << 10;
+const LARGE_CALLERS: usize = 8;
+
+pub async fn local() -> Result<()> {
+    let node = Node::builder("caller").listen("127.0.0.1:0").start().await?;
+    let ours = children(&open(&node).await?).await?;
+    let (mut kameo, mut ractor) = (Vec::new(), Vec::new());
+    for _ in 0..ACTORS {
+        kameo.push(<Echo as Spawn>::spawn(Echo));
+        ractor.push(<Echo as ractor::Actor>::spawn(None, Echo, ()).await?.0);
+    }
+    for callers in [1, 64] {
+        let mut rounds = Vec::new();
+        for _ in 0..ROUNDS {
+            rounds.push([rate(&ours, callers).await, rate(&kameo, callers).await, rate(&ractor, callers).await]);
+        }
+        for (at, name) in ["local", "kameo", "ractor"].into_iter().enumerate() {
+            report(&format!("{name}-{callers}"), median(rounds.iter().map(|round| round[at])));
+        }
+    }
+    Ok(())
+}
+
+pub async fn remote() -> Result<()> {
+    let (_host, ours) = pair().await?;
+    report("remote-1", tokio::spawn(latency(ours[0].clone())).await?);
+    let mut rounds = Vec::new();
+    for _ in 0..ROUNDS * 2 {
+        rounds.push(rate(&ours, 64).await);
+    }
+    report("remote-64", median(rounds));
+
+    let (mut large, began) = (JoinSet::new(), Instant::now());
+    for child in ours.iter().skip(1).take(LARGE_CALLERS).cloned() {
+        large.spawn(async move {
+            let (payload, mut calls) = (Bytes::from(vec![7; LARGE]), 0_u32);
+            while began.elapsed() < SPAN {
+                child.echo(payload.clone()).await;
+                calls += 1;
+            }
+            calls
+        });
+    }
+    report("beside-large", tokio::spawn(latency(ours[0].clone())).await?);
+    report("large", f64::from(large.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64());
+    Ok(())
+}
+
+/// A fixed number of remote calls, so that a profiler's counts can be compared between builds.
+pub async fn fixed(callers: usize, calls: usize) -> Result<()> {
+    let (_host, ours) = pair().await?;
+    let (mut tasks, began) = (JoinSet::new(), Instant::now());
+    for child in ours.into_iter().cycle().take(callers) {
+        tasks.spawn(async move {
+            for _ in 0..calls / callers {
+                child.echo(vec![7; SMALL].into()).await;
+            }
+        });
+    }
+    tasks.join_all().await;
+    report("microseconds-a-call", began.elapsed().as_secs_f64() * 1e6 / calls as f64);
+    Ok(())
+}
+
+/// Starts a second process, and the children on it.
+async fn pair() -> Result<(Process, Vec<ChildRef<Echo>>)> {
+    let node = Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?;
+    let hub = open(&node).await?;
+    let host = Process::spawn(&["node", "host", node.listens_at()])?;
+    members(&hub, 2).await?;
+    Ok((host, children(&hub).await?))
+}
+
+async fn children(hub: &Hub) -> Result<Vec<ChildRef<Echo>>> {
+    let mut children = Vec::new();
+    for number in 0..ACTORS {
+        children.push(hub.get_or_start(format!("echo-{number}"), ()).await?);
+    }
+    Ok(children)
+}
+
+/// Runs one round, and returns its rate in thousands of calls a second.
+async fn rate(actors: &[impl Address], callers: usize) -> f64 {
+    let (began, mut tasks) = (Instant::now(), JoinSet::new());
+    for actor in actors.iter().cycle().take(callers).cloned() {
+        tasks.spawn(async move {
+            let mut calls = 0_u32;
+            while !calls.is_multiple_of(16) || began.elapsed() < ROUND {
+                assert_eq!(actor.echo(Bytes::copy_from_slice(&[7; SMALL])).await.len(), SMALL);
+                calls += 1;
+            }
+            calls
+        });
+    }
+    f64::from(tasks.join_all().await.iter().sum::<u32>()) / began.elapsed().as_secs_f64() / 1e3
+}
+
+/// The median time of a small call, in microseconds.
+async fn latency(actor: impl Address) -> f64 {
+    let (mut times, end) = (Vec::new(), Instant::now() + SPAN);
+    while Instant::now() < end {
+        let began = Instant::now();
+        actor.echo(vec![7; SMALL].into()).await;
+        times.push(began.elapsed().as_secs_f64() * 1e6);
+    }
+    median(times)
+}

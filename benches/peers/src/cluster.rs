@@ -1,0 +1,126 @@
+//! Measurements of a cluster: starts, a join, a kill, and the cost at rest.
+
+use std::time::{Duration, Instant};
+
+use process_hub::core::hook::HookEvent;
+use process_hub::prelude::*;
+use process_hub::{HubEvent, NodeHandle};
+use process_hub_tcp::Node;
+
+use crate::echo::Echo;
+use crate::process::{Process, ask, members, now, open};
+use crate::{Result, median, report};
+
+const CHILDREN: usize = 100_000;
+/// The cost at rest is measured for this long, after as long a time to calm down.
+const REST: Duration = Duration::from_secs(5);
+
+struct Cluster {
+    nodes: Vec<Process>,
+    seed: String,
+}
+
+impl Cluster {
+    fn start(size: usize) -> Result<Self> {
+        let mut first = Process::spawn(&["node", "n1"])?;
+        let mut cluster = Self { seed: first.line()?, nodes: vec![first] };
+        (1..size).try_for_each(|_| cluster.add())?;
+        ask(&mut cluster.nodes, &format!("members {size}"))?;
+        Ok(cluster)
+    }
+
+    fn add(&mut self) -> Result<()> {
+        let mut node = Process::spawn(&["node", &format!("n{}", self.nodes.len() + 1), &self.seed])?;
+        node.line()?;
+        self.nodes.push(node);
+        Ok(())
+    }
+
+    /// Starts children through the first node, and returns the seconds until all nodes see all of them.
+    fn start_children(&mut self, count: usize) -> Result<f64> {
+        let (began, placed) = (now(), format!("placed {} {count}", self.nodes.len()));
+        self.nodes[0].send(&format!("start {count}"))?;
+        let answered = self.nodes[0].line()?.parse()?;
+        Ok(ask(&mut self.nodes, &placed)?.into_iter().fold(answered, f64::max) - began)
+    }
+
+    /// The seconds from `began` until all nodes see all children in their final places.
+    fn placed(&mut self, began: f64) -> Result<f64> {
+        let command = format!("placed {} {CHILDREN}", self.nodes.len());
+        Ok(ask(&mut self.nodes, &command)?.into_iter().fold(began, f64::max) - began)
+    }
+}
+
+impl Drop for Cluster {
+    /// Ends all nodes at once, so that none spends time on taking over the children of another.
+    fn drop(&mut self) {
+        self.nodes.iter_mut().for_each(Process::close);
+    }
+}
+
+pub fn starts_join_and_kill() -> Result<()> {
+    let mut cluster = Cluster::start(3)?;
+    let empty = ask(&mut cluster.nodes, "memory")?;
+    report("starts", cluster.start_children(CHILDREN)?);
+    let full = ask(&mut cluster.nodes, "memory")?;
+    report("memory", (full.iter().sum::<f64>() - empty.iter().sum::<f64>()) / 3.0 / CHILDREN as f64);
+
+    let began = now();
+    cluster.add()?;
+    report("join", cluster.placed(began)?);
+
+    let began = now();
+    let mut killed = cluster.nodes.remove(1);
+    killed.kill()?;
+    report("kill", cluster.placed(began)?);
+    Ok(())
+}
+
+pub fn starts_only(count: usize) -> Result<()> {
+    report(&format!("starts-{count}"), Cluster::start(3)?.start_children(count)?);
+    Ok(())
+}
+
+/// The mean share of a core that an idle node uses, in percent.
+pub fn rest(size: usize) -> Result<()> {
+    let mut cluster = Cluster::start(size)?;
+    cluster.start_children(100 * size)?;
+    std::thread::sleep(REST);
+    let (began, before) = (Instant::now(), ask(&mut cluster.nodes, "processor")?);
+    std::thread::sleep(REST);
+    let (span, after) = (began.elapsed(), ask(&mut cluster.nodes, "processor")?);
+    let used = after.iter().sum::<f64>() - before.iter().sum::<f64>();
+    report(&format!("rest-{size}"), 100.0 * used / size as f64 / span.as_secs_f64());
+    Ok(())
+}
+
+/// The median time from a start on one idle node until another finds the child. The three nodes share this process.
+pub async fn visible() -> Result<()> {
+    let (mut nodes, mut hubs): (Vec<NodeHandle>, Vec<Hub>) = (Vec::new(), Vec::new());
+    for n in 1..=3 {
+        let seed = nodes.first().map(|node| node.listens_at().to_string());
+        let node = Node::builder(format!("n{n}")).listen("127.0.0.1:0").join(seed).start().await?;
+        hubs.push(open(&node).await?);
+        nodes.push(node);
+    }
+    for hub in &hubs {
+        members(hub, 3).await?;
+    }
+    let mut times = Vec::new();
+    for n in 0..300 {
+        let (id, mut events): (ChildId, _) = (format!("c{n}").parse()?, hubs[2].events());
+        let began = Instant::now();
+        hubs[0].start_children([ChildSpec::of::<Echo>(id.clone(), ())?]).initiate().await?;
+        while let Some(event) = events.next().await {
+            if matches!(event, HubEvent::Hook(HookEvent::ChildRegistered { id: of, .. }) if of == id) {
+                break;
+            }
+        }
+        times.push(began.elapsed().as_secs_f64() * 1e6);
+        hubs[2].get_pid(&id).ok_or("the child was not visible at its event")?;
+        // Let the cluster become idle, because changes in quick succession are sent as one batch.
+        tokio::time::sleep(Duration::from_millis(5)).await;
+    }
+    report("visible", median(times));
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! A node in a process of its own, which a measurement controls with one line on standard input for each command.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use process_hub::NodeHandle;
+use process_hub::prelude::*;
+use process_hub_tcp::Node;
+
+use crate::Result;
+use crate::echo::Echo;
+
+/// Children are started in requests of this size, one after another.
+const BATCH: usize = 100;
+/// A placement counts as final once it has not changed for this long.
+const QUIET: Duration = Duration::from_millis(700);
+const POLL: Duration = Duration::from_millis(2);
+const LIMIT: Duration = Duration::from_secs(300);
+
+/// Another process of this program. It ends when its standard input closes, which lets a profiler write its results.
+pub struct Process {
+    child: Child,
+    answers: BufReader<ChildStdout>,
+}
+
+impl Process {
+    pub fn spawn(measurement: &[&str]) -> Result<Self> {
+        let mut command = Command::new(std::env::current_exe()?);
+        let mut child =
+            command.arg("measure").args(measurement).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
+        let answers = BufReader::new(child.stdout.take().ok_or("no pipe")?);
+        Ok(Self { child, answers })
+    }
+
+    pub fn close(&mut self) {
+        self.child.stdin = None;
+    }
+
+    pub fn kill(&mut self) -> Result<()> {
+        Ok(self.child.kill()?)
+    }
+
+    pub fn send(&mut self, command: &str) -> Result<()> {
+        Ok(writeln!(self.child.stdin.as_ref().ok_or("no pipe")?, "{command}")?)
+    }
+
+    /// The next line of output. The first one is the address at which the process listens.
+    pub fn line(&mut self) -> Result<String> {
+        let mut line = String::new();
+        if self.answers.read_line(&mut line)? == 0 {
+            return Err("a process of the benchmark has ended early".into());
+        }
+        Ok(line.trim().to_owned())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        // This closes the standard input first.
+        let _ = self.child.wait();
+    }
+}
+
+/// Sends a command to all processes, and returns their answers.
+pub fn ask(processes: &mut [Process], command: &str) -> Result<Vec<f64>> {
+    processes.iter_mut().try_for_each(|process| process.send(command))?;
+    processes.iter_mut().map(|process| Ok(process.line()?.parse()?)).collect()
+}
+
+/// Seconds on a clock that all processes share.
+pub fn now() -> f64 {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+pub async fn open(node: &NodeHandle) -> Result<Hub> {
+    Ok(node.hub(HubConfig::new("bench".parse()?)).child::<Echo>().start().await?)
+}
+
+/// Runs a node, and answers each command with a number until standard input ends.
+pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
+    let node = Node::builder(name).listen("127.0.0.1:0").join(join.iter().copied()).start().await?;
+    println!("{}", node.listens_at());
+    let hub = open(&node).await?;
+    for line in std::io::stdin().lines() {
+        let answer = match line?.split(' ').collect::<Vec<_>>()[..] {
+            ["members", count] => members(&hub, count.parse()?).await?,
+            ["start", count] => tokio::spawn(start(hub.clone(), count.parse()?)).await??,
+            ["placed", nodes, children] => placed(&hub, nodes.parse()?, children.parse()?)?,
+            ["memory"] => memory_stats::memory_stats().ok_or("no memory figures")?.physical_mem as f64,
+            ["processor"] => cpu_time::ProcessTime::now().as_duration().as_secs_f64(),
+            ref other => return Err(format!("unknown command {other:?}").into()),
+        };
+        println!("{answer}");
+    }
+    // Returning would first drop every child.
+    std::process::exit(0)
+}
+
+/// Waits until the node is ready in a view of `count` members.
+pub async fn members(hub: &Hub, count: usize) -> Result<f64> {
+    let began = Instant::now();
+    while hub.members().len() != count || hub.readiness().is_err() {
+        if began.elapsed() > LIMIT {
+            return Err(format!("{} of {count} members after {LIMIT:?}", hub.members().len()).into());
+        }
+        tokio::time::sleep(POLL * 25).await;
+    }
+    Ok(now())
+}
+
+async fn start(hub: Hub, count: usize) -> Result<f64> {
+    for first in (0..count).step_by(BATCH) {
+        let specs = (first..count.min(first + BATCH)).map(|n| Ok(ChildSpec::of::<Echo>(format!("c{n}"), ())?));
+        let result = hub.start_children(specs.collect::<Result<Vec<_>>>()?).timeout(LIMIT).await?;
+        if !result.errors.is_empty() {
+            return Err(format!("starts have failed: {:?}", result.errors).into());
+        }
+    }
+    Ok(now())
+}
+
+/// Waits until all children run on `nodes` nodes and no longer move. Returns the time of the last change.
+fn placed(hub: &Hub, nodes: usize, children: usize) -> Result<f64> {
+    let (began, mut counts, mut changed) = (Instant::now(), hub.copies_by_node(), now());
+    while counts.len() != nodes || counts.values().sum::<usize>() != children || now() < changed + QUIET.as_secs_f64() {
+        if began.elapsed() > LIMIT {
+            return Err(format!("after {LIMIT:?} the placement is {counts:?}").into());
+        }
+        std::thread::sleep(POLL);
+        let latest = hub.copies_by_node();
+        if latest != counts {
+            (counts, changed) = (latest, now());
+        }
+    }
+    Ok(changed)
+}

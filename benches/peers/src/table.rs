@@ -1,0 +1,97 @@
+//! Pairs each figure with the one that it is compared with, and prints the ratios as a Markdown table.
+
+use crate::median;
+use crate::turns::{Figures, Side};
+
+/// The figure that a row is compared with.
+#[derive(Clone, Copy)]
+enum Beside {
+    /// The same figure of the earlier commit.
+    Before,
+    /// Another figure of this build: its name and its label.
+    Figure(&'static str, &'static str),
+}
+
+/// The units in which more is better. In all others, less is.
+const RATES: [&str; 2] = ["k/s", "/s"];
+
+/// Each row's label, figure, unit and comparison.
+const ROWS: &[(&str, &str, &str, Beside)] = &[
+    ("start 100,000 children", "starts", "s", Beside::Before),
+    ("start a million", "starts-1000000", "s", Beside::Figure("starts-100000", "100,000")),
+    ("a fourth node joins", "join", "s", Beside::Before),
+    ("one of four is killed", "kill", "s", Beside::Before),
+    ("memory a child, on each node", "memory", "bytes", Beside::Before),
+    ("a start is visible on another node", "visible", "µs", Beside::Before),
+    ("local calls, one caller", "local-1", "k/s", Beside::Before),
+    ("local calls, one caller", "local-1", "k/s", Beside::Figure("kameo-1", "kameo")),
+    ("local calls, one caller", "local-1", "k/s", Beside::Figure("ractor-1", "ractor")),
+    ("local calls, 64 callers", "local-64", "k/s", Beside::Before),
+    ("local calls, 64 callers", "local-64", "k/s", Beside::Figure("kameo-64", "kameo")),
+    ("local calls, 64 callers", "local-64", "k/s", Beside::Figure("ractor-64", "ractor")),
+    ("a remote call, one caller", "remote-1", "µs", Beside::Before),
+    ("a remote call, one caller", "remote-1", "µs", Beside::Figure("floor", "bare tokio")),
+    ("remote calls, 64 callers", "remote-64", "k/s", Beside::Before),
+    ("a remote call beside large ones", "beside-large", "µs", Beside::Before),
+    ("those large calls", "large", "/s", Beside::Before),
+    ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Before),
+    ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Figure("rest-4", "4 nodes")),
+    ("a core, at rest among 100 nodes", "rest-100", "%", Beside::Figure("rest-40", "40 nodes")),
+];
+
+pub struct Row {
+    pub label: &'static str,
+    unit: &'static str,
+    value: f64,
+    pub comparison: Option<Comparison>,
+}
+
+pub struct Comparison {
+    pub label: String,
+    value: f64,
+    /// The lowest, the median and the highest ratio of a turn.
+    pub ratios: [f64; 3],
+    /// Whether it compares with a peer, a floor or a commit, and not with another size.
+    pub is_peer: bool,
+}
+
+impl Row {
+    pub fn is_rate(&self) -> bool {
+        RATES.contains(&self.unit)
+    }
+}
+
+/// The rows whose figures were measured. `before` names the earlier commit.
+pub fn rows(figures: &Figures, before: &str) -> Vec<Row> {
+    let of = |side, name: &str| figures.get(&(side, name.to_owned()));
+    let row = |&(label, name, unit, beside): &(_, &str, _, Beside)| {
+        let ours = of(Side::Now, name)?;
+        let (other, theirs) = match beside {
+            Beside::Before => (before, of(Side::Before, name)),
+            Beside::Figure(name, label) => (label, of(Side::Now, name)),
+        };
+        let comparison = theirs.map(|theirs| {
+            let ratios = || ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs);
+            let ratios = [ratios().fold(f64::MAX, f64::min), median(ratios()), ratios().fold(0.0, f64::max)];
+            let is_peer =
+                !matches!(beside, Beside::Figure(of, _) if of.starts_with("starts") || of.starts_with("rest"));
+            Comparison { label: other.to_owned(), value: median(theirs.iter().copied()), ratios, is_peer }
+        });
+        Some(Row { label, unit, value: median(ours.iter().copied()), comparison })
+    };
+    ROWS.iter().filter_map(row).collect()
+}
+
+pub fn print(rows: &[Row]) {
+    println!("| what | figure | beside | ratio | spread |\n|---|---|---|---|---|");
+    for Row { label, unit, value, comparison } in rows {
+        let beside = comparison.as_ref().map_or("| |".to_owned(), |Comparison { label, value, ratios, .. }| {
+            format!("{label}: {} {unit} | {:.2} | {:.2} to {:.2}", rounded(*value), ratios[1], ratios[0], ratios[2])
+        });
+        println!("| {label} | {} {unit} | {beside} |", rounded(*value));
+    }
+}
+
+fn rounded(value: f64) -> String {
+    format!("{value:.*}", if value < 10.0 { 2 } else { 0 })
+}

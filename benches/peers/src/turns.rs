@@ -1,0 +1,85 @@
+//! Runs the chosen benchmarks in turns, so that a busy machine slows all sides alike, and collects their figures.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use crate::{Result, plot, table};
+
+/// The build that a figure comes from.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Side {
+    Now,
+    Before,
+}
+
+/// The values of each figure, one for each turn.
+pub type Figures = BTreeMap<(Side, String), Vec<f64>>;
+
+const BOTH: &[Side] = &[Side::Now, Side::Before];
+const NOW: &[Side] = &[Side::Now];
+
+/// Each benchmark's name, one of its measurements, and the builds that run it.
+const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
+    ("starts", "starts", BOTH),
+    ("million", "starts 100000", NOW),
+    ("million", "starts 1000000", NOW),
+    ("visible", "visible", BOTH),
+    ("local", "local", BOTH),
+    ("remote", "floor", NOW),
+    ("remote", "remote", BOTH),
+    ("rest", "rest 4", NOW),
+    ("rest", "rest 40", BOTH),
+    ("hundred", "rest 100", NOW),
+];
+
+pub fn run(mut options: &[&str]) -> Result<()> {
+    let (mut before, mut pairs, mut picture, mut chosen) = (None, 5, None, Vec::new());
+    loop {
+        options = match options {
+            [] => break,
+            ["--before", commit, program, rest @ ..] => (before = Some((*commit, Path::new(*program))), rest).1,
+            ["--pairs", count, rest @ ..] => (pairs = count.parse().map_err(|_| usage())?, rest).1,
+            ["--plot", file, rest @ ..] => (picture = Some(*file), rest).1,
+            [name, rest @ ..] if MEASUREMENTS.iter().any(|(known, ..)| known == name) => (chosen.push(*name), rest).1,
+            _ => return Err(usage().into()),
+        };
+    }
+    // Forming a cluster of a hundred takes minutes on a small machine.
+    let is_chosen = |name: &str| if chosen.is_empty() { name != "hundred" } else { chosen.contains(&name) };
+    let (now, mut figures) = (std::env::current_exe()?, Figures::new());
+    for turn in 0..pairs {
+        for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| is_chosen(name)) {
+            // Alternate the order, so that neither build always runs on a machine that the other has warmed.
+            for side in sides.iter().cycle().skip(turn).take(sides.len()) {
+                let program = if *side == Side::Now { Some(&*now) } else { before.map(|(_, program)| program) };
+                for (name, value) in program.map_or(Ok(Vec::new()), |program| measure(program, measurement))? {
+                    figures.entry((*side, name)).or_default().push(value);
+                }
+            }
+        }
+        eprintln!("turn {} of {pairs} is done", turn + 1);
+    }
+    let rows = table::rows(&figures, before.map_or("", |(commit, _)| commit));
+    table::print(&rows);
+    picture.map_or(Ok(()), |file| plot::draw(&rows, file))
+}
+
+fn measure(program: &Path, measurement: &str) -> Result<Vec<(String, f64)>> {
+    let output = Command::new(program).arg("measure").args(measurement.split(' ')).stderr(Stdio::inherit()).output()?;
+    if !output.status.success() {
+        return Err(format!("`{} measure {measurement}` has failed", program.display()).into());
+    }
+    let figure =
+        |line: &str| line.split_once(' ').and_then(|(name, value)| Some((name.to_owned(), value.parse().ok()?)));
+    Ok(String::from_utf8(output.stdout)?.lines().filter_map(figure).collect())
+}
+
+fn usage() -> String {
+    let mut names: Vec<&str> = MEASUREMENTS.iter().map(|(name, ..)| *name).collect();
+    names.dedup();
+    format!(
+        "usage: benches/run [--before COMMIT] [--pairs N] [--plot FILE] [BENCHMARK...]\nbenchmarks: {}",
+        names.join(" ")
+    )
+}
