@@ -36,7 +36,8 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
 }
 
 fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
-    // A request for `/v1/ready` would make the node assume a load balancer, and delay its leave.
+    // Read the readiness here, so that `doctor` need not request `/v1/ready`. That would make the node assume a load
+    // balancer, and delay its leave.
     let not_ready = hub.readiness().err().map(|why| NotReadyRow {
         code: why.code().to_owned(),
         message: why.to_string(),

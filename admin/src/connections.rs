@@ -158,7 +158,7 @@ mod tests {
 
     const ASKS: &str = "GET /hi HTTP/1.1\r\nhost: here\r\n\r\n";
 
-    /// Serves `router`, `/hi` and `/v1/health` with one place.
+    /// Serves `router`, `/hi` and `/v1/health`, with a limit of one place (see the module `places`).
     async fn serving(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();

@@ -18,9 +18,10 @@ use tokio::time::{sleep, timeout};
 
 /// How every answer begins.
 const BEGINNING: &[u8] = b"HTTP/1.";
-/// How long a request runs on after its client's input has ended, so that a client need not wait for a quick one.
+/// How long a request keeps running after its client's input has ended. Quick requests therefore finish even if the
+/// client does not wait for the answer.
 const GRACE: Duration = Duration::from_secs(1);
-/// How often to look for the end of input behind unread bytes.
+/// How often to check whether the client has closed its side, while unread input is pending.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
 
 /// The client of one connection.
@@ -72,7 +73,7 @@ impl Client {
             sleep(LOOK_EVERY).await;
         }
         self.input_ended.notify_one();
-        // Try more than once: the client may leave later, and a TCP proxy needs a write to learn that it has.
+        // Try more than once: the client may leave later, and a TCP proxy notices that it has left only on a write.
         for round in 0..BEGINNING.len() {
             if timeout(GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
                 return;

@@ -67,7 +67,7 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
         _ => (StatusCode::INTERNAL_SERVER_ERROR, "failed"),
     };
-    // These texts end with a parser's or a child's own words, not with a remedy.
+    // `Invalid` and `Failed` errors end with text from a parser or a child, not with a hint, so add one.
     let answer = match error.kind() {
         ErrorKind::Invalid => ApiError::new(status, code, &error, "see the kind's manual for what it takes"),
         ErrorKind::Failed => ApiError::new(status, code, &error, "see the log of the child's node"),

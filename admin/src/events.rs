@@ -25,7 +25,7 @@ use crate::{MAX_CONNECTIONS, encode, stopped};
 /// The maximum number of open event streams. Each holds a connection, and probes and commands need the rest.
 const STREAMS: usize = MAX_CONNECTIONS / 4;
 
-/// How long a new stream waits for room, since it takes a moment to notice that a client has gone.
+/// How long a new stream waits when `STREAMS` are open, since it takes a moment to notice that a client has gone.
 const WAIT_FOR_ROOM: Duration = Duration::from_millis(500);
 
 /// State shared by all event streams of one admin API.

@@ -24,7 +24,7 @@ pub(crate) struct Guard {
     /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
-    /// Only the loopback address protects the API, so a proxy on this machine would open it to everyone.
+    /// Whether only the loopback address protects the API. A proxy on this machine would then open it to everyone.
     is_local_only: bool,
     /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
     source: Option<(TokenSource, usize)>,
@@ -112,7 +112,8 @@ impl Guard {
 /// The part of a request that shows that it came through a proxy. Not every proxy leaves one.
 fn sign_of_a_proxy(request: &Request) -> Option<&str> {
     let is_added = |name: &&str| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(name);
-    // By default nginx adds no header, but sends this pair. Clients of HTTP/1.0 have no need to ask for a close.
+    // By default nginx adds no header, but sends HTTP/1.0 with `connection: close`. Other HTTP/1.0 clients do not need
+    // that header, since closing is their default.
     let closes = request.headers().get(CONNECTION).is_some_and(|value| value == "close");
     let is_nginx = request.version() == Version::HTTP_10 && closes;
     let added = request.headers().keys().map(|name| name.as_str()).find(is_added);

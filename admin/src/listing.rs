@@ -29,7 +29,7 @@ pub(crate) struct Search {
     search: String,
     node: Option<String>,
     running: Option<bool>,
-    /// Only the shards of durable kinds, or none of them.
+    /// If true, lists only the shards of durable kinds. If false, excludes them.
     shards: Option<bool>,
     /// Lists the children of this durable kind, from the store.
     durable: Option<String>,
@@ -40,7 +40,7 @@ pub(crate) struct Listing {
     children: Vec<Brief>,
     /// The `after` of the next page.
     next: Option<ChildId>,
-    /// How many matches come before this page, and how many there are. A store counts neither.
+    /// The number of matches before this page. `total` counts all matches. Both are `None` in a listing from the store.
     before: Option<usize>,
     total: Option<usize>,
 }
@@ -48,7 +48,7 @@ pub(crate) struct Listing {
 #[derive(Serialize)]
 struct Brief {
     id: ChildId,
-    /// `None` while a stopped child ends.
+    /// `None` if the child was stopped and is still shutting down.
     kind: Option<String>,
     /// For a durable child, the copies of its shard.
     copies: Vec<BriefCopy>,

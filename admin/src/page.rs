@@ -50,7 +50,7 @@ pub(crate) fn routes() -> Router<NodeHandle> {
     })
 }
 
-/// Leads from the root of a dedicated listener to the page.
+/// Redirects from the root of a dedicated listener to the page.
 pub(crate) fn from_root() -> MethodRouter<NodeHandle> {
     get(async || Redirect::temporary("v1/page/"))
 }

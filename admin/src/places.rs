@@ -1,8 +1,9 @@
 //! Limits the number of connections, in such a way that a probe always gets through.
 //!
-//! A new connection has a seat in the *lobby*. There it can have one probe, file of the live page or refusal answered,
-//! and is then closed. It moves to one of the *places* with its first other request that passes the guard. If the lobby
-//! is full, a connection that has made no such request gives way to the new one.
+//! There are two pools of connection slots: the seats of the *lobby*, and the *places*. A new connection takes a seat.
+//! There it can get one response (to a probe, with a file of the live page, or a refusal), and is then closed. Any
+//! other request that passes the guard moves the connection to a place. If the lobby is full, a connection that has
+//! made no such request is closed to make room for the new one.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -26,24 +27,24 @@ use crate::{page, probe};
 /// The number of connections whose requests [`Admin::serve`](crate::Admin::serve) handles at a time, apart from probes.
 /// Further clients on this machine wait.
 pub const MAX_CONNECTIONS: usize = 256;
-/// The number of connections that may be open beside those.
+/// The number of connections that may be open in addition to `MAX_CONNECTIONS`: new ones, probes and waiting ones.
 pub const LOBBY: usize = 256;
 /// The maximum number of places for one client network (see `Peer::network`). Loopback is exempt.
 const MAX_PER_NETWORK: usize = 32;
-/// How long a new connection has for its request, even if others wait for a seat.
+/// How long a new connection has to send its request before it may be closed to free its seat.
 const GRACE: Duration = Duration::from_millis(250);
 
 /// The connections that have no place.
 pub(crate) struct Lobby {
     seats: Arc<Semaphore>,
-    /// Those that may have to give way, the oldest first.
+    /// The connections that have not asked for a place and may be closed to free a seat, the oldest first.
     strangers: Vec<Weak<Visitor>>,
     places: Arc<Places>,
 }
 
 struct Places {
     free: Arc<Semaphore>,
-    /// Limits the connections that wait for a place. They do not give way, so they must leave some seats to probes.
+    /// Limits the connections that wait for a place. They keep their seats, so the limit must leave some for probes.
     queue: Semaphore,
     remote: Mutex<RemoteClients>,
 }
@@ -89,7 +90,8 @@ impl Lobby {
         visitor
     }
 
-    /// Closes the oldest connection of the network that has the most. A network with very many gets no grace.
+    /// Closes the oldest connection of the network with the most `strangers`. Connections younger than `GRACE` are
+    /// spared, unless their network is remote and has more than `MAX_PER_NETWORK` of them.
     fn dismiss_one(&self) {
         let strangers = Vec::from_iter(self.strangers.iter().filter_map(Weak::upgrade).filter(|it| it.is_stranger()));
         let mut crowds = HashMap::<_, usize>::new();
@@ -113,7 +115,7 @@ impl Visitor {
         matches!(*locked(&self.standing), Standing::Placed { .. })
     }
 
-    /// Completes when the connection must give way.
+    /// Completes when the connection must close to free its seat.
     pub(crate) async fn dismissed(&self) {
         self.dismissed.notified().await;
     }
@@ -141,8 +143,8 @@ impl Visitor {
     }
 }
 
-/// Middleware, behind the guard, that lets a request wait until its connection has a place. Requests that need no token
-/// get none, or strangers could take all.
+/// Middleware, behind the guard, that makes a request wait until its connection has a place. Requests that need no
+/// token get no place, because unauthenticated clients could otherwise take all places.
 pub(crate) async fn take_place(
     Extension(visitor): Extension<Arc<Visitor>>,
     request: Request,
@@ -165,7 +167,7 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
 struct RemoteClients {
     /// One reference count per network. Each connection holds a clone of its network's `Arc`.
     from: HashMap<IpAddr, Arc<()>>,
-    /// The limit on all of them together. It leaves room for an operator on this machine.
+    /// The limit on the places of all remote clients together. It leaves room for an operator on this machine.
     most: usize,
 }
 

@@ -49,7 +49,8 @@ async fn of_durable(
     streams.serve(client, as_json(subscription)).await
 }
 
-/// A stream begins with a gap, because a browser reconnects by itself and would not learn what it has missed.
+/// Converts a subscription to JSON. The stream begins with a gap, because a browser reconnects by itself and would
+/// otherwise not learn that it has missed events.
 fn as_json(subscription: Subscription<Value>) -> impl Stream<Item = Value> {
     stream::iter([Update::Gap]).chain(subscription).map(|update| match update {
         Update::Event(number, event) => json!({"number": number, "event": *event}),

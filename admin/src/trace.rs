@@ -8,7 +8,7 @@ use process_hub::layer::set_remote_parent;
 use process_hub_core::driver::TraceContext;
 use tracing::Instrument;
 
-/// Middleware that runs a request in a span under the one that its header `traceparent` names.
+/// Middleware that runs a request in a span whose parent is the span named by the `traceparent` header.
 pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
     let Some(traceparent) = context(request.headers()) else { return next.run(request).await };
     let span = tracing::info_span!("admin_call", %traceparent);
@@ -16,7 +16,7 @@ pub(crate) async fn continue_trace(request: Request, next: Next) -> Response {
     next.run(request).instrument(span).await
 }
 
-/// `None` unless there is exactly one `traceparent`, and it is valid. The W3C asks to ignore any other.
+/// The request's trace context. `None` unless there is exactly one `traceparent` and it is valid, as the W3C requires.
 fn context(headers: &HeaderMap) -> Option<TraceContext> {
     let mut parents = headers.get_all("traceparent").iter();
     let parent = parents.next().filter(|_| parents.next().is_none())?.to_str().ok()?;

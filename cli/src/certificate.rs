@@ -73,7 +73,8 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
 }
 
 /// The text of the file of trusted authorities at `path`, with `signer` added if it is missing. No authority is ever
-/// dropped, since other nodes may still have certificates from it. The flag is true if `signer` is new beside others.
+/// dropped, since other nodes may still have certificates from it. The flag is true if `signer` was added to a file
+/// that already had other authorities.
 fn with_authority(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
         CertificateDer::pem_slice_iter(text.as_bytes()).collect()

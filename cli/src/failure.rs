@@ -25,9 +25,9 @@ pub(crate) struct Failure {
     hint: Option<String>,
     /// The id of the child that the node's error refers to, if any.
     pub(crate) child: Option<String>,
-    /// For a call that the node has failed: whether the child may have handled the message.
+    /// For a call that the node answered with an error: whether the child may have handled the message.
     handled: Option<bool>,
-    /// The text is a node's, so a line break in it comes from its input.
+    /// Whether the text came from a node. Any line break in it is then quoted input, and must not start a new line.
     is_answer: bool,
 }
 

@@ -6,7 +6,7 @@ use std::path::Path;
 
 pub(crate) use process_hub_admin::shared::text::{decode, shortened};
 
-/// The largest input, in bytes. It is below a power of two, at which the buffer would double once more.
+/// The largest input, in bytes. It is just below a power of two, so that the read buffer does not double once more.
 const LARGEST: u64 = 1_000 << 20;
 
 /// Reads a file as text, or standard input if the path is `-`.

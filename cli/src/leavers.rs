@@ -1,7 +1,9 @@
-//! `--forget-leavers`: takes the names of nodes that have left in order out of a majority that has grown again.
+//! `--forget-leavers`: removes nodes that have left gracefully from a majority quorum, once the cluster has grown
+//! again.
 //!
-//! A hub drops a leaver's name only at the leave, and only while the cluster is larger than its configured size. If a
-//! scale-down meets a restart, the restarting node may use that up, and a node that never returns would keep counting.
+//! A hub drops a leaving node's name only at the moment of the leave, and only while the cluster is larger than its
+//! configured size. If a restart overlaps a scale-down, the hub may drop the restarting node's name instead. The node
+//! that never returns would then keep counting for the quorum.
 
 use std::time::Duration;
 
@@ -10,7 +12,8 @@ use process_hub_core::MemberState;
 use process_hub_core::config::Partition;
 use process_hub_core::id::NodeId;
 
-/// A name is forgotten after two equal looks this far apart, so that the removals that have begun can finish first.
+/// The interval between checks. A name is forgotten only after two checks with the same result, so that removals in
+/// progress can finish first.
 const EVERY: Duration = Duration::from_secs(2);
 
 /// Forgets the surplus leavers of a hub, one at a time, until the node ends.
@@ -30,7 +33,7 @@ pub(crate) async fn forget(node: NodeHandle, hub: Hub) {
                 Ok(()) => {
                     tracing::info!(hub = %hub.id(), node = %name, "forgot a node that has left: it no longer counts")
                 }
-                // The node has returned, or this one has begun to leave.
+                // The leaver has returned, or the local node has begun to leave.
                 Err(error) => tracing::debug!(hub = %hub.id(), node = %name, %error, "a leaver was not forgotten"),
             }
         }
@@ -38,7 +41,8 @@ pub(crate) async fn forget(node: NodeHandle, hub: Hub) {
     }
 }
 
-/// The N of the hub's `majority:N`, which may differ from this node's wish. `None` if the cluster cannot grow.
+/// The N of the hub's effective `majority:N`, which may differ from this node's flags. `None` if the cluster cannot
+/// grow.
 fn configured_size(hub: &Hub) -> Option<usize> {
     let (settings, mut config) = (hub.operator().settings(), hub.config().clone());
     let (name, value) = settings.effective.iter().find(|(name, _)| name == "partition")?;

@@ -28,7 +28,7 @@ pub(crate) async fn until_left(
         leave = leave.probes(probes);
     }
     if args.until_stdin_closes {
-        // The parent process is gone then, and cannot ask a second time.
+        // Force the leave: once standard input closes, the parent process is gone and cannot send a second signal.
         leave = leave.forced_by(stdin_closed());
     }
     leave.await.map_err(|error| {

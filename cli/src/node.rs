@@ -49,7 +49,8 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::of(args) })?;
     let outcome = runtime.block_on(live(args, store.as_ref(), children));
-    // A read of standard input cannot be cancelled, so wait only if a store must close when its tasks are gone.
+    // Wait for the tasks only if there is a store, which closes when they are gone. Otherwise do not wait, because a
+    // read of standard input cannot be cancelled.
     runtime.shutdown_timeout(if store.is_some() { CLOSE_LIMIT } else { Duration::ZERO });
     outcome
 }
@@ -203,7 +204,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
     };
     if let Some(limit) = limit
         && tokio::time::timeout(limit, find).await.is_err()
-        // The limit does not apply to a node that may not found a cluster.
+        // A node that is not allowed to found a cluster keeps waiting here, beyond the limit.
         && hub.joined().await.is_ok()
         && hub.members().len() <= 1
     {

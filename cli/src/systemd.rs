@@ -41,7 +41,7 @@ pub(crate) async fn follow(node: NodeHandle, is_ready: bool) {
     let mut shown = if is_ready { Ok(()) } else { Err(NotReady::Locked) };
     while std::env::var_os(SOCKET).is_some() && node.is_alive() {
         let now = node.readiness();
-        // A leave is announced where it is decided.
+        // Skip `Leaving`: the code that decides on the leave notifies systemd itself.
         if now != shown && now != Err(NotReady::Leaving) {
             notify(Word::Status(&now.map_or_else(|why| format!("not ready: {why}"), |()| "ready".to_owned())));
             shown = now;

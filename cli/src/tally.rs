@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Tally {
-    /// It saturates at the bounds of an `i64`.
+    /// The current sum. It saturates at the bounds of an `i64`.
     value: i64,
     /// The amounts that alarms will add, by their names.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
@@ -23,7 +23,7 @@ pub(crate) enum Change {
     Add(i64),
     /// `{"later":{"add":3,"after_ms":5000}}`
     Later { add: i64, after_ms: u64 },
-    /// `{"get":null}`, as for a counter. The same as a query costs no write.
+    /// `{"get":null}`, as for a counter. Sent as a query instead, the same message costs no write.
     Get,
 }
 

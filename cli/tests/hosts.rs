@@ -127,7 +127,7 @@ fn outages_lose_no_state() {
     });
 }
 
-/// A restarted node once waited nine seconds for leases that its disk now names.
+/// A restarted node reads its earlier leases from disk, so it need not wait nine seconds for unknown ones to expire.
 #[test]
 fn roll_with_disks_waits_for_no_lease() {
     Hosts::run(|mut hosts| {

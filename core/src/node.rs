@@ -58,7 +58,7 @@ pub struct Node {
     hubs: BTreeMap<HubId, Hub>,
     /// The highest other boot that a peer has known for this node's name.
     earlier_boot: Option<Boot>,
-    /// The latest boots of this process. A peer that knows one of them knows of no other incarnation.
+    /// The latest boots of this process. A peer that reports one of them is not reporting another incarnation.
     own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
     disk: Option<(HubId, Disk)>,
@@ -71,9 +71,10 @@ pub struct Node {
     /// The search for the cluster. It is over once the node has joined or founded a hub.
     search: Option<Search>,
     leaving: Option<Leaving>,
-    /// The leaves that wait for their turn.
+    /// The requests to leave that wait for their turn.
     attempts: Vec<Attempt>,
-    /// The digest of the hubs' names when membership last dropped the forgotten ones; `None` if it has changed since.
+    /// The digest of the node names in the hubs when forgotten members were last hidden; `None` if membership has
+    /// changed since.
     forgotten: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: BTreeMap<HubId, Leaving>,
@@ -439,8 +440,8 @@ impl Node {
         [self.membership.next_timeout(), hubs, leaving, closing, attempts, search].into_iter().flatten().min()
     }
 
-    /// A shortcut for drivers. If the last step has only passed a call or its reply on, this is the time at which calls
-    /// next need a tick. No other timeout has then come nearer, and no hub's view, readiness or lease has changed.
+    /// A shortcut for drivers. If the last step only forwarded a call or its reply, returns the time at which calls
+    /// next need a tick. Such a step moves no other timeout earlier, and changes no hub's view, readiness or lease.
     #[must_use]
     pub fn call_timeout(&self) -> Option<Time> {
         let earliest = || self.hubs.values().filter_map(Hub::next_call_timeout).min().unwrap_or(Time(u64::MAX));

@@ -28,7 +28,7 @@ pub struct OverdueStop {
 /// The stops that the driver may not have answered yet. They never affect the protocol.
 #[derive(Debug, Default)]
 pub(crate) struct Stops {
-    /// Oldest first, each with the time at which it is overdue.
+    /// The stops to check, oldest first, each with the time at which it becomes overdue.
     recent: VecDeque<(Time, HubId, u64)>,
     overdue: Vec<OverdueStop>,
 }

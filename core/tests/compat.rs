@@ -138,7 +138,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
     for input in inputs {
         let (step, used) = RecordedStep::decode(rest).unwrap();
         assert_eq!((step.now, &step.input, step.effects), (Time::from_millis(5), &input, 9));
-        // An old reader gets an envelope, which the node opens.
+        // The frozen interface decodes the input as an envelope, which converts back to the original input.
         assert_eq!(driver::Input::from(Entry::decode(rest).unwrap().0.input), input);
         rest = &rest[used..];
     }

@@ -1,4 +1,4 @@
-//! Durable children beside plain code on the same PostgreSQL, and at scale.
+//! Benchmarks durable children against plain code on the same PostgreSQL server, and at scale.
 //!
 //!     .ci/servers cargo bench -p process-hub-durable --features postgres -- [calls] [alarms] [scale]
 
@@ -126,7 +126,7 @@ impl Cluster {
         join_all(self.0.iter().map(|(node, _)| node.shutdown())).await;
     }
 
-    /// A handle through any of the nodes.
+    /// A handle to a document, through a node that is chosen by the document's id.
     fn document(&self, id: u64) -> DurableRef<Document> {
         self.0[scatter(!id, self.0.len() as u64) as usize].1.durable_ref(id.to_string()).unwrap()
     }
@@ -150,7 +150,7 @@ async fn plain_read(pool: &Pool, id: u64) {
     assert_eq!(client.query_one(&select, &[&id.to_string()]).await.unwrap().get::<_, &[u8]>(0).len(), STATE);
 }
 
-/// Runs operation 0, 1, and so on with this many callers, until `more` ends it. Returns the sorted latencies.
+/// Runs operations 0, 1, and so on with this many callers, while `more` returns true. Returns the sorted latencies.
 async fn run<F: Future<Output = ()> + Send>(
     callers: u64,
     more: impl Fn(u64) -> bool + Send + Sync + 'static,
@@ -181,7 +181,7 @@ async fn rate<F: Future<Output = ()> + Send>(operation: impl Fn(u64) -> F + Send
     run(CALLERS, move |_| began.elapsed() < ROUND, operation).await.len() as f64 / began.elapsed().as_secs_f64()
 }
 
-/// The median in microseconds, with one caller.
+/// The median latency in microseconds, with one caller.
 async fn latency<F: Future<Output = ()> + Send>(
     count: u64,
     operation: impl Fn(u64) -> F + Send + Sync + 'static,
@@ -242,7 +242,7 @@ async fn calls() {
             latencies.push((latency(500, edit()).await, latency(500, plain()).await));
         }
         Arc::into_inner(cluster).unwrap().stop().await;
-        // On new nodes all children sleep.
+        // The nodes are new, so all children are asleep and each query has to wake one.
         let cluster = Arc::new(Cluster::start(&url, nodes).await);
         for first in (0..CHILDREN).step_by(2_000) {
             let wake =
@@ -293,7 +293,7 @@ async fn scale() {
         let cluster = Cluster::start(&url, 1).await;
         cluster.document(0).call(Change::Edit(16)).await.unwrap();
         cluster.stop().await;
-        // Copies of one real record. Their shard matters only to scans, and none of them is due.
+        // Fill the table with copies of one real record. Their shard matters only to scans, and none of them is due.
         let copy = format!(
             "INSERT INTO process_hub_children SELECT space, n, shard, version, due, deleted, body
              FROM process_hub_children, generate_series(1, {children} - 1) n WHERE id = '0'; CHECKPOINT"
@@ -342,7 +342,7 @@ async fn scale() {
 async fn main() {
     let named: Vec<_> = std::env::args().skip(1).filter(|arg| !arg.starts_with('-')).collect();
     let is_wanted = |name: &str| named.is_empty() || named.iter().any(|wanted| wanted == name);
-    // First, because it measures the memory of the process.
+    // This benchmark runs first, because it measures the memory of the process.
     if is_wanted("scale") {
         scale().await;
     }

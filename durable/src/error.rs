@@ -28,11 +28,11 @@ pub enum ErrorKind {
     Newer,
     /// The keys and unsent messages of the child leave no room in its record.
     Full,
-    /// The child or its node had too many waiting calls until the deadline.
+    /// Until the deadline, the child or its node had too many waiting calls to accept this one.
     Overloaded,
     /// No node answered before the deadline.
     Timeout,
-    /// The store failed until the deadline.
+    /// The store kept failing until the deadline.
     Store,
     /// The hub keeps its children in another store than this node's.
     OtherStore,

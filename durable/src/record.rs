@@ -20,11 +20,11 @@ use crate::wire::{CallKey, Refusal, Why};
 const MAGIC: &[u8; 3] = b"PHD";
 const FORMAT: u8 = 2;
 
-/// The largest record that a turn may produce, in bytes by [`Record::size`], which is above the stored size.
+/// The largest record that a turn may produce, in bytes as counted by [`Record::size`], which overestimates.
 pub(crate) const MAX_RECORD: usize = 1 << 20;
 /// An upper bound of the bytes that one entry takes beside its texts.
 pub(crate) const ENTRY: usize = 48;
-/// The latest time that is stored. SQL has signed integers.
+/// The latest time that can be stored, because SQL integers are signed.
 const LATEST: u64 = i64::MAX as u64;
 
 const FIRST_RETRY: Duration = Duration::from_secs(5);
@@ -116,7 +116,7 @@ struct Named {
 pub(crate) enum Seen<'a> {
     New,
     Done(&'a Outcome),
-    /// The outcome was dropped, if there was one. The call must not run.
+    /// The caller no longer awaits this call, and its outcome, if any, was dropped. The call must not run.
     Abandoned,
 }
 
@@ -203,7 +203,7 @@ pub(crate) struct Receiver {
     pub(crate) id: ChildId,
 }
 
-/// A change beside the state that a callback has asked for.
+/// A change, other than to the state, that a callback has requested.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[allow(missing_docs, reason = "only the unstable module `simulation` exports it")]
 pub enum Order {
@@ -248,7 +248,7 @@ impl Record {
         self.published.map_or_else(Position::default, |it| Position { epoch: it.epoch, number: it.count })
     }
 
-    /// Forgets the numbering of a deleted child once its time is up.
+    /// Forgets the event numbering of a deleted child once it has expired.
     pub(crate) fn expire_published(&mut self, wall_ms: u64) {
         self.published.take_if(|published| self.state.is_none() && published.expires_ms <= wall_ms);
     }

@@ -14,7 +14,7 @@ use crate::kind::Durable;
 use crate::record::{Order, millis};
 use crate::wire::MAX_MESSAGE;
 
-/// The context of one callback. Its orders are stored together with the state, or not at all.
+/// The context of one callback. The changes requested through it are stored together with the state, or not at all.
 pub struct Turn<D> {
     id: ChildId,
     layer: Layer,

@@ -98,7 +98,7 @@ pub(crate) enum Why {
     Unreadable,
     Newer,
     Full,
-    /// A reason of a later release.
+    /// A reason that only a later release knows.
     #[serde(other)]
     Other,
 }

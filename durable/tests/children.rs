@@ -35,7 +35,7 @@ async fn a_file_of_format_1_opens() {
     assert_eq!(hub.durables().info("tally", "b").await.unwrap().unwrap().alarms[0].name, "later-1");
 }
 
-/// The state of the program's kind, which has written the fixture.
+/// The kind `tally` of the `process-hub` program, which wrote the fixture.
 #[derive(Default, Serialize, Deserialize)]
 struct Tally {
     value: i64,
@@ -130,7 +130,7 @@ async fn an_export_moves_children_to_another_store() {
     );
 }
 
-/// A later form of the cart, which only counts. `READS` tells its releases apart.
+/// A later form of the cart, which only counts. The const parameters distinguish its releases.
 #[derive(Default, Serialize, Deserialize)]
 struct Count<const VERSION: u32, const READS: u32> {
     count: usize,

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 #[expect(dead_code, reason = "its `main`")]
 mod example;
 
-/// Makes this test program run the example, with this address if it is not empty.
+/// The variable that makes this test program run the example. Its value, unless empty, is the address to pass to it.
 const ADDRESS: &str = "ONE_TRACE_ADDRESS";
 
 fn process(address: &str) -> Command {
@@ -36,7 +36,7 @@ fn one_request_is_one_trace_across_two_processes() {
         let runtime = tokio::runtime::Runtime::new().unwrap();
         return runtime.block_on(example::run(Some(address).filter(|address| !address.is_empty()))).unwrap();
     }
-    // It ends when its input closes, also if this test panics.
+    // The process ends when its standard input closes, so it also ends if this test panics.
     let mut back = process("").spawn().unwrap();
     let mut reader = BufReader::new(back.stdout.take().unwrap());
     let address = reader.by_ref().lines().find_map(|line| Some(line.unwrap().split_once("one_trace ")?.1.to_owned()));

@@ -28,7 +28,7 @@ pub(crate) fn run(bytes: &[u8]) {
     for state in [State::of(&tree).ok(), Some(plain(&tree))].into_iter().flatten() {
         match state.read::<Tree>() {
             Ok(read) => assert_eq!(plain(&read), plain(&tree)),
-            // The encodings need different amounts of stack for a level.
+            // Reading may still hit the nesting limit, because the encodings use different amounts of stack per level.
             Err(error) => assert!(error.as_str().contains("nested") && state.bytes().len() > 128, "{error}"),
         }
     }

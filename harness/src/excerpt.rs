@@ -8,9 +8,9 @@ const LINES: usize = 60;
 const SUBJECT_LINES: usize = 16;
 const LAST_LINES: usize = 4;
 const RESERVED: [(Sort, usize); 4] = [(Sort::Fault, 24), (Sort::Scenario, 8), (Sort::Fake, 4), (Sort::Failure, 4)];
-/// So many routine lines in a row are printed only if there is room to spare.
+/// A run of at least this many routine lines is printed only if there is room to spare.
 const FLOOD: usize = 3;
-/// The most characters of a line.
+/// The maximum length of a line, in characters.
 const WIDTH: usize = 500;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

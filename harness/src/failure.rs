@@ -123,7 +123,7 @@ impl fmt::Display for Failure {
             self.story.iter().enumerate().map(|(at, line)| (self.omitted.contains(&at), line)).collect();
         for run in lines.chunk_by(|one, next| one.0 && next.0) {
             match run {
-                // One omitted line takes no more room than its mark.
+                // Print a single omitted line anyway: the placeholder would take a line too.
                 [(_, line)] => writeln!(f, "  {line}")?,
                 _ => writeln!(f, "  ({} more lines)", run.len())?,
             }

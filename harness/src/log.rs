@@ -24,7 +24,7 @@ pub(crate) enum Event {
     Fault(String),
     /// A sentence about a caller or the database.
     Note(String),
-    /// A line of the test's own.
+    /// A line that the test has added.
     Custom(Sort, String),
     /// A sentence that appears only in the HTML page's full list of steps.
     Detail(String),

@@ -178,7 +178,7 @@ impl Future for Spawned {
                 Poll::Pending
             }
             Poll::Ready(Ok(())) => Poll::Ready(()),
-            // tokio would swallow the panic.
+            // Record the panic as a violation, because tokio would swallow it.
             Poll::Ready(Err(panic)) => {
                 lock(&process.world.log).violate(panics::violation(Promise::NoPanic, &panic));
                 resume_unwind(panic)

@@ -21,7 +21,7 @@ pub(crate) struct Progress {
 }
 
 impl Progress {
-    /// Prints the failure, and starts the time for shrinking it.
+    /// Prints the failure, and starts the clock for the time limit on shrinking.
     pub(crate) fn begin(case: &Case, violation: &Violation, limit: Duration) -> Self {
         print(format_args!("seed {} fails: {}. To repeat it: SIM_CASE={case}", case.seed, printable(&violation.text)));
         Self { began: Instant::now(), limit, printed: Duration::ZERO, runs: 0, is_over: false }
@@ -53,7 +53,8 @@ pub(crate) fn test_name() -> String {
     std::thread::current().name().unwrap_or("simulation").to_owned()
 }
 
-/// The test runner holds back the output of `eprintln!` until the test ends, and loses it if the test is killed.
+/// Writes directly to standard error. The test runner holds back the output of `eprintln!` until the test ends, and
+/// loses it if the test is killed.
 fn print(line: fmt::Arguments<'_>) {
     // A closed standard error must not hide the failure.
     let _ = stderr().write_all(format!("{}: {line}\n", test_name()).as_bytes());

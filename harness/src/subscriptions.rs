@@ -18,7 +18,8 @@ use crate::platform::name;
 use crate::process::{Process, WeakProcess};
 use crate::world::lock;
 
-/// An event counts as overdue after this time. Otherwise a child that keeps publishing would prevent rest.
+/// An event counts as overdue only after this time. Without this slack, a cluster with a child that keeps publishing
+/// would never count as at rest.
 const SLACK: Duration = Duration::from_secs(1);
 
 /// The kind of a durable child, or `None` for an ordinary one, and the child's id.
@@ -26,7 +27,7 @@ type Source = (Option<String>, ChildId);
 
 #[derive(Default)]
 pub(crate) struct Oracle {
-    /// Counts the observations, which orders those that happen at one time.
+    /// A counter of observations. It orders those that happen at the same simulated time.
     clock: u64,
     /// The events of each child, by epoch and number.
     published: BTreeMap<Source, BTreeMap<(u64, u64), Published>>,
@@ -43,11 +44,11 @@ struct Subscriber {
     source: Source,
     machine: usize,
     process: WeakProcess,
-    /// When it subscribed, or got its last gap. It must get every later event.
+    /// When the subscriber subscribed, or received its last gap. It must receive every later event.
     since: u64,
-    /// The epoch of the events that it has got since then.
+    /// The epoch of the events that the subscriber has received since then.
     epoch: Option<u64>,
-    /// The number of the last event that it has got of each epoch.
+    /// For each epoch, the number of the last event that the subscriber has received.
     seen: BTreeMap<u64, u64>,
     is_waiting: bool,
 }

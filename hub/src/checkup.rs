@@ -36,7 +36,7 @@ pub struct HubCheckup {
     pub id: HubId,
     /// How often the hub has lost its quorum here.
     pub locks: u64,
-    /// The states of children with handover that this node has dropped.
+    /// How many states of children with handover this node has dropped.
     pub lost_states: u64,
     /// The instances that this node has ended because their child served on another node too. Replicas do not count.
     pub duplicates: u64,

@@ -151,7 +151,7 @@ pub enum LeaveError {
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// These hubs needed the node for their quorums for as long as it could wait.
+    /// These hubs still needed the node for their quorums when its wait ran out.
     #[error("{}: start another node first, or leave anyway", Sentences(.0))]
     Quorum(Vec<NeededForQuorum>),
 }
@@ -177,7 +177,7 @@ pub enum LeaveHubError {
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// The hub needed the node for its quorum for as long as it could wait.
+    /// The hub still needed the node for its quorum when the wait ran out.
     #[error("{0}: start another node first, or leave anyway")]
     Quorum(Box<NeededForQuorum>),
 }

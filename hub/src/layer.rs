@@ -83,7 +83,7 @@ impl fmt::Debug for Extensions {
 pub struct Layer(Hub);
 
 impl Layer {
-    /// The access to this hub.
+    /// Creates a layer for this hub.
     #[must_use]
     pub fn of(hub: &Hub) -> Self {
         Self(hub.clone())
@@ -169,7 +169,7 @@ impl Layer {
         .await
     }
 
-    /// Runs a user's code for at most `limit`. A panic in it counts as one of a child.
+    /// Runs a user's code for at most `limit`. A panic in it is counted as a child's panic.
     ///
     /// # Errors
     /// When the code panics or takes too long.

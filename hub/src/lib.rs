@@ -98,7 +98,8 @@ pub use view::{ChildList, ChildLookup};
 #[cfg(feature = "metrics")]
 pub use metrics;
 
-/// The versions of these crates that nodes work with. With a layer of another version, traces end at their node.
+/// The versions of these crates that nodes work with. If a program's tracing layer uses another version, traces do not
+/// continue across nodes.
 #[cfg(feature = "opentelemetry")]
 pub use {opentelemetry, tracing_opentelemetry};
 

@@ -50,8 +50,8 @@ pub struct NodeOptions {
     pub boot: Option<Boot>,
     /// Where to record the node's inputs for a replay: see [`crate::record`]. Default none.
     pub record: Option<Sink>,
-    /// Where to save its hubs' declared children, so that they survive the loss of all nodes: see [`crate::saved`].
-    /// Default none.
+    /// Where the node saves its hubs' declared children, so that they survive the loss of all nodes: see
+    /// [`crate::saved`]. Default none.
     pub store: Option<Store>,
 }
 

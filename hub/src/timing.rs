@@ -22,8 +22,8 @@ pub(crate) struct Timing {
     moves: metrics::Histogram,
 }
 
-/// A metric's label. The Prometheus exporter takes a backslash for an escape if one could begin there, so that `h\x` and
-/// `h\\x` would be one series. It passes doubled ones on correctly.
+/// Builds a metric's label, with each backslash doubled. The Prometheus exporter reads a single backslash as an escape
+/// where one could begin, so `h\x` and `h\\x` would be one series. It exports doubled backslashes correctly.
 #[cfg(feature = "metrics")]
 pub(crate) fn label(key: &'static str, value: &str) -> metrics::Label {
     metrics::Label::new(key, value.replace('\\', "\\\\"))
@@ -45,7 +45,7 @@ impl Timing {
         self.calls.record(kind, runtime.now().since(began), error);
     }
 
-    /// [`Timing::called`] for a direct call that got its reply. Its route knows the position of the kind.
+    /// [`Timing::called`] for a direct call that got its reply. `kind` is the kind's index, from the call's route.
     pub(crate) fn replied(&self, runtime: &AnyRuntime, began: Time, kind: u32) {
         self.calls.record_reply(kind, runtime.now().since(began));
     }

@@ -57,8 +57,8 @@ pub trait Transport: Send + Sync + 'static {
         None
     }
 
-    /// When peers accept this node's current certificate, for metrics and `process-hub doctor`. Must not block.
-    /// Default: `None`, for a transport without certificates.
+    /// The period in which peers accept this node's current certificate, for metrics and `process-hub doctor`. Must not
+    /// block. Default: `None`, for a transport without certificates.
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {
         None
     }
@@ -137,7 +137,8 @@ pub enum ConnectError {
     #[error("no answer from there: check the address and the network")]
     Unreachable,
     /// Anything else: a bad address, a failed security handshake. For the latter use the kind `PermissionDenied`,
-    /// `InvalidData` or `UnexpectedEof`: the node then knows that a process runs there, and founds no second cluster.
+    /// `InvalidData` or `UnexpectedEof`: the node then knows that a process runs there, and does not start a second
+    /// cluster.
     #[error("{0}")]
     Other(#[source] io::Error),
 }

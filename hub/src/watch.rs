@@ -1,6 +1,6 @@
 //! tokio's `watch` channel, except that it wakes receivers in the order in which they began to wait.
 //!
-//! tokio draws that order from a generator that turmoil cannot seed, so a simulation might not repeat.
+//! tokio picks that order with a random generator that turmoil cannot seed, so a simulation might not be repeatable.
 
 use std::sync::Arc;
 
@@ -69,7 +69,7 @@ impl<T: Clone> Receiver<T> {
     /// Waits for a value that has not been seen. Fails once the sender is gone.
     pub(crate) async fn changed(&mut self) -> Result<T, RecvError> {
         loop {
-            // This receives wake-ups from its creation on, so none is lost after the checks.
+            // `woken` receives wake-ups from its creation on, so none is lost between the checks below and the wait.
             let woken = self.waiters.notified();
             let is_open = self.value.has_changed();
             {

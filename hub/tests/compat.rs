@@ -1,4 +1,4 @@
-//! The replaced methods of `Hub` that do more than forward their arguments.
+//! The deprecated methods of `Hub` that do more than forward their arguments.
 
 #![allow(deprecated, reason = "these tests call the replaced methods")]
 

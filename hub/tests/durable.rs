@@ -25,7 +25,7 @@ struct Content {
     state: Option<DurableState>,
     writes: usize,
     is_full: bool,
-    /// If set, writes wait here.
+    /// If set, writes are held in this list instead of being finished.
     held: Option<Vec<StateWrite>>,
 }
 

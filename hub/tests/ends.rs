@@ -231,7 +231,7 @@ async fn discarded_duplicate_links_are_not_failures() {
     for name in &names {
         let mut options = options(name, &all);
         options.limits.strangers_per_ip = 64;
-        // Some dial a little later than others.
+        // Some nodes dial a little later than others.
         let network = OneHost(network.clone(), Duration::from_millis(nodes.len() as u64));
         nodes.push(process_hub::start(options, TestRuntime::current(), network).await.unwrap());
     }

@@ -96,7 +96,8 @@ async fn callers_retry_when_the_starter_is_lost() {
 async fn callers_outlast_a_broken_link() {
     let network = Network::slow(Duration::from_millis(3));
     let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&network, 2, config()).await.into_iter().unzip();
-    // The link breaks with the forwarded starts, with their decisions, or with the calls that follow.
+    // Depending on the round, the link breaks while it carries the forwarded starts, their decisions, or the calls that
+    // follow.
     for round in 0..12 {
         sleep(Duration::from_secs(3)).await;
         let breaks = async {

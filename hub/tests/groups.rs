@@ -13,11 +13,11 @@ use crate::support::{Counter, Network, config, id, node, until};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// How many sensors are reading now, and the most that ever were.
+/// How many sensors are reading now, and the most that ever read at once.
 #[derive(Default)]
 struct Busy(AtomicUsize, AtomicUsize);
 
-/// A reading takes `millis`, or panics for `None`.
+/// A sensor whose reading takes `millis` milliseconds, or panics if that is `None`.
 struct Sensor {
     millis: Option<u64>,
     value: u64,
@@ -25,7 +25,7 @@ struct Sensor {
 
 #[derive(Clone, Serialize, Deserialize)]
 struct Add(u64);
-/// On the named node, a reading never ends.
+/// Asks for a reading. On the named node, if any, the reading never ends.
 #[derive(Clone, Serialize, Deserialize)]
 struct Read(Option<String>);
 
@@ -79,7 +79,7 @@ fn sensor(name: &str, millis: Option<u64>) -> ChildSpec {
     tagged(ChildSpec::of::<Sensor>(name, (millis, 0)).unwrap(), "hall")
 }
 
-/// Three nodes with `count` sensors that take 10 ms, and the first node's group of them.
+/// Starts three nodes with `count` sensors whose readings take 10 ms. Also returns the first node's group of them.
 async fn hall(count: usize) -> (Vec<(NodeHandle, Hub)>, Group<Sensor>, Arc<Busy>) {
     let (network, busy, mut nodes) = (Network::slow(Duration::from_millis(1)), Arc::<Busy>::default(), Vec::new());
     for name in ["n1", "n2", "n3"] {

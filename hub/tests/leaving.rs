@@ -18,7 +18,7 @@ async fn start(hub: &Hub, count: usize) {
     assert!(hub.start_children(children).await.unwrap().errors().is_empty());
 }
 
-/// A migration that only nodes with its code can follow.
+/// A custom migration strategy, which a node that lacks its code cannot adopt.
 struct Own;
 
 impl Migrate for Own {

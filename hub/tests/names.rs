@@ -240,7 +240,8 @@ async fn the_younger_of_two_namesakes_ends() {
     }
 }
 
-/// This happens when all replicas of a service get the same name. The other nodes cannot know which was first.
+/// Two processes with one name start at once, as when all replicas of a service get the same name. The other nodes
+/// cannot know which was first.
 #[tokio::test(start_paused = true)]
 #[ignore = "long"]
 async fn one_of_two_simultaneous_namesakes_survives() {

@@ -160,7 +160,7 @@ async fn role_notifications_follow_the_signal() {
         let each = (Active, expected);
         assert_eq!(told(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
     }
-    // One copy is promoted after its start, which it is notified of under every signal. The other starts as passive.
+    // One copy is promoted after its start, and is notified of that under every signal. The other starts as passive.
     for (signal, first) in [
         (Signal::None, vec![]),
         (Signal::Active, vec![]),

@@ -1,4 +1,4 @@
-//! The flight recorder: replaying a node's inputs reproduces all of its effects, and a replay that cannot reports why.
+//! The flight recorder: replaying a node's inputs reproduces all of its effects, and a failed replay reports why.
 
 #[path = "../../fuzz/bodies/persist_load.rs"]
 mod persist_load;

@@ -316,7 +316,7 @@ async fn durable_requests_wait_for_the_disk() {
     assert!(diskless.children().lookups().is_empty());
 }
 
-/// A disk whose save of the hub `demo` has about 40 parts, and the number of its children.
+/// Returns a disk whose save of the hub `demo` has about 40 parts, and the number of saved children.
 async fn large_disk() -> (Disk, usize) {
     let (disk, count) = (Disk::default(), 500);
     let (node, hub) = node_on(&Network::default(), "n1", &[], &disk).await;
@@ -332,7 +332,8 @@ async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(test).await.unwrap();
 }
 
-/// Opens the hub `demo` without a grace period, and returns it with another hub of its node.
+/// Starts a node that restores the hub `demo` from `disk`, with `recovery_grace` set to zero. Returns the node, `demo`,
+/// and a second hub on the same node.
 async fn restoring(disk: &Disk) -> (NodeHandle, Hub, Hub) {
     let mut options = options("n1", &[]);
     options.store = Some(Store::new(disk.clone()));

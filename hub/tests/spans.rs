@@ -70,9 +70,10 @@ fn path() -> String {
     names.unwrap_or_default()
 }
 
-/// Makes `subscriber` that of this thread, on which all nodes of a test run.
+/// Sets `subscriber` as the default for this thread, on which all nodes of a test run.
 fn subscribe(subscriber: impl Subscriber + Send + Sync) -> impl Sized {
-    // With a single subscriber, `tracing` would disable a call site that another test's thread reaches first.
+    // Register a second subscriber: with only one, `tracing` would disable a call site that another test's thread
+    // reaches first.
     let second = Dispatch::new(registry().with(EnvFilter::new("off")));
     (tracing::subscriber::set_default(subscriber), second)
 }

@@ -15,10 +15,10 @@ use crate::support::{Network, cluster_of, config, until};
 /// Counts the rows that its streams have made. Each running stream holds a clone.
 struct Table(Arc<AtomicU64>);
 
-/// This many rows of this size.
+/// Asks for a stream of this many rows of this size.
 #[derive(Serialize, Deserialize)]
 struct Export(u64, usize);
-/// How many rows were made, and how many streams run.
+/// Asks how many rows were made, and how many streams are running.
 #[derive(Serialize, Deserialize)]
 struct Work;
 
@@ -58,7 +58,7 @@ impl Child for Table {
     }
 }
 
-/// Two nodes, the table's first, and a handle of the table on each.
+/// Returns two nodes, the table's host first, and a handle of the table on each.
 async fn two(network: &Network) -> (Vec<(NodeHandle, Hub)>, Vec<ChildRef<Table>>) {
     let mut nodes = cluster_of::<Table>(network, 2, config()).await;
     let pid = nodes[0].1.get_or_start::<Table>("t", ()).await.unwrap().pid().unwrap();
@@ -68,7 +68,7 @@ async fn two(network: &Network) -> (Vec<(NodeHandle, Hub)>, Vec<ChildRef<Table>>
     (nodes, tables)
 }
 
-/// How many rows came, in order, and the error that followed them.
+/// Reads a stream to its end. Returns how many rows came, in order, and the error that followed them, if any.
 async fn read(mut rows: ReplyStream<(u64, String)>) -> (u64, Option<StreamError>) {
     let (mut count, mut error) = (0, None);
     while let Some(row) = rows.next().await {

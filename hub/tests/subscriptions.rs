@@ -51,7 +51,7 @@ impl Child for Radio {
     }
 }
 
-/// Three nodes, the radio's first, and a handle of the radio on each.
+/// Returns three nodes, the radio's host first, and a handle of the radio on each.
 async fn three(network: &Network) -> (Vec<(NodeHandle, Hub)>, Vec<ChildRef<Radio>>) {
     let mut nodes = cluster_of::<Radio>(network, 3, config()).await;
     let pid = nodes[0].1.get_or_start::<Radio>("r", ()).await.unwrap().pid().unwrap();
@@ -61,7 +61,7 @@ async fn three(network: &Network) -> (Vec<(NodeHandle, Hub)>, Vec<ChildRef<Radio
     (nodes, radios)
 }
 
-/// The numbers of the updates until nothing comes for a while, with 0 for a gap.
+/// Reads updates until none comes for a while. Returns their event numbers, with 0 for a gap.
 async fn drain<E>(subscription: &mut Subscription<E>) -> Vec<u64>
 where
     E: serde::de::DeserializeOwned + Send + Sync + 'static,

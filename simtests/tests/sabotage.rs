@@ -7,12 +7,12 @@ use std::fmt::Write as _;
 use process_hub_core::config::Sabotage;
 use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 
-/// The strategies under which defects are searched by default. With random strategies most seeds would miss them: half
-/// have a quorum, under which a restarted node waits before it takes part.
+/// The default strategies for the search for defects. With random strategies most seeds would miss the defects: half of
+/// the seeds have a quorum, under which a restarted node waits before it takes part.
 const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap", "pubsub", "divergence"];
 
-/// The oracles without a deliberate defect: `Sabotage` is a public, exhaustive enum and cannot grow. Each has found a
-/// defect of a release, which a file in `regressions` keeps.
+/// The oracles that have no deliberate defect, because `Sabotage` is a public, exhaustive enum and cannot grow. Each
+/// has found a real defect in a release, and a file in `regressions` keeps that run.
 const OF_RELEASE: [&str; 4] = ["CUT", "KEPT", "LOCK", "READY"];
 
 /// The oracles that must report a defect.
@@ -208,7 +208,7 @@ fn table_covers_all_defects_and_oracles() {
     assert!(missing.is_empty(), "no defect, and no reason: {missing:?}");
 }
 
-/// `UPDATE_GOLDEN=1` writes the page.
+/// `ORACLES.md` must match the table of defects. `UPDATE_GOLDEN=1` rewrites that file.
 #[test]
 fn the_page_of_oracles_is_this_table() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/ORACLES.md");

@@ -1,4 +1,5 @@
-//! Breaks each rule of `docs/durable-protocol.md` on purpose. Some seed must fail, and the right code must pass it.
+//! Breaks each rule of `docs/durable-protocol.md` on purpose. Some seed must fail, and that seed must pass with the
+//! rule intact.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]
 
@@ -71,7 +72,8 @@ async fn remind<const SLEEPY: bool>(cluster: &Cluster, name: &str, millis: u64) 
     cluster.call_durable::<Account<SLEEPY>>(name, Ask::Remind("once".to_owned(), millis)).await.unwrap();
 }
 
-/// One side of a partition sets alarms and dies. The other has the same children awake, and has seen later alarms.
+/// One side of a partition sets alarms and crashes. The other side has the same children in memory, and has seen alarms
+/// that are due later.
 async fn alarms_from_the_other_side(cluster: Arc<Cluster>) {
     use process_hub_durable::DurableHub;
 
@@ -97,7 +99,7 @@ fn alarms_that_a_scan_misses_are_caught() {
     }
 }
 
-/// More damaged records than a page holds are due before an intact one, which only a scan can find.
+/// An intact record has an alarm that only a scan can find. More than a page of damaged records is due before it.
 async fn alarms_behind_damaged_records(cluster: Arc<Cluster>) {
     for name in names(40) {
         remind::<true>(&cluster, &name, 21_000).await;
@@ -145,7 +147,7 @@ fn events_before_their_write_are_caught() {
     assert_caught_in(rooms, 21, &Faults::any(), chatter, &[Promise::EventsOrGap]);
 }
 
-/// A node that cannot reach the others publishes, and dies.
+/// A node that cannot reach the others publishes events, and then crashes.
 async fn events_from_the_other_side(cluster: Arc<Cluster>) {
     use process_hub_durable::DurableHub;
 

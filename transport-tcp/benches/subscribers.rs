@@ -1,4 +1,5 @@
-//! One child with 10,000 subscribers on three nodes, beside `tokio::sync::broadcast` with as many receivers.
+//! Benchmarks one child with 10,000 subscribers on three nodes, against `tokio::sync::broadcast` with as many
+//! receivers.
 //!
 //! `cargo bench -p process-hub-tcp --bench subscribers`. The nodes share one process and one runtime, and talk over
 //! loopback. The publisher sends a burst of events of 100 bytes, and the next when every subscriber has the last one.
@@ -53,7 +54,7 @@ impl Arrivals {
         }
     }
 
-    /// Deliveries a second.
+    /// Publishes one burst after another, and returns the number of deliveries per second.
     async fn rate(&self, burst: usize, publish: impl AsyncFn()) -> f64 {
         let (began, mut bursts) = (Instant::now(), 0);
         while began.elapsed() < RUN {

@@ -40,7 +40,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     tokio::spawn(async move {
         loop {
             tokio::time::sleep(Duration::from_secs(1)).await;
-            // Otherwise samples pile up between scrapes.
+            // Without regular upkeep, samples pile up between scrapes.
             upkeep.run_upkeep();
         }
     });

@@ -66,7 +66,8 @@ impl<S: AsyncRead + Unpin> AsyncRead for Busy<S> {
             self.last_read = (!self.window.is_zero()).then(Instant::now);
         } else if self.last_read.is_some_and(|last| last.elapsed() < self.window) {
             // Ask to be polled again. Unlike `wake_by_ref`, `yield_now` lets tokio run all other tasks and check its
-            // sockets first. tokio does not promise that, so a test checks it. Without it, bytes would only be read later.
+            // sockets first. tokio does not promise that behaviour, so a test checks it. If it changed, bytes would
+            // still be read, only later.
             let _ = pin!(tokio::task::yield_now()).poll(cx);
         }
         read
@@ -145,7 +146,7 @@ mod tests {
     fn tokio_checks_its_sockets_between_busy_polls() {
         for mut builder in [tokio::runtime::Builder::new_current_thread(), tokio::runtime::Builder::new_multi_thread()]
         {
-            // Turn off the periodic check, which would find the byte too.
+            // Turn off tokio's periodic check of its sockets, which would find the byte too.
             let runtime = builder.worker_threads(1).event_interval(u32::MAX).enable_io().build().unwrap();
             let polls = runtime.block_on(runtime.spawn(polls_after_arrival())).unwrap();
             assert!(polls < 10, "{polls}");

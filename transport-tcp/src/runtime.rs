@@ -55,8 +55,9 @@ impl Runtime for Tokio {
     }
 
     fn wake_together(&self, batch: Waker) {
-        // `yield_now` has the worker wake `batch` right after it has checked its sockets. At that point tokio notifies
-        // another thread once, not for each task. It does not promise that; without it, calls would only cost more.
+        // `yield_now` makes the worker wake `batch` right after the worker has checked its sockets. At that point tokio
+        // notifies another thread once, not for each task. tokio does not promise that behaviour; if it changed, calls
+        // would still work but cost more.
         let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&batch));
     }
 

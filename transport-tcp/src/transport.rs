@@ -98,7 +98,8 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
     }
 }
 
-/// The interval, and the number, of the quick extra attempts to reach a silent address. Later ones come once a second.
+/// The interval and the number of quick extra attempts to reach a silent address. Further attempts are made once a
+/// second.
 const QUICK_ATTEMPTS: (Duration, u32) = (Duration::from_millis(150), 10);
 
 /// Connects to `addr`. The kernel repeats a lost SYN only after a second or more, by which time a lease may have expired.

@@ -9,7 +9,7 @@ use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, S
 
 use crate::{Turmoil, TurmoilTcp, runtime};
 
-/// Segments that a socket buffers. A cut or a pause holds back far more than turmoil's default.
+/// The number of segments that a socket can buffer. A cut or a pause holds back far more than turmoil's default allows.
 const TCP_CAPACITY: usize = 1 << 16;
 
 /// The next program of each host that must restart. turmoil can restart a host only between two steps.

@@ -67,7 +67,7 @@ pub enum SignalLeaveError {
         names(.0)
     )]
     QuorumEnded(Vec<HubId>),
-    /// So many children had not moved in time, or no other node took them.
+    /// The number of children that had not moved in time, or that no other node took.
     #[error(
         "{0} children have ended with this node: other nodes of the hub restart the children they know; start the rest \
          yourself"

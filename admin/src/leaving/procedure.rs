@@ -76,12 +76,12 @@ impl Leave<'_> {
         self.options.timeout.saturating_sub(self.began.elapsed())
     }
 
-    /// The time that waiting must leave for the children to move or stop.
+    /// The last part of the timeout, which is reserved for the children to move or stop. Waiting must end before it.
     fn reserve(&self) -> Duration {
         self.options.timeout / 3
     }
 
-    /// Leaves as soon as that ends no quorum and loses no child. Fails once only the reserve is left.
+    /// Leaves as soon as leaving ends no quorum and loses no child. Fails once only the reserved time remains.
     async fn without_loss(&mut self) -> Result<u64, LeaveError> {
         let mut is_logged = false;
         loop {

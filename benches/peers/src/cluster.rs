@@ -12,7 +12,7 @@ use crate::process::{Process, ask, members, now, open};
 use crate::{Result, median, report};
 
 const CHILDREN: usize = 100_000;
-/// The cost at rest is measured for this long, after as long a time to calm down.
+/// How long the idle cluster first settles, and then how long its cost is measured.
 const REST: Duration = Duration::from_secs(5);
 
 struct Cluster {

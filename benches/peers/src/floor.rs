@@ -1,4 +1,4 @@
-//! The floor under a remote call: eight bytes to another process and back, on bare tokio sockets.
+//! The lower bound for a remote call: eight bytes to another process and back, on bare tokio sockets.
 
 use std::time::Instant;
 
@@ -28,7 +28,7 @@ async fn latency(mut stream: TcpStream) -> Result<f64> {
     while Instant::now() < end {
         let began = Instant::now();
         stream.write_all(&[7; SMALL]).await?;
-        // After a read that fills its buffer tokio tries another, so an exact buffer would cost a system call more.
+        // The buffer is larger than the reply: after a read that fills it, tokio would make one more system call.
         assert_eq!(stream.read(&mut buffer).await?, SMALL);
         times.push(began.elapsed().as_secs_f64() * 1e6);
     }

@@ -5,7 +5,7 @@ use plotters::prelude::*;
 use crate::Result;
 use crate::table::Row;
 
-/// Draws by which factor each figure is better than the one beside it, with the spread of the turns.
+/// Draws the factor by which each figure is better than the one it is compared with, and the spread across turns.
 pub fn draw(rows: &[Row], file: &str) -> Result<()> {
     let bar = |row: &Row| {
         let comparison = row.comparison.as_ref().filter(|comparison| comparison.is_peer)?;

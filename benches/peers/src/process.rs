@@ -57,7 +57,7 @@ impl Process {
 
 impl Drop for Process {
     fn drop(&mut self) {
-        // This closes the standard input first.
+        // `wait` first closes the standard input, which ends the process.
         let _ = self.child.wait();
     }
 }
@@ -93,7 +93,7 @@ pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
         };
         println!("{answer}");
     }
-    // Returning would first drop every child.
+    // Exit directly, because returning would first drop every child.
     std::process::exit(0)
 }
 

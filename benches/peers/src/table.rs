@@ -49,9 +49,9 @@ pub struct Row {
 pub struct Comparison {
     pub label: String,
     value: f64,
-    /// The lowest, the median and the highest ratio of a turn.
+    /// The lowest, the median and the highest ratio across all turns.
     pub ratios: [f64; 3],
-    /// Whether it compares with a peer, a floor or a commit, and not with another size.
+    /// Whether the comparison is with a peer, bare tokio or an earlier commit, and not with another size.
     pub is_peer: bool,
 }
 

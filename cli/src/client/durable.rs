@@ -56,7 +56,7 @@ pub(super) fn kinds(hub: &At) -> Outcome<Vec<String>> {
 
 fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
     let message = given_json("the message", &request.message)?;
-    // HTTP would drop white space around the key, and the node its quotes.
+    // Reject keys that would change in transit: HTTP drops surrounding white space, and the node drops quotes.
     if key
         .is_some_and(|key| !(1..=256).contains(&key.len()) || key.contains(|c: char| !c.is_ascii_graphic() || c == '"'))
     {

@@ -20,9 +20,9 @@ use crate::input;
 use crate::output::{is_closed, line, warn};
 
 const FORMAT: u64 = 1;
-/// More than the largest record takes in Base64.
+/// The longest accepted line of an import, in bytes. This is more than the largest record takes in Base64.
 const LONGEST_LINE: u64 = 4 << 20;
-/// An import sends its records once they have this many bytes, or are this many.
+/// An import sends a batch once it has `BATCH_BYTES` bytes or `BATCH_LEN` records.
 const BATCH_BYTES: usize = 4 << 20;
 const BATCH_LEN: usize = 512;
 
@@ -87,7 +87,7 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
 /// Passes each record of an export to `take`, with its kind.
 fn read(path: &Path, source: impl Read, mut take: impl FnMut(String, RecordRow) -> Outcome) -> Outcome {
     let (mut source, mut bytes) = (BufReader::new(source), Vec::new());
-    // The number of records since a first line that has no last line yet. Exports may follow each other in one file.
+    // `open` counts the records of the current export, and is `None` between exports. One file may hold several.
     let (mut open, mut is_empty) = (None, true);
     for number in 1_u64.. {
         let bad = |problem: String| {

@@ -14,7 +14,7 @@ use crate::failure::{Failure, Outcome};
 use crate::manifest::{self, Manifest};
 use crate::size;
 
-/// The room for children in a start request, in bytes as sent and as parsed. The other fields take less than the rest.
+/// The space for children in a start request, in bytes as sent and as parsed. It leaves enough for the other fields.
 pub(super) const ROOM: [usize; 2] = [LARGEST_BODY - (1 << 10), LARGEST_PARSED - (4 << 10)];
 
 /// `process-hub start`

@@ -114,8 +114,8 @@ fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'
     fields.into_iter().filter(|(_, is_same)| !is_same).map(|(name, _)| name).collect()
 }
 
-/// Warns whenever the manifest of a running node is edited. The node does not apply it, since that would start children
-/// that an operator has stopped, and each half-finished edit.
+/// Warns whenever the manifest of a running node is edited. The node does not apply edits, since it would then start
+/// children that an operator has stopped, and would also apply half-finished edits.
 pub(crate) async fn warn_of_edits(hub: Hub, mut file: Watched) {
     loop {
         let (path, hub) = (file.changed().await, hub.clone());

@@ -38,7 +38,7 @@ use crate::{input, programs, size};
 /// The largest `count` of an entry. A higher one is assumed to be a typo.
 const MOST: usize = 1_000_000;
 
-/// The most memory that the counts of all entries together may add, in bytes: over four million plain children.
+/// The most memory that expanding every entry's `count` may add, in bytes: enough for over four million plain children.
 const MOST_ADDED: usize = 2_000 << 20;
 
 /// A parsed manifest.
@@ -196,7 +196,7 @@ fn check_counts(entries: &[Entry]) -> Result<(), String> {
 fn in_memory(entry: &Entry) -> usize {
     let Entry { id, kind, args, args_hex, metadata, requires, nodes, .. } = entry;
     let json = serde_json::to_string(&(&kind.value, args, args_hex, metadata)).unwrap_or_default();
-    // The id is also kept to find duplicates, and in the mapping.
+    // Count the id three times: it is also kept to find duplicates, and in the mapping.
     let texts = [&id.value; 3].into_iter().chain(requires).chain(nodes);
     size::in_memory(&json) + texts.map(|text| size_of::<String>() + text.len()).sum::<usize>() + size_of::<NewChild>()
 }

@@ -75,7 +75,7 @@ impl FromStr for Grace {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The core reads durations only as values of settings.
+        // The core parses durations only as values of settings, so parse the text as the setting of a dummy hub.
         let mut config = HubConfig::new(HubId::new("any").map_err(|error| error.to_string())?);
         let read = config.set("stop_timeout", text).map(|()| Self(config.stop_timeout));
         read.map_err(|_| format!("`{text}` is not a duration: write it as 2s or 500ms"))
@@ -146,7 +146,8 @@ impl Allowed {
         }
     }
 
-    /// The program's grace in this hub. An operator may have lowered `stop_timeout` since the entry was checked.
+    /// The program's grace period in this hub, capped again because an operator may have lowered `stop_timeout` since
+    /// the entry was checked.
     pub(super) fn grace_in(&self, hub: &HubConfig) -> Duration {
         self.grace.map_or(Duration::MAX, |Grace(grace)| grace).min(longest_grace(hub))
     }
@@ -177,7 +178,7 @@ fn longest_grace(hub: &HubConfig) -> Duration {
 pub(super) fn in_effect(hub: &Hub) -> HubConfig {
     let mut config = hub.config().clone();
     for (name, value) in &hub.operator().settings().effective {
-        // Only custom strategies cannot be set from text, and this program's nodes follow none.
+        // This fails only for custom strategies, which the nodes of `process-hub` never use.
         let _ = config.set(name, value);
     }
     config

@@ -69,7 +69,7 @@ impl Job {
         while hub.is_alive() && hub.readiness() != Err(NotReady::Leaving) {
             has_served |= hub.readiness().is_ok();
             let status = Some(self.status(hub, has_served, &declare).await);
-            // Most states pass at once, so log only one that two checks in a row have found.
+            // Most states are brief, so log a state only if two checks in a row have found it.
             if status == seen && status != logged {
                 match &status {
                     Some(Ok(node)) => tracing::info!(id = %self.id, %node, "the program runs"),
@@ -107,7 +107,8 @@ impl Job {
         let explained = hub.operator().explain(&self.id).await.ok();
         let (copies, obstacles) = explained.map(|it| (it.copies, it.obstacles)).unwrap_or_default();
         let Some(ChildLookup { spec: Some(spec), placements, .. }) = hub.child(&self.id).lookup() else {
-            // An instance that backs off notices its stop only while the child is not declared.
+            // Do not declare the child again yet: an instance in its back-off notices a stop only while the child is
+            // not declared.
             if let Some(copy) = copies.first() {
                 return Err(format!("it is stopping on {}", copy.pid.node));
             }

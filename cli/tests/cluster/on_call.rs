@@ -58,7 +58,7 @@ fn doctor_fails_on_warnings_but_not_on_notes() {
     let metrics = http::text(&format!("{}/metrics", node.admin));
     assert!(metrics.lines().any(|line| line.starts_with("process_hub_paused{") && line.ends_with(" 1")), "{metrics}");
 
-    // The port for peers is no admin API.
+    // The port for peers does not serve the admin API.
     let (status, said) = client(&node, &["doctor", &node.listen]);
     assert!(status == 1 && said.starts_with("error no_answer: "), "{said}");
     assert_eq!(crate::support::process::run(&["doctor", "--admin", &node.listen]).status.code(), Some(3));

@@ -81,9 +81,9 @@ fn serves_all(nodes: &[&Node], count: usize) {
     }
 }
 
-/// Waits until `node` has had a quorum, by starting children until one runs there with a fencing token issued under
-/// that quorum. Returns how many were started. Until then, a node without the option `startup-confirm` would serve
-/// alone instead of locking.
+/// Waits until `node` has had a quorum. Before its first quorum, a node without `startup-confirm` keeps serving when it
+/// loses its peers. To detect the quorum, this starts children until one runs on `node` with a fencing token issued
+/// under a quorum. Returns the number of children started.
 fn wait_for_first_quorum(node: &Node) -> usize {
     let mut started = 0;
     until(&format!("{} has had its quorum", node.name), || {

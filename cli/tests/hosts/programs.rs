@@ -12,8 +12,8 @@ use crate::support::script::Script;
 use crate::support::{until, when};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
-/// The promise of docs/programs.md: 9 s after the last grant. A node that can send but not receive is granted leases
-/// until its links close, 1.5 s later.
+/// The longest allowed takeover. docs/programs.md promises 9 s after the last grant. A node that can send but not
+/// receive is granted leases until its links close, 1.5 s later.
 const TAKEOVER: Duration = Duration::from_secs(11);
 const CUTS: [Way; 5] = [Way::Dropped, Way::Pulled, Way::Reset, Way::Muted, Way::Deaf];
 

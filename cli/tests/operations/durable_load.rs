@@ -22,11 +22,11 @@ const CALLERS: u32 = 8;
 const TALLIES: usize = 12;
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
 
-/// A tally, as one copy of it would behave.
+/// The checker's model of a tally: the behaviour of a single copy.
 #[derive(Clone)]
 struct Tally;
 
-/// An addition or, with 0, a query; and the value that it has returned.
+/// One operation and the value that it returned. An `add` of 0 is a query.
 #[derive(Clone, Debug)]
 struct Step {
     add: i64,
@@ -51,7 +51,7 @@ struct Run {
     began: Instant,
     admins: RwLock<Vec<String>>,
     is_over: AtomicBool,
-    /// For each tally.
+    /// The history of each tally.
     histories: Mutex<Vec<Vec<Operation<Tally>>>>,
     /// The tallies that have one alarm each.
     alarms: Mutex<Vec<String>>,

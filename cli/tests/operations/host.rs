@@ -116,7 +116,8 @@ fn the_status_for_systemd_follows_the_quorum() {
     notified(&socket, |line| line.starts_with("STATUS=not ready: "));
 }
 
-/// Hides `/proc` from the node in a mount namespace, since macOS has none.
+/// The node must work without `/proc`, which macOS lacks. The test imitates that by hiding `/proc` from the node with a
+/// mount namespace.
 #[cfg(target_os = "linux")]
 #[test]
 fn a_hangup_needs_no_proc() {

@@ -61,7 +61,8 @@ fn assert_counts_kept(nodes: &[&Node]) {
     (0..COUNT).for_each(|at| assert_eq!(add(nodes[0], &format!("c{at}"), 0), 100, "c{at}"));
 }
 
-/// Asserts that a roll stops at `node`: it outlasts its search unready, gives the reason, and runs nothing.
+/// Asserts that a rolling restart stops at `node`: it is still not ready after its search for peers, reports `reason`,
+/// and runs nothing.
 fn assert_held_up(node: &Node, reason: &str) {
     let (status, said) = client(node, &["ready", "--wait", "--timeout", "5000"]);
     assert!(status == 1 && said.contains("first_start=true"), "{status}: {said}");
@@ -100,7 +101,7 @@ fn a_roll_stops_at_a_replaced_cookie() {
     assert_counts_kept(&[&n1, &n2, &n3]);
 }
 
-/// Only the dials of its peers show n1 that its cluster is there.
+/// n1 has no `--join`, so it learns that its cluster exists only when its peers dial it.
 #[test]
 fn a_roll_stops_at_a_replaced_cookie_without_join() {
     let files = Files::new();
@@ -147,7 +148,7 @@ fn a_restart_waits_for_its_look_up() {
     }
     let n1 = Node::start("n1", &HANDOVER);
     populate(&n1);
-    // A look-up hangs on this pipe, as it does on a lost query.
+    // With a pipe as the hosts file, a look-up hangs as it does on a lost DNS query.
     assert!(Command::new("mkfifo").arg(etc.path("pipe")).status().unwrap().success());
     fs::hard_link(etc.path("pipe"), etc.path("hosts")).unwrap();
     let mut command = etc.as_etc();
@@ -168,7 +169,8 @@ fn a_restart_waits_for_its_look_up() {
 #[test]
 fn running_children_survive_a_lone_nodes_starts() {
     let [n1, n2] = cluster_with(["n1", "n2"], &HANDOVER);
-    // Counted from 1, each of the lone node's starts would rank before the running one.
+    // Start and stop the children once first. If starts were simply numbered from 1, each of the lone node's starts
+    // would then rank before the running one.
     start_counters(&n1, "c", COUNT);
     let ids: Vec<String> = (0..COUNT).map(|at| format!("c{at}")).collect();
     says(&n1, &[vec!["stop"], ids.iter().map(String::as_str).collect()].concat(), "stopped");
@@ -189,7 +191,7 @@ fn a_roll_by_health_warns_of_the_children_that_it_ends() {
     populate(&n1);
     n1.signal(Signal::TERM);
     n1.ended();
-    // New ports keep the restarted nodes unfound, however slow this test is.
+    // With new ports, n3 cannot find the restarted nodes, however slow this test is.
     let n1 = Node::start("n1", &HANDOVER);
     n2.signal(Signal::TERM);
     n2.ended();

@@ -1,4 +1,4 @@
-//! Operators' decisions last, and edited files take effect or are warned of.
+//! Operators' decisions persist, and edited files either take effect or cause a warning.
 
 use std::fs;
 use std::path::Path;
@@ -257,7 +257,7 @@ fn a_new_certificate_drops_no_trusted_authority() {
     assert_eq!(read("tls/n1/authority.pem"), read("old/authority.pem") + &read("new/authority.pem"));
 }
 
-/// Restarts each node right after its step, so that every mix of files must open links.
+/// Restarts each node right after its step, so that links must open with every mix of old and new files.
 #[test]
 fn the_documented_change_of_authority_keeps_all_children() {
     let page = include_str!("../../../docs/security.md").split_once("### Replace the authority").unwrap().1;

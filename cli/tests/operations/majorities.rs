@@ -1,4 +1,4 @@
-//! A majority that is there serves, whichever nodes came, went or restarted before.
+//! A connected majority serves, whichever nodes joined, left or restarted before.
 
 use std::path::Path;
 
@@ -46,7 +46,7 @@ fn founded(disks: Option<&Path>) -> [Node; 3] {
     [n1, n2, n3]
 }
 
-/// Waits until no absent name counts.
+/// Waits until two nodes are a quorum, and no absent node counts towards its size.
 fn has_shrunk(node: &Node) {
     until("two nodes are a quorum", || {
         let quorum = node.get("/v1/hubs").1[0]["quorum"].clone();

@@ -69,7 +69,7 @@ fn calls_through_a_node_that_has_stalled_do_not_time_out() {
     n1.signal(Signal::STOP);
     until("n2 gives n1 up", || when(with_state(&n2, "down") == ["n1"], ()));
     for (id, (status, body)) in ids.iter().zip(add_to_all(&n1, &ids, || n1.signal(Signal::CONT))) {
-        // A call fails at once if the stalled node has given up the other one in turn.
+        // A call fails at once if the stalled node has in turn declared n2 down.
         assert!(status == 200 || body["error"]["code"] == "gone", "{status} {body}");
         assert!((i64::from(status == 200)..=1).contains(&add(&n2, id, 0)));
     }

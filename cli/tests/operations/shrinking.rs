@@ -196,7 +196,7 @@ fn deadline_forces_a_leave_that_ends_the_quorum() {
     leaves(n3);
 }
 
-/// The nodes would wait for 400 s, far beyond the timeout of `Node::ended`.
+/// If the nodes waited for each other, they would take 400 s, far beyond the timeout of `Node::ended`.
 #[test]
 fn all_nodes_stop_together() {
     let nodes = majority(&["--leave-timeout", "600"]);

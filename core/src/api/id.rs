@@ -131,8 +131,8 @@ macro_rules! name {
     };
 }
 
-/// The order of the texts. Each step looks several names up in small maps, and testing short names for equality takes a
-/// fraction of the time that ordering them does.
+/// Compares two names, testing for equality first. Each step looks up several names in small maps, and for short names
+/// an equality test is much faster than ordering.
 #[inline]
 fn compare(one: &SmolStr, other: &SmolStr) -> Ordering {
     if one == other { Ordering::Equal } else { one.cmp(other) }

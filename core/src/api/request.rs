@@ -166,8 +166,8 @@ pub enum StartError {
     /// Too many requests are open on this node, or its backlog for a member is full.
     #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
-    /// The deadline passed before all children were declared. The rest follow as the other members catch up, unless the
-    /// hub loses its quorum. With [`OnFailure::Rollback`] the whole start is undone.
+    /// The deadline passed before all children were declared. The remaining ones are declared as the other members
+    /// catch up, unless the hub loses its quorum. With [`OnFailure::Rollback`] the whole start is undone.
     #[error("timed out before all children were declared: look them up, and allow more time")]
     TimedOut,
 }
@@ -194,8 +194,8 @@ pub enum StopError {
     /// Too many requests are open on this node, or its backlog for a member is full.
     #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
-    /// The deadline passed before all children were removed. The rest follow as the other members catch up, unless the
-    /// hub loses its quorum.
+    /// The deadline passed before all children were removed. The remaining ones are removed as the other members catch
+    /// up, unless the hub loses its quorum.
     #[error("timed out while some children were still declared: look them up, and allow more time")]
     TimedOut,
 }

@@ -112,14 +112,14 @@ impl SavedPart {
     }
 }
 
-/// The progress of a save: from [`crate::Hub::begin_saving`], for [`crate::Hub::save_part`].
+/// The progress of a save. [`crate::Hub::begin_saving`] creates it, and [`crate::Hub::save_part`] advances it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
     /// The saving member. Its boot may change before the last part is saved. That is safe: a start issued under the
     /// later boot is either missing from the snapshot, or treated as new when the snapshot is restored.
     pub(crate) by: Member,
     /// The starts seen when the save began, split into one chunk per part. All remaining parts repeat the last chunk.
-    /// It is safe that this misses later starts: a restore takes a start for stopped only if it is listed here and
+    /// Later starts are missing, which is safe: a restore treats a start as stopped only if it is listed here and
     /// absent from the part.
     pub(crate) contexts: VecDeque<WireContext>,
     /// The hash at which the next part begins; `None` after the last part.

@@ -63,7 +63,7 @@ pub enum Steer {
     Unreadable {
         /// The child.
         id: ChildId,
-        /// Why, for operators.
+        /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
     /// [`Input::DeferMove`](crate::driver::Input::DeferMove) as a request.
@@ -72,7 +72,7 @@ pub enum Steer {
     DeferMove {
         /// The instance's sequence number. The command is ignored if the instance has ended.
         sequence: u64,
-        /// Replaces an earlier limit; zero lets the instance move.
+        /// How long the instance may keep serving before it moves. Replaces an earlier limit; zero lets it move now.
         limit: Duration,
     },
     /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. The order
@@ -84,13 +84,13 @@ pub enum Steer {
         /// Its value, as for [`HubConfig::set`](crate::config::HubConfig::set).
         value: SmolStr,
     },
-    /// Withdraw a [`Steer::Set`]. The members' configured value takes effect once all have the same.
+    /// Withdraw a [`Steer::Set`]. The configured value takes effect once all members are configured with the same one.
     Unset {
         /// The setting.
         name: SmolStr,
     },
-    /// Add or remove labels that describe a present ability of this node, such as its connection to a database. They
-    /// are not saved, and [`Steer::Labels`] leaves them alone.
+    /// Add or remove labels that describe a current capability of this node, such as its connection to a database. They
+    /// are not saved, and [`Steer::Labels`] does not change them.
     Offer {
         /// The labels.
         labels: Labels,
@@ -211,11 +211,13 @@ pub struct SharedSettings {
     pub hindrance: Option<Hindrance>,
     /// The members that still follow earlier settings, as far as this node knows.
     pub behind: Vec<NodeId>,
-    /// The settings whose effective value an operator has ordered.
+    /// The settings whose effective value an operator has set with `Steer::Set`.
     pub ordered: Vec<SmolStr>,
-    /// The members, this node included, whose configuration an order overrides. Each entry is (name, configured value).
+    /// The members, this node included, whose configuration a `Steer::Set` overrides. Each entry is (name, configured
+    /// value).
     pub overridden: BTreeMap<NodeId, Vec<(SmolStr, SmolStr)>>,
-    /// Whether this node saves the settings. Unless some member does, orders are lost when all are down at once.
+    /// Whether this node saves the settings. If no member does, the values from `Steer::Set` are lost when all members
+    /// are down at once.
     pub is_saved: bool,
 }
 

@@ -18,7 +18,7 @@ impl Token {
     /// order.
     #[must_use]
     pub fn to_sortable_bytes(&self) -> Vec<u8> {
-        // A name has no control characters, so the zero puts it before all longer names that begin with it.
+        // A name has no control characters, so the zero byte sorts a name before all longer names that begin with it.
         let (lineage, counter, boot) =
             (self.lineage.to_be_bytes(), self.counter.to_be_bytes(), self.boot.0.to_be_bytes());
         [&lineage[..], &counter, self.node.as_str().as_bytes(), &[0], &boot].concat()

@@ -49,27 +49,28 @@ pub struct HubConfig {
     /// How long the hub waits for a member to confirm a new view. After that, the member is left out of this hub's view
     /// until it answers again. Default 5 s.
     pub barrier_timeout: Duration,
-    /// The duration of a quorum's lease, counted from its request. Default 3 s. A third of it must cover a round trip.
-    /// A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
+    /// The duration of a quorum's lease, counted from when it was requested. Default 3 s. A network round trip must fit
+    /// into a third of it. A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
     pub lease: Duration,
-    /// The longest pause of a node's process that cannot cause two nodes to serve one child. Default 1 s.
+    /// The longest pause of a node's process that the hub tolerates. After a longer pause, two nodes may serve the same
+    /// child. Default 1 s.
     pub pause_bound: Duration,
     /// The maximum drift between two nodes' clocks, in parts per million. Default 200.
     pub clock_drift_ppm: u32,
     /// Declares that no node of this name was ever a member of the hub. Default false.
     ///
-    /// Without it, the node counts in a quorum only after it has waited out old leases and recovered the quorum's
-    /// state. If it has no addresses to join, it also waits for other nodes to find it. And it founds no cluster while
-    /// a running node rejects it, or a name to join is unresolved.
+    /// If false, the node counts in a quorum only after old leases have expired and it has recovered the quorum's
+    /// state. If it has no addresses to join, it also waits for other nodes to find it. Nor does it create a new
+    /// cluster while a running node rejects it, or while a host name to join is unresolved.
     pub first_start: bool,
-    /// How many past incarnations of each node the hub remembers start by start (about 30 bytes each). Only
+    /// For how many past incarnations of each node the hub remembers individual starts (about 30 bytes each). Only
     /// incarnations that declared children count, and older ones are compacted to one number. If the only nodes that
-    /// know a start stay apart from the others for more incarnations than this, that start is lost. Default 8.
+    /// know a start are cut off from the others for more incarnations than this, that start is lost. Default 8.
     pub past_lives: u32,
-    /// How long a node that has restored children waits for other nodes before it starts them. The wait ends when it
-    /// finds an active member, or when all nodes that the disks name are back. Default 10 s.
+    /// How long a node that has restored children waits for other nodes before it starts those children. The wait ends
+    /// when it finds an active member, or when all nodes recorded on the disks are back. Default 10 s.
     ///
-    /// After an outage that locked all members, children with handover wait as long for the nodes that have their
+    /// After an outage that locked all members, children with handover wait equally long for the nodes that hold their
     /// states.
     pub recovery_grace: Duration,
     /// Overrides [`limits::WINDOW`] and shrinks batches, so that small simulations reach the limit.
@@ -142,7 +143,7 @@ pub enum Sabotage {
     ShowGone,
     /// The initial listing of a stream overwrites newer rows.
     OlderRowsWin,
-    /// A node broadcasts other members' rows as its own.
+    /// A node broadcasts other members' rows as if they were its own.
     Parrot,
     /// A stop removes all starts of a child, including starts that its node cannot have seen.
     StopUnseen,
@@ -228,7 +229,7 @@ pub enum Sabotage {
     CountBrokenOff,
     /// Every node declares the child of a get-or-start itself, instead of forwarding the start to one node.
     EveryStarter,
-    /// A get-or-start finds a child that is declared but does not run.
+    /// A get-or-start reports a child as found when it is declared but not running.
     FindEarly,
 }
 
@@ -332,7 +333,7 @@ impl HubConfig {
         usual
     }
 
-    /// The number of children up to which a view change checks each child instead of comparing rings.
+    /// Up to this number of children, a view change checks each child instead of comparing rings.
     pub(crate) fn few(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::FEW);

@@ -28,19 +28,19 @@ pub use strategy::{
 ///
 /// The limits of frames, specs, metadata, messages and lists must be equal at both ends of a link.
 pub mod limits {
-    /// A frame's payload, in bytes.
+    /// The maximum size of a frame's payload, in bytes.
     pub const FRAME: usize = 1 << 20;
-    /// A child's arguments, kind, id and metadata together, in bytes.
+    /// The maximum size of a child's arguments, kind, id and metadata together, in bytes.
     pub const SPEC: usize = 64 << 10;
-    /// A child's metadata, in bytes.
+    /// The maximum size of a child's metadata, in bytes.
     pub const METADATA: usize = 16 << 10;
-    /// A message to a child, and a child's reply, in bytes.
+    /// The maximum size of a message to a child, and of a child's reply, in bytes.
     pub const PAYLOAD: usize = 512 << 10;
-    /// A child's state in a handover, in bytes.
+    /// The maximum size of a child's state in a handover, in bytes.
     pub const STATE: usize = 64 << 20;
-    /// One chunk of a handed-over state, in bytes.
+    /// The maximum size of one chunk of a handed-over state, in bytes.
     pub const CHUNK: usize = 256 << 10;
-    /// Entries in one list of a wire message. Requests may be larger: they are split.
+    /// The maximum number of entries in one list of a wire message. Requests may be larger: they are split.
     pub const BATCH: usize = 4_096;
     /// The most children that one step processes for start and stop requests, or puts into a listing for a member. The
     /// rest wait for the next step.
@@ -49,23 +49,23 @@ pub mod limits {
     pub const PASS: usize = 1_024;
     /// Up to this many children, a view change checks each child, which is cheaper than comparing two rings.
     pub const FEW: usize = 256;
-    /// Labels of a node.
+    /// The maximum number of labels on a node.
     pub const LABELS: usize = 64;
-    /// A label of a node, in bytes.
+    /// The maximum length of a node's label, in bytes.
     pub const LABEL: usize = 128;
-    /// Members of a cluster.
+    /// The maximum number of members in a cluster.
     pub const MEMBERS: usize = 1_024;
-    /// Children of one hub on one node, including those that are starting or stopping. Further ones fail to start
-    /// there, and further instances that a member reports are ignored.
+    /// The maximum number of children of one hub on one node, including those that are starting or stopping. Further
+    /// ones fail to start there, and further instances that a member reports are ignored.
     pub const ROWS: usize = 1 << 20;
-    /// Hubs on one node.
+    /// The maximum number of hubs on one node.
     pub const HUBS: usize = 256;
-    /// Open requests and calls of this node's callers, per hub.
+    /// The maximum number of open requests and calls from this node's callers, per hub.
     pub const OPEN_REQUESTS: usize = 65_536;
-    /// Messages that wait for one child to come up.
+    /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
-    /// Unacknowledged bytes sent to one member, per hub. New work waits at half of this. At twice this, the node stops
-    /// queuing changes for that member, and later sends it a full listing instead.
+    /// The budget for unacknowledged bytes sent to one member, per hub. New work waits once half of it is used. At
+    /// twice the budget, the node stops queuing changes for that member, and later sends it a full listing instead.
     pub const WINDOW: usize = 4 << 20;
 }
 

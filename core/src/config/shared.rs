@@ -41,7 +41,7 @@ impl HubConfig {
         shared
     }
 
-    /// The value of a setting, as [`HubConfig::shared_fields`] has it if it is shared.
+    /// A setting's value as text. For a shared setting, this is the text in [`HubConfig::shared_fields`].
     pub(crate) fn value_of(&self, name: &str) -> Option<SmolStr> {
         value_of(&self.shared_fields(), name).cloned().or_else(|| value_of(&self.fields(), name).cloned())
     }

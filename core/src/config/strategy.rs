@@ -119,7 +119,7 @@ impl Redundancy {
         Redundancy::Replication { factor: Factor::Copies(copies), model: Model::default(), signal: Signal::default() }
     }
 
-    /// How many copies of a child run in a view with this many owners.
+    /// How many copies of a child run when `members` members of the view can own children.
     #[must_use]
     pub fn copies(&self, members: usize) -> usize {
         match self {
@@ -226,7 +226,7 @@ pub(crate) struct Way {
     pub(crate) hands_over: bool,
     /// How long a copy may take to provide a snapshot, or to accept one.
     pub(crate) query_timeout: Duration,
-    /// How long a move may take until it is committed.
+    /// The timeout within which a move must be committed.
     pub(crate) limit: Option<Duration>,
     /// How long the old copy buffers messages while the outcome of its move is unknown.
     pub(crate) retention: Option<Duration>,

@@ -129,7 +129,7 @@ pub enum Effect {
         id: ChildId,
         /// The instance's `pid.sequence`.
         sequence: u64,
-        /// Why, for the child and the log.
+        /// The reason, which is passed to the child and logged.
         why: StopReason,
         /// How long the instance may take to stop.
         deadline: Duration,
@@ -199,8 +199,8 @@ pub enum Effect {
         hub: Option<HubId>,
     },
     /// Replace a hub's stored state now, atomically. Emitted only after [`crate::driver::Input::Disk`]. Answered by
-    /// [`crate::driver::Input::Persisted`], never after a failed write: repeat that. The driver may skip a state once
-    /// it has the next, and finishes the last write before it ends, even if the hub has closed.
+    /// [`crate::driver::Input::Persisted`] once the write succeeds; the driver retries a failed write. It may skip a
+    /// state once it has the next one, and must finish the last write before it exits, even if the hub has closed.
     Persist {
         /// Counts the hub's writes in this process, from 1.
         number: u64,

@@ -79,7 +79,7 @@ pub enum Input {
         hub: HubId,
         /// The child.
         id: ChildId,
-        /// Why, for operators.
+        /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
     /// Delays the move of a busy instance: it keeps serving for up to `limit`, counted from the first order to move it.
@@ -90,7 +90,7 @@ pub enum Input {
         hub: HubId,
         /// Its sequence. The node ignores an instance that has ended.
         sequence: u64,
-        /// Replaces an earlier limit; zero lets the instance move.
+        /// How long the instance may keep serving before it moves. Replaces an earlier limit; zero lets it move now.
         limit: Duration,
     },
     /// The caller of an open request no longer waits. A [`Request::GetOrStart`] then asks for no further start, and is
@@ -136,8 +136,8 @@ pub enum Input {
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the
 /// [addresses to join](crate::config::NodeConfig::join); the node ignores events for other addresses.
 ///
-/// A node that has not joined a hub yet does not found one while a seed is unresolved or rejects it. A driver that
-/// looks up no names need not send these events.
+/// A node that has not joined a hub yet does not create a new one while a seed is unresolved or rejects the node. A
+/// driver that looks up no names need not send these events.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SearchEvent {
@@ -164,7 +164,7 @@ pub enum SearchEvent {
         at: Addr,
     },
     /// A node dialled this one, and the handshake failed because their cookies, certificates, cluster names or versions
-    /// differ. This counts only on a node without seeds.
+    /// differ. Only a node without seeds acts on this event.
     RejectedIncoming {
         /// The address from which the node dialled.
         from: Addr,
@@ -303,8 +303,8 @@ pub enum ChildEvent {
         /// The messages, oldest first.
         queued: Vec<Queued>,
     },
-    /// The instance handles no further message, and will exit by itself. If that ends the child, a get-or-start no
-    /// longer finds it. Send this before the instance's last reply.
+    /// The instance will handle no further message, and will exit by itself. If that exit stops the child for good, a
+    /// get-or-start no longer finds the child. Send this before the instance's last reply.
     Ending {
         /// The reason with which it expects to exit.
         reason: ExitReason,
@@ -344,7 +344,7 @@ impl ChildEvent {
     }
 }
 
-/// The messages in their older type; the error returns them if that would drop a trace.
+/// Converts the messages to the older type `Queued`. If any has a trace, returns them all unchanged as the error.
 fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage>> {
     if queued.iter().any(|message| message.trace.is_some()) {
         return Err(queued);
@@ -352,7 +352,7 @@ fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage
     Ok(queued.into_iter().map(|QueuedMessage { call, payload, .. }| Queued { call, payload }).collect())
 }
 
-/// A message that an instance has not handled, with its trace: the successor of [`Queued`].
+/// A message that an instance has not handled, with its trace. This type supersedes [`Queued`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueuedMessage {

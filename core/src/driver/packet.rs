@@ -41,13 +41,13 @@ impl Packet {
     /// Decodes the payload of one frame, in any of [`VERSIONS`](crate::wire::VERSIONS).
     ///
     /// # Errors
-    /// When `bytes` are not exactly one message. A claimed length allocates nothing.
+    /// When `bytes` are not exactly one message. No memory is allocated for a length that is only claimed.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::decode(bytes).map(Self)
     }
 
-    /// Appends the message to `out` in the version of a link, [`Peer::version`](crate::wire::Peer::version). Fields
-    /// that this version lacks are left out.
+    /// Appends the message to `out`, encoded in a link's protocol version,
+    /// [`Peer::version`](crate::wire::Peer::version). Fields that this version lacks are left out.
     ///
     /// # Errors
     /// When the message does not fit into a frame, or the version has no such message. `out` is then unchanged.

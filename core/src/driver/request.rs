@@ -145,8 +145,8 @@ pub enum Request {
         hub: Option<HubId>,
         /// The total time for the wait and the leave.
         deadline: Duration,
-        /// Whether the node also stays if it has [last copies](crate::Node::last_copies). A driver that saves its hubs
-        /// needs no such guard.
+        /// If true, the node also refuses to leave while it has [last copies](crate::Node::last_copies). A driver that
+        /// saves its hubs does not need this.
         guards_last_copies: bool,
     },
     /// A [`Request::Call`] with its caller's trace, which the child's node gets in an

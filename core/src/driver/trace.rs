@@ -114,8 +114,8 @@ fn hex<const N: usize>(text: &str) -> Option<[u8; N]> {
     Some(bytes)
 }
 
-/// Identifies the span in which a message was sent. The core keeps it with the message while that waits, is forwarded
-/// or is sent again. Cheap to clone.
+/// Identifies the span in which a message was sent. The core keeps the trace with the message while the message is
+/// queued, forwarded or resent. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Trace(Arc<TraceParts>);
 
@@ -126,7 +126,7 @@ struct TraceParts {
     local: Local,
 }
 
-/// A driver's value. All of them count as equal, so that a replay without them has the same effects.
+/// The driver's handle of a span. All handles compare equal, so that a replay without them has the same effects.
 #[derive(Debug, Default)]
 struct Local(AssertUnwindSafe<Option<Box<dyn Any + Send + Sync>>>);
 
@@ -143,8 +143,8 @@ impl Hash for Local {
 }
 
 impl Trace {
-    /// `context` travels to members that speak protocol 4. `local` is the driver's own handle of the span: it stays on
-    /// this node, and out of flight records.
+    /// Creates a trace. `context` is sent to members that speak protocol 4. `local` is the driver's own handle of the
+    /// span: it stays on this node, and is left out of flight records.
     #[must_use]
     pub fn new(context: Option<TraceContext>, local: impl Any + Send + Sync) -> Self {
         Self(Arc::new(TraceParts { context, local: Local(AssertUnwindSafe(Some(Box::new(local)))) }))

@@ -8,7 +8,7 @@ use crate::id::RequestId;
 use crate::steering::{SteerError, Steered};
 use crate::time::Time;
 
-/// How long an operator waits for the disk.
+/// How long the answer to an operator's command waits for the disk write before the command fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An answer that waits for the write `number`.
@@ -21,7 +21,7 @@ pub(super) struct Waiting {
 }
 
 impl super::Disk {
-    /// When the oldest answer stops waiting.
+    /// When the oldest waiting answer times out.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.answers.first().map(|waiting| waiting.deadline)
     }

@@ -1,7 +1,7 @@
 //! The attributes of this node that operators have changed.
 //!
-//! A weight or labels are saved with the configured value that they replace, and are restored only while the node is
-//! configured with that value. So a changed configuration takes effect.
+//! An operator's weight or labels are saved together with the configured value that they override. They are restored
+//! only if the node is still configured with that value, so that a change of the configuration takes effect.
 
 use super::{Disk, Sections};
 use crate::hashing::MAX_WEIGHT;
@@ -34,7 +34,7 @@ impl Disk {
         }
     }
 
-    /// Whether the restored state has a weight or labels that a changed configuration has replaced.
+    /// Whether the restored state overrides a configured weight or set of labels that has since changed.
     pub(super) fn has_outdated_attributes(&self) -> bool {
         let Some(saved) = self.restored().map(super::DurableState::sections) else { return false };
         saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.weight)

@@ -85,7 +85,7 @@ impl Hub {
         self.disk.confirmed
     }
 
-    /// Collects the current state from the topics.
+    /// Collects the values to save from placement, settings, quorum and this node's attributes.
     fn sections(&self) -> Sections {
         Sections {
             pause: self.placement.pause().clone(),
@@ -95,8 +95,8 @@ impl Hub {
         }
     }
 
-    /// Replaces a restored state that a changed configuration has outdated. Otherwise a return to the old configuration
-    /// would bring it back.
+    /// Overwrites the saved state if a changed configuration has made it outdated. Otherwise a return to the old
+    /// configuration would bring the outdated values back.
     pub(crate) fn replace_outdated_state(&mut self, step: &mut Step<'_>) {
         if self.disk.requested == 0 && self.disk.has_outdated_attributes() {
             self.persist(step);

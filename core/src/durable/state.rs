@@ -1,8 +1,8 @@
 //! The content of the durable state, and its encoding.
 //!
 //! The bytes hold the hub, the writer, and a list of named sections. A reader skips the sections that it does not know,
-//! and leaves them out of its own writes, since it cannot keep them current. A missing section has its default value. So
-//! a release may add a section, but must give one whose layout changes a new name.
+//! and leaves them out of its own writes, since it cannot keep them current. A missing section has its default value.
+//! So a release may add a section, but must rename any section whose layout it changes.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -56,7 +56,7 @@ sections! {
     pause: Option<Pause>,
     /// The effective settings, once they have changed.
     settings: Option<SavedSettings>,
-    /// This node's votes and quorum memory, which let it count at once after a restart.
+    /// This node's votes and quorum memory, which let it count towards a quorum immediately after a restart.
     quorum: Option<Promises>,
 }
 

@@ -36,8 +36,8 @@ impl Hub {
         if self.supervisor.is_held(key) && !yields || self.migrations.taker(sequence).is_some() {
             return;
         }
-        // Wait until the nodes whose states were merged here have dropped them. They would otherwise offer them to the
-        // next copy, whose state already includes them.
+        // Wait until the nodes whose states were merged here have dropped those states. Otherwise they would offer the
+        // states again to the next copy, whose state already includes them.
         let merged = |row: &Row| {
             row.state == RowState::Kept && self.migrations.has_merged(sequence, &self.as_minted(&self.target(row)))
         };
@@ -152,12 +152,12 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Takes the next step for a migrating copy, or for the state that it has left.
+    /// Takes the next step for a migrating copy, or for the state that was kept after the copy ended.
     pub(crate) fn follow(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, act: Option<Act>) {
         let is_contested = self.way(key).hot && self.serves_elsewhere(key);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         if let Some(sending) = source.sending.clone() {
-            // A transfer outlasts its grant. The home cancels it by ending the receiver.
+            // A transfer continues even if its grant is withdrawn. The home cancels a transfer by ending the receiver.
             return self.follow_sending(step, key, sequence, &sending);
         }
         match (source.stage, act) {
@@ -293,13 +293,13 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::Moved);
     }
 
-    /// Whether states are merged, and members of this protocol version know them by their ids.
+    /// Whether states are merged, and members of this protocol version identify each state by its id.
     fn merges_by_id(&self, version: u16) -> bool {
         self.config.partition == Partition::Divergence && version.min(self.max_protocol()) >= 4
     }
 
-    /// Ends a committed move whose outcome this node has missed, and keeps the state. The home has it offered to the
-    /// copy that serves, which sees from the id whether it includes the state.
+    /// Ends a committed move whose outcome this node has missed, and keeps the state. The home then directs this node
+    /// to offer the state to the serving copy, whose node uses the state's id to check whether it is already included.
     fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         (source.sending, source.yields) = (None, true);
@@ -370,7 +370,8 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Bounces the buffered messages of a copy that ends. Keeps the snapshot if the copy ends to hand its state over.
+    /// Bounces the buffered messages of a copy that is ending. Keeps the snapshot if the copy is ending in order to
+    /// hand its state over.
     pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let messages = source.take_buffer(true);
@@ -521,7 +522,7 @@ impl Hub {
                 match self.migrations.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
                     // The owner starts another copy, which may accept the state. After a timeout, a copy starts without
-                    // it.
+                    // the state.
                     Some(source) if handover => source.sending = None,
                     _ => {
                         self.migrations.lost += 1;
@@ -542,7 +543,7 @@ impl Hub {
         }
         source.until = None;
         if stage != Stage::Saving && self.migrations.proof.doubts(sequence) {
-            // No timeout runs until the state is proven.
+            // Ignore the timeout: after a lock, a state does not expire until it is proven to be the newest.
             return;
         }
         #[cfg(feature = "sabotage")]
@@ -579,7 +580,7 @@ impl Hub {
     }
 
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
-    /// children, or the view waits for a fence.
+    /// children, or the view is waiting for old leases to expire (the fence).
     fn extended_deadline(&self, now: Time, key: &Key, sequence: u64) -> Option<Time> {
         if self.migrations.waits(key) || self.quorum.is_leased() && !self.view.is_complete() {
             return Some(now + self.way(key).kept_for);

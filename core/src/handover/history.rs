@@ -1,7 +1,8 @@
-//! Pure state that shows whether a state kept through a lock is still the newest: each member's record of confirmed
-//! views, and the conclusion from all members' reports. The argument is in `docs/ALGORITHM.md`, "States through a lock".
+//! Pure data structures for deciding whether a child's state, kept while the hub was locked, is still the newest: each
+//! member's record of confirmed views, and the conclusion from all members' reports. The argument is in
+//! `docs/ALGORITHM.md`, "States through a lock".
 //!
-//! Members are named by the boot in their pids here, which identifies a process even if it raises its boot.
+//! Here a member is identified by the boot in its pids, which stays the same even if the process raises its boot.
 
 #[cfg(test)]
 mod tests;
@@ -24,7 +25,7 @@ pub(super) struct History {
     /// The highest ballot of a view that is no longer remembered.
     forgotten: u64,
     views: VecDeque<Confirmed>,
-    /// The standbys that have taken a state and have not served, with the node of its source.
+    /// The standbys that have accepted a state but have not served, each with the node that sent the state.
     unserved: BTreeMap<u64, NodeId>,
 }
 
@@ -34,8 +35,8 @@ struct Confirmed {
     members: BTreeSet<Member>,
     /// Whether the view was complete here, so that this node could start children.
     completed: bool,
-    /// The hashes of the children that it started, each with its first instance. `None` if they are too many, or not
-    /// recorded.
+    /// The hashes of the children that this node started in the view, each with the sequence of its first instance.
+    /// `None` if there are too many, or if starts are not recorded.
     started: Option<BTreeMap<u64, u64>>,
 }
 
@@ -45,8 +46,8 @@ impl History {
         self.first = Some(ballot);
     }
 
-    /// Records a view that is being confirmed under `ballot`. Starts are recorded only if it `lacks_names`: otherwise
-    /// only an earlier process of a member's name could ask for them.
+    /// Records a view that is being confirmed under `ballot`. Starts are recorded only if a known node name is missing
+    /// from the view (`lacks_names`): otherwise only an earlier process of a current member could ask about them.
     pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
         self.first.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
@@ -64,7 +65,7 @@ impl History {
         self.views.back_mut().into_iter().for_each(|last| last.completed = true);
     }
 
-    /// Records that an instance may serve. It counts for the last complete view, which gave the right to start it.
+    /// Records that an instance may serve. The start is recorded under the last complete view, which authorized it.
     pub(super) fn start(&mut self, child: u64, sequence: u64) {
         let Some(view) = self.views.iter_mut().rfind(|view| view.completed) else { return };
         let Some(started) = &mut view.started else { return };
@@ -106,8 +107,8 @@ impl History {
         self.unserved.remove(&standby);
     }
 
-    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` selects members that answer
-    /// the same question.
+    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` returns whether a member also
+    /// sends `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
         let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
         for view in self.without(asker, since) {
@@ -144,7 +145,7 @@ pub(super) struct Rule {
 /// The conclusion from the reports of a view's members.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Finding {
-    /// Whether `started` has every child that any node started without this one.
+    /// Whether `started` lists every child that any node started in a view without this node.
     is_whole: bool,
     started: BTreeSet<u64>,
     /// The standbys that never served, for each member that has reported.
@@ -167,11 +168,11 @@ pub(super) enum Judgement {
 }
 
 impl Finding {
-    /// Concludes from the reports of all members that can give one. `rule` is the present quorum.
+    /// Draws the conclusion from the reports of all members that are able to report. `rule` is the current quorum.
     pub(super) fn of(basis: &Basis, rule: Rule, reports: &BTreeMap<Member, WireHistory>) -> Self {
         let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
         let is_witnessed = if rule.epoch == basis.rule.epoch {
-            // This node is a witness too: it was in no view without itself.
+            // This node counts as a witness too, since it cannot have confirmed a view that excludes it.
             1 + reports.keys().filter(is_witness).count() >= rule.needed.max(basis.rule.needed) as usize
         } else {
             basis.others.keys().all(|member| is_witness(&member))

@@ -64,7 +64,7 @@ impl Hub {
         self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
-    /// Drops the state of an instance. Only a lock does that to an instance that has not ended, which then stops.
+    /// Drops the state of an instance, and stops the instance if it has not ended, which happens only after a lock.
     pub(super) fn drop_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.abort_sending(step, sequence);
         self.end_saving(step, key, sequence);

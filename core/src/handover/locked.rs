@@ -62,7 +62,7 @@ impl Hub {
                 (source.stage, source.until) = (Stage::Ending, None);
                 self.stop_instance(step, key, sequence, StopReason::Locked);
             }
-            // A copy that was started with a kept state leaves that state again when it ends.
+            // No snapshot is needed: this copy was started with a kept state, which is kept again when the copy ends.
             None if !runs => self.stop_instance(step, key, sequence, StopReason::Locked),
             _ => self.take_last_snapshot(step, key, sequence),
         }
@@ -100,8 +100,8 @@ impl Hub {
         self.store_snapshot(sequence, state);
     }
 
-    /// Stops an instance that was asked for its last snapshot, within the rest of `stop_timeout`: the fence counts
-    /// it from the lock.
+    /// Stops an instance that was asked for its last snapshot. It gets only the remainder of `stop_timeout`, because
+    /// the other members' wait (the fence) counts that timeout from the lock.
     pub(super) fn end_saving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {
             return;
@@ -119,7 +119,7 @@ impl Hub {
         }
     }
 
-    /// Reports the unproven states that end with the hub on this node.
+    /// Reports the unproven states as lost when the hub closes on this node.
     pub(crate) fn report_unproven(&mut self, step: &mut Step<'_>) {
         let keys = self.migrations.proof.unproven().filter_map(|sequence| self.supervisor.get(sequence));
         for key in keys.map(|local| local.key.clone()).collect::<Vec<_>>() {

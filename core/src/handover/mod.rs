@@ -64,7 +64,7 @@ const OFFERS: usize = 64;
 /// A party to a handover: a member, and the sequence of its instance.
 pub(crate) type Target = (Member, u64);
 
-/// Identifies a state, and the states that went into it. It stays with the state whichever instance offers it.
+/// Identifies a state, and the states that it includes. The identity is the same whichever instance offers the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     id: u64,
@@ -100,13 +100,14 @@ pub(crate) struct Given {
 /// The separate budgets for concurrent moves. With a single budget, two nodes could fill theirs and deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Room {
-    /// Snapshots of copies that move.
+    /// Snapshots of copies that move to another node.
     Take,
-    /// Snapshots of copies that yield to another copy.
+    /// Snapshots of copies that have lost a conflict with another copy, which is to merge their state.
     Yield,
-    /// Standbys for a copy that serves.
+    /// Standbys that will take over from a serving copy.
     StandBy,
-    /// Standbys for a kept state, whose node may be unable to take further snapshots meanwhile.
+    /// Standbys that will take over a kept state. The node that keeps the state may be unable to take further snapshots
+    /// until then.
     Inherit,
     /// Copies that start as replacements.
     Start,
@@ -140,7 +141,8 @@ pub(crate) struct Migrations {
     taken: BTreeMap<u64, Vec<Given>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
     offers: BTreeMap<u64, Vec<Offer>>,
-    /// For each local copy, the ids of the states that its own includes. Only where states are merged.
+    /// For each local copy, the ids of the states that were adopted or merged into its state. Filled only in hubs that
+    /// merge states.
     includes: BTreeMap<u64, Vec<u64>>,
     proof: Proof,
     outage: Outage,
@@ -297,7 +299,7 @@ impl Migrations {
         taken.push(given);
     }
 
-    /// Records that the state of a local copy now includes this one.
+    /// Records that the state of a local copy now includes `state`.
     fn include(&mut self, sequence: u64, state: &Identity) {
         let ids = self.includes.entry(sequence).or_default();
         for id in state.includes.iter().chain([&state.id]) {
@@ -307,7 +309,7 @@ impl Migrations {
         ids.drain(..ids.len().saturating_sub(TAKEN));
     }
 
-    /// The result, if the copy or a predecessor was given the offered state before.
+    /// If this copy or a predecessor was already given the offered state, returns the result of that attempt.
     fn has_taken(&self, sequence: u64, offer: &Offer, token: &Token) -> Option<Result<(), SmolStr>> {
         if self.includes.get(&sequence).is_some_and(|ids| ids.contains(&offer.state.id)) {
             return Some(Ok(()));
@@ -391,8 +393,9 @@ impl Migrations {
 
     /// Whether the budget allows one more snapshot.
     ///
-    /// A copy that `yields` waits only for sources that are freezing or ending. The other moves may themselves be
-    /// waiting for it, which would be a deadlock. For the same reason its kept state counts against no budget.
+    /// A copy that `yields` waits only for sources that are freezing or ending. Waiting for other moves could deadlock,
+    /// because they may themselves be waiting for this copy. For the same reason its kept state counts against no
+    /// budget.
     pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
         let Tally { len, asked, bytes_held } = self.sources.tally(yields);
         let blind = match self.usual {
@@ -453,8 +456,8 @@ impl Migrations {
         self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
     }
 
-    /// Whether the budget allows one more standby. Those for kept states (`inherits`) count separately, since moves of
-    /// serving copies may be waiting for them.
+    /// Whether the budget allows one more standby. Standbys for kept states (`inherits`) have a separate budget, since
+    /// moves of serving copies may be waiting for them.
     pub(crate) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
         let alike = |taker: &&Taker| taker.inherits == inherits && taker.is_under_way();
         self.takers.values().filter(alike).count() < most

@@ -1,5 +1,6 @@
-//! After an outage that locked all members, the first to reconnect give the others `recovery_grace` to return with
-//! their states before they take their children over. Only the states depend on this wait, never safety.
+//! After an outage that locked all members, the first members to reconnect wait up to `recovery_grace` for the others
+//! to return with their states, before taking over their children. The wait only preserves states; safety does not
+//! depend on it.
 
 use alloc::collections::BTreeMap;
 
@@ -16,9 +17,9 @@ pub(crate) struct Outage {
     members: BTreeMap<Member, u32>,
     /// When the wait ends; `None` while the hub is locked.
     until: Option<Time>,
-    /// The children with handover that lost members claimed: the member and the start.
+    /// The children with handover that lost members had claimed, each with the member's name and the claimed start.
     children: BTreeMap<Key, (NodeId, Dot)>,
-    /// Whether a start has been put off.
+    /// Whether this wait has delayed the start of a child.
     delays: bool,
 }
 
@@ -62,14 +63,14 @@ impl Hub {
         let waits = !self.view.members().contains_key(node) && self.registry.record(key).is_some_and(is_unclaimed);
         outage.delays |= waits;
         if waits {
-            // The member may return without a claim, and without changing the child's owner.
+            // Recheck the child in the next view: the member may return without a claim, and the owner may not change.
             self.work.stay(key);
         }
         waits
     }
 
-    /// Called when a view is complete. Ends the wait if all members are back, or if one of them never locked: it has
-    /// waited out the fence, as after any other loss.
+    /// Called when a view is complete. Ends the wait if all members are back, or if one of them never locked. Such a
+    /// member has already waited for the old leases to expire (the fence), as after any other loss.
     pub(super) fn review_outage(&mut self) {
         let (seats, members) = (self.view.members(), &self.migrations.outage.members);
         let never_locked = |(member, term): (&Member, &u32)| {
@@ -81,7 +82,7 @@ impl Hub {
         }
     }
 
-    /// Counts the grace period from the unlock.
+    /// Starts the grace period when the hub unlocks, and ends the wait when that period is over.
     pub(super) fn follow_outage(&mut self, now: Time) {
         let outage = &mut self.migrations.outage;
         if self.quorum.locked {

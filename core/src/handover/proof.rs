@@ -1,5 +1,5 @@
-//! After a lock: this node asks which children were started without it, and then uses or drops each state that it has
-//! kept. It answers the same question for others.
+//! After a lock, this node asks the members which children were started in its absence, and then uses or drops each
+//! state that it has kept. A state is *unproven* until then. This node also answers the same question for others.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -20,8 +20,8 @@ use crate::time::Time;
 /// The first protocol version in which members report their history.
 const SINCE_VERSION: u16 = 4;
 
-/// How long the members of one complete view have to report, beyond `stop_timeout`. An older relay may never forward
-/// the question.
+/// How long this node waits for the reports of a complete view's members, in addition to `stop_timeout`. The limit is
+/// needed because a relay that runs an older release may never forward the question.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The unproven states of this node, and the evidence about them.
@@ -37,7 +37,7 @@ pub(crate) struct Proof {
     /// The instances with unproven states, each with the standby that was sent `Commit`, if there was one.
     unproven: BTreeMap<u64, Option<Target>>,
     inquiry: Option<Inquiry>,
-    /// Members' questions that wait until their view is complete here too: the view and the ballot.
+    /// Each member's pending question, as (view, ballot). It is answered once that view is complete here too.
     asked: BTreeMap<NodeId, ((u64, u64), u64)>,
 }
 
@@ -56,7 +56,7 @@ impl Proof {
         self.last.as_ref()
     }
 
-    /// Records a lock. States that are unproven since an earlier lock keep the question at their older ballot.
+    /// Records a lock. If states are still unproven from an earlier lock, the older basis and its ballot stay in use.
     pub(super) fn lock(&mut self) {
         self.inquiry = None;
         if self.unproven.is_empty() {
@@ -86,7 +86,7 @@ impl Proof {
         self.unproven.remove(&sequence);
     }
 
-    /// When the question is repeated.
+    /// When to repeat the question to the members that have not reported.
     pub(super) fn deadline(&self) -> Option<Time> {
         self.inquiry.as_ref().filter(|inquiry| inquiry.finding.is_none()).map(|inquiry| inquiry.ask_at)
     }
@@ -100,7 +100,7 @@ impl Hub {
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
         let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
-            // The asker's ballot may be old. A restarted node must not pass for a witness of the ballots since.
+            // The asker's ballot may be old. A restarted node must not appear to have witnessed the later ballots.
             self.record_view(ballot.max(self.quorum.memory.known().ballot));
         }
     }
@@ -108,7 +108,7 @@ impl Hub {
     /// Records a view that has become complete here.
     pub(crate) fn note_complete_view(&mut self) {
         self.migrations.proof.last = None;
-        // A node that has released its lease completes views without a round, and starts nothing.
+        // A node that has released its lease completes views without a lease round, and starts no children.
         if !self.quorum.lease.is_released() && self.record_view(self.quorum.ballot) {
             let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
             let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
@@ -119,8 +119,8 @@ impl Hub {
         self.review_outage();
     }
 
-    /// Adds the installed view to the history. Returns false, and clears the history, under settings that keep no state
-    /// through a lock: it would have a gap if they returned.
+    /// Adds the installed view to the history. If the settings keep no states through a lock, clears the history
+    /// instead and returns false: the history would have a gap if the settings were changed back.
     fn record_view(&mut self, ballot: u64) -> bool {
         if let Some(restored) = self.quorum.take_restored_ballot() {
             self.migrations.proof.history.begin_after(restored);
@@ -145,7 +145,7 @@ impl Hub {
         self.migrations.proof.history.start(key.hash, sequence);
     }
 
-    /// Records that an instance has ended before it was up, so that it has made no state stale.
+    /// Records that an instance ended before it was up, and therefore has not made any kept state stale.
     pub(crate) fn note_unstarted(&mut self, key: &Key, sequence: u64) {
         self.migrations.proof.history.cancel(key.hash, sequence);
     }
@@ -155,7 +155,7 @@ impl Hub {
         Some(Rule { epoch: self.quorum.memory.known().epoch, needed })
     }
 
-    /// A member of the view, under the boot in its pids.
+    /// A member of the view, identified by the boot in its pids.
     pub(super) fn process_of(&self, node: &NodeId) -> Member {
         Member { node: node.clone(), boot: self.peers.get(node).map_or(self.part.pid_boot(), |peer| peer.minted) }
     }
@@ -170,8 +170,8 @@ impl Hub {
         self.migrations.proof.asked.insert(from.clone(), (view, since));
     }
 
-    /// Answers the questions about the installed view. Once it is complete, this node starts no child without regard to
-    /// the claims of the members that ask.
+    /// Answers the members' questions about the installed view, once it is complete. From then on, this node takes
+    /// those members' claims into account before it starts any child.
     fn report_history(&mut self, step: &mut Step<'_>) {
         if self.migrations.proof.asked.is_empty() || !self.view.is_complete() {
             return;
@@ -185,7 +185,7 @@ impl Hub {
                 continue;
             }
             let history = self.migrations.proof.history.report(&asker, since, |member| witnesses.contains(member));
-            // These standbys must stay unserved, even if a `Commit` is still on its way.
+            // These standbys are reported as unserved, so stop them: a `Commit` may still be on its way.
             for standby in history.unserved.iter().copied() {
                 if let Some(key) = self.migrations.taker(standby).map(|taker| taker.key.clone()) {
                     self.stop_instance(step, &key, standby, StopReason::NotNeeded);
@@ -195,8 +195,8 @@ impl Hub {
         }
     }
 
-    /// Stops the instances that are still starting in place of those whose states `asker` has. Returns whether there
-    /// are any: the report waits until each has ended, or has come up after all.
+    /// Stops the instances that are still starting here for children whose states `asker` holds. Returns whether there
+    /// are any: the report then waits until each has ended, or has come up after all.
     fn stop_takeovers(&mut self, step: &mut Step<'_>, asker: &Member, since: u64) -> bool {
         let is_claimed = |key: &Key| {
             let mut rows = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));
@@ -234,7 +234,8 @@ impl Hub {
         self.migrations.proof.inquiry = Some(inquiry);
     }
 
-    /// Asks the members that have not reported. Returns the finding once all have, or cannot.
+    /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if
+    /// the time is up or no proof is possible.
     fn collect_reports(&self, step: &mut Step<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
         let basis = self.migrations.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
         let Some((basis, rule)) = basis.zip(self.leased_rule()) else { return Some(Finding::default()) };
@@ -260,7 +261,8 @@ impl Hub {
         }
     }
 
-    /// Judges the unproven state of an instance, if it has one. Returns whether that state still waits, or is gone.
+    /// Judges the unproven state of an instance, if it has one. Returns true if that state is still unproven or was
+    /// just dropped, and false if the caller may proceed.
     pub(crate) fn awaits_proof(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
         let proof = &self.migrations.proof;
         let Some(committed) = proof.unproven.get(&sequence).cloned() else { return false };

@@ -1,4 +1,4 @@
-//! The source of a handover: a migrating copy of this node, or the state that it has left.
+//! The source of a handover: a migrating copy on this node, or the state that was kept after the copy ended.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -103,8 +103,9 @@ impl Source {
         self.state.as_ref()
     }
 
-    /// The bytes that count against the budget. A committed move may stay undecided for long, and must not block
-    /// others; its snapshot is only a second form of the frozen copy's state.
+    /// The snapshot bytes that count against the budget. A frozen copy's snapshot does not count after `Commit`: such a
+    /// move may stay undecided for a long time and must not block others, and the snapshot only duplicates the copy's
+    /// state.
     pub(crate) fn bytes_held(&self) -> usize {
         let is_spare = self.stage == Stage::Frozen && self.is_committed();
         self.state.as_ref().filter(|_| !is_spare).map_or(0, Bytes::len)
@@ -172,7 +173,7 @@ impl Source {
     }
 
     /// Repeats the offer, or `Commit`, and schedules the next repetition after `wait`. A receiver that knows the
-    /// transfer answers with its position; any other starts from zero.
+    /// transfer answers with its position; one that does not starts from zero.
     pub(crate) fn repeat(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
         let Some(sending) = &mut self.sending else { return alloc::vec::Vec::new() };
         let parts = if sending.committed {

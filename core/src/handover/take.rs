@@ -106,7 +106,7 @@ impl Hub {
         let refused = match () {
             // The copy is being moved, and its snapshot would miss this merge. The source will repeat its offer.
             () if merge && self.migrations.source(mark.to).is_some() => return,
-            // One merge at a time. Queue the offer, since its repetition may come too late.
+            // Only one merge runs at a time. Queue the offer, since the source may retransmit it too late.
             () if merge && (busy || self.is_receiving(mark.to)) => return self.migrations.defer(mark.to, offer),
             () if merge == standby => Some("the instance is not there for that"),
             // A standby accepts only one state, since the core cannot undo the effects of the first.
@@ -283,8 +283,8 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::NotNeeded);
     }
 
-    /// Whether this copy has accepted a state whose source is gone, or has a lower token than the instance that now
-    /// offers another state (`by`).
+    /// Whether this copy has accepted a state from a source that is now gone, or from one with a lower token than the
+    /// instance that now offers another state (`by`).
     fn is_source_superseded(&self, key: &Key, by: Mark<'_>) -> bool {
         let taken = self.migrations.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| self.token_of(key, &by.target()) > self.token_of(key, &taken.from);
@@ -377,7 +377,8 @@ impl Hub {
         if view != Some(self.view.epoch()) && !self.renew_token(step, key) {
             return;
         }
-        // A proven state has no rival on an absent node. Recording each would fill the history after a large outage.
+        // Do not record the start if the state is proven: no absent node has a competing state. Recording all such
+        // starts would fill the history after a large outage.
         if !self.migrations.end_taker(sequence).and_then(|taker| taker.inherited).is_some_and(|left| left.proven) {
             self.note_serving(key, sequence);
         }

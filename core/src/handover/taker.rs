@@ -125,7 +125,8 @@ pub(crate) struct Taker {
     /// The epoch of the view in which this copy's token was issued.
     pub(super) view: u64,
     pub(super) transfer: Option<Transfer>,
-    /// Until when this copy counts against the budget without an offer: its predecessor may never produce a snapshot.
+    /// Until when this copy counts against the budget if no offer arrives. The limit is needed because its predecessor
+    /// may never produce a snapshot.
     pub(super) counts_until: Option<Time>,
     /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
     pub(super) inherited: Option<Source>,

@@ -16,13 +16,13 @@ impl Hub {
 
     pub(crate) fn way_of<'a>(&self, record: impl FnOnce() -> Option<&'a Record>) -> Way {
         let mut way = self.config.migration.way(|| record()?.winner().map(|start| &*start.spec));
-        // A custom strategy cannot be validated when the hub opens.
+        // Handover needs a single copy. Enforce that here, since a custom strategy cannot be validated in advance.
         way.hands_over &= self.config.redundancy == Redundancy::Singularity;
         way
     }
 
-    /// Ends a standby, or drops a kept state, of a child that no longer hands its state over: no home would grant the
-    /// next step. Returns whether it did.
+    /// Ends a standby, or drops a kept state, if its child no longer uses handover: no home would grant the next step.
+    /// Returns whether it ended or dropped anything.
     pub(crate) fn drop_handover(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row) -> bool {
         let is_kept = mine.state == RowState::Kept;
         if !(is_kept || self.migrations.stands_by(mine.sequence)) || self.way(key).hands_over {

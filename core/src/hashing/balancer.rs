@@ -126,7 +126,7 @@ mod tests {
         assert_eq!(balancer.score(&node("a"), &options), UNKNOWN);
         balancer.sample(&node("a"), &sample(1_000), &options);
         balancer.sample(&node("a"), &sample(0), &options);
-        // Weights 1 and 0.5: a third of 0.4.
+        // The idle sample has weight 1, and the older one (score 0.4) has weight 0.5, so the mean is 0.4 / 3.
         assert_eq!(balancer.score(&node("a"), &options), 133_333);
         balancer.sample(&node("a"), &sample(0), &options);
         assert_eq!(balancer.score(&node("a"), &options), 0, "the history keeps only two samples");

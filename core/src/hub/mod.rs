@@ -93,7 +93,7 @@ pub enum HubInput {
     Close,
     /// The transport drops messages to this member for now, so the hub pauses its stream.
     Congested(Member),
-    /// The congestion has ended, or the route has changed. The hub asks about its calls to this member.
+    /// The congestion has ended, or the route has changed. The hub asks this member about its unanswered calls.
     Drained(Member),
     /// Sets whether the hub emits `Alter` before it starts an instance.
     Altering {
@@ -104,7 +104,7 @@ pub enum HubInput {
     Unreadable {
         /// The child.
         id: ChildId,
-        /// Why, for operators.
+        /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
     /// See [`Input::DeferMove`](crate::driver::Input::DeferMove).
@@ -128,7 +128,7 @@ pub enum HubInput {
 }
 
 impl HubInput {
-    /// Whether this is a message to a child, or its reply, at any point of its way.
+    /// Whether this input carries a message to a child, or a child's reply, at any stage of delivery.
     fn is_call(&self) -> bool {
         use {HubMessage as M, Request as R};
         match self {
@@ -408,7 +408,8 @@ impl Hub {
         self.supervisor.waiting()
     }
 
-    /// The child of an instance of this node that has not been asked to stop.
+    /// The id of the child that the local instance `sequence` runs. `None` if there is no such instance, if it was
+    /// asked to stop, or if it still waits for a back-off to end.
     #[must_use]
     pub fn child_of(&self, sequence: u64) -> Option<&ChildId> {
         self.supervisor.get(sequence).filter(|local| local.stop.is_none() && !local.reserved).map(|local| &local.key.id)

@@ -91,7 +91,7 @@ impl Hub {
         self.run_step(now, inputs, effects);
     }
 
-    /// [`Hub::step_all`]. Returns whether the step has only passed calls on, so that nothing else has changed.
+    /// Like [`Hub::step_all`]. Returns true if the step only forwarded calls or replies, and so changed nothing else.
     pub(crate) fn run_step(
         &mut self,
         now: Time,

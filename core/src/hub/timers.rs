@@ -32,7 +32,7 @@ enum Timer {
     Inquiry,
     /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
-    /// Instances that are ending their children have not exited yet, so all members are to know of them.
+    /// Instances whose exit will stop their child for good have not exited yet, and must be announced to all members.
     Finishing,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,

@@ -17,7 +17,7 @@ const SMALL: usize = 8 << 10;
 /// The maximum number of places by which a message can be overtaken. A receiver treats a call as a duplicate if it
 /// arrives after 4,096 later ones.
 const LEAD: u64 = 2_048;
-/// Large messages go in parts if a small call or reply was among this many last messages.
+/// Large messages are split into parts only if a small call or reply was among this many most recent messages.
 const LATELY: u64 = 64;
 
 #[derive(Debug, Default)]
@@ -26,9 +26,9 @@ pub(super) struct Bulk {
     rest: VecDeque<Entry>,
     /// How many calls to each child are in `rest`.
     behind: BTreeMap<ChildId, usize>,
-    /// The first message of `rest` in its encoding, and how much of that has gone in parts.
+    /// The encoded first message of `rest`, and how many of its bytes have been sent as parts.
     split: Option<(Bytes, usize)>,
-    /// The place of the last message in `express`.
+    /// The position, among all pushed messages, of the last one that was put into `express`.
     last_express: Option<u64>,
     pushed: u64,
     bytes: usize,
@@ -69,8 +69,8 @@ impl Bulk {
         queue.push_back(Entry { place: self.pushed, weight, message });
     }
 
-    /// Moves about `room` bytes of small calls and replies to `into`, and as many of the rest, so that neither starves
-    /// the other. With the link's `version`, a large message may go in parts.
+    /// Moves about `room` bytes of small calls and replies to `into`, and as many bytes of other messages, so that
+    /// neither queue starves the other. If the link's `version` is given, a large message may be split into parts.
     pub(super) fn take(&mut self, room: usize, version: Option<u16>, into: &mut Vec<Packet>) {
         let (last, mut taken) = (self.rest.front().map_or(u64::MAX, |first| first.place + LEAD), 0);
         while let Some(entry) = self.express.pop_front_if(|entry| taken < room && entry.place <= last) {
@@ -98,8 +98,8 @@ impl Bulk {
         }
     }
 
-    /// The next `room` bytes of the first message in `rest`, if that goes in parts. Parts cost copies, so only a link
-    /// that has carried small calls lately uses them.
+    /// The next `room` bytes of the first message in `rest`, if that message is split into parts. Splitting copies the
+    /// data, so only a link that has recently carried small calls does it.
     fn next_part(&mut self, room: usize, version: Option<u16>) -> Option<Packet> {
         let first = self.rest.front()?;
         let is_shared = self.last_express.is_some_and(|place| self.pushed - place < LATELY);
@@ -164,7 +164,7 @@ mod tests {
         assert_eq!(written(&mut bulk), [3, 0, 1, 2, 4, 5]);
     }
 
-    /// Takes from a link on which a small call has preceded a large one, and pushes more after the first take.
+    /// Queues a small and a large call, takes once, and queues two more calls. Returns all packets in the order taken.
     fn large_between_small(version: u16) -> Vec<Packet> {
         let (mut bulk, mut messages) = (Bulk::default(), Vec::new());
         let (id, payload) = (ChildId::new("large").unwrap(), Bytes::from(alloc::vec![7; 3 * ROOM]));
@@ -173,7 +173,7 @@ mod tests {
         bulk.push(Packet(Message::Hub { hub: HubId::new("demo").unwrap(), body }), 3 * ROOM + 64);
         bulk.take(ROOM, Some(version), &mut messages);
         ["large", "a"].iter().for_each(|child| call(&mut bulk, child, 64));
-        // A message that has begun in parts ends in parts.
+        // Once a message is split, the rest of it is also sent as parts, even without a version.
         while bulk.bytes() > 0 {
             bulk.take(ROOM, None, &mut messages);
         }

@@ -132,7 +132,8 @@ impl Links {
         self.end(link, DialFailure::Unreachable);
     }
 
-    /// The host has refused a connection. The node then replaces a dead member in milliseconds instead of seconds.
+    /// The host has refused a connection. Reporting this lets the node replace a dead member in milliseconds instead of
+    /// seconds.
     pub fn refused(&mut self, link: LinkId) {
         self.end(link, DialFailure::Refused);
     }

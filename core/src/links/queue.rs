@@ -40,9 +40,9 @@ impl SendQueue {
         Self { high, probes: VecDeque::new(), probe_bytes: 0, bulk: Bulk::default(), congested: false, version: None }
     }
 
-    /// Lets large messages leave in parts, if the link's [version](crate::wire::Peer::version) has them, so that small
-    /// calls do not wait for a whole one. The receiving node joins the parts. They cost copies, and so pay only on a
-    /// slow link. `None`, the default, turns them off.
+    /// Lets the queue split large messages into parts, if the link's [version](crate::wire::Peer::version) supports
+    /// that, so that small calls need not wait for a whole large message. The receiving node joins the parts. Splitting
+    /// costs extra copying, so it helps only on a slow link. `None`, the default, turns it off.
     pub fn allow_parts(&mut self, version: Option<u16>) {
         self.version = version;
     }

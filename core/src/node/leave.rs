@@ -35,7 +35,7 @@ impl Node {
         self.hub_input(&hub, HubInput::Leave, effects);
     }
 
-    /// Begins the leaves whose turn has come, and rejects those that can wait no longer.
+    /// Handles the waiting requests to leave: begins those whose turn has come, and rejects those that have timed out.
     pub(super) fn check_attempts(&mut self, effects: &mut Effects) {
         while !self.attempts.is_empty() {
             self.announce_wishes(effects);

@@ -14,7 +14,7 @@ use crate::wire::codec;
 pub(super) type Unfinished = BTreeMap<Member, Vec<u8>>;
 
 impl Node {
-    /// Handles the bytes of an encoded message from `offset` on, and the message itself if they are its last.
+    /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.
     pub(super) fn part(&mut self, from: Member, offset: u32, bytes: &[u8], is_last: bool, effects: &mut Effects) {
         let mut whole = self.parts.remove(&from).filter(|_| offset > 0).unwrap_or_default();
         // After a gap the message is lost, like any other that a link drops.

@@ -9,15 +9,15 @@ use crate::time::Time;
 /// The first protocol version whose hellos name the instances that were started alone.
 const SINCE: u16 = 4;
 
-/// The lowest counter of a start that is declared alone. Counting from 1, no node reaches it.
+/// The lowest counter of a start that is declared alone. Ordinary counters, which begin at 1, never get this high.
 const FIRST_COUNTER: u64 = Dot::END / 2;
 
-/// Whether this node has met another in the hub.
+/// Whether this node has met another node in the hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Company {
-    /// It has been alone since it opened the hub at this time.
+    /// The node has been alone since it opened the hub at this time.
     NotSince(Time),
-    /// It has met one. It had started its instances up to the sequence `lone` by then.
+    /// The node has met another. `lone` is the sequence of the last instance that it started before then.
     Met { lone: u64 },
 }
 
@@ -29,8 +29,8 @@ fn lone_counter(boot: Boot, millis: u128) -> u64 {
 }
 
 impl Hub {
-    /// Ranks the next starts of a node that has met no other behind those of a cluster. The lowest counter wins on
-    /// nodes of every release, so this node skips to a high one.
+    /// If this node has met no other, makes its next starts lose against those of a cluster. In every release the start
+    /// with the lowest counter wins, so this node skips to a high counter.
     pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
         let Company::NotSince(opened) = self.part.company else { return };
         let skipped = self.replication.skip_to(lone_counter(self.part.pid_boot, now.since(opened).as_millis()));

@@ -131,7 +131,7 @@ impl Hub {
         }
     }
 
-    /// A route to a member has opened: retransmits at once what the old one may have lost.
+    /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
     pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.get(&member.node).filter(|peer| peer.member == *member) else { return };
         let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
@@ -175,8 +175,8 @@ impl Hub {
         }
     }
 
-    /// Handles this node raising its boot above a higher one that its name has had. Existing pids and dots (start ids)
-    /// keep the old boot.
+    /// Handles a raise of this node's boot above that of an earlier process with the same name. Existing pids and dots
+    /// (start ids) keep the old boot.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
         self.part

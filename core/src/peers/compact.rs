@@ -62,8 +62,8 @@ impl Hub {
         false
     }
 
-    /// Counts a member's context as an acknowledgement for each name of which it has seen the same past dots as this
-    /// node. Both must know the same incarnations.
+    /// Counts a member's context as an acknowledgement for each name whose past dots match those that this node has
+    /// seen. The context counts only if both nodes know the same incarnations.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
         for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL) {
             if self.registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
@@ -103,8 +103,8 @@ impl Hub {
                 self.part.incarnations.settled(&node);
             }
         }
-        // An origin cannot be freed while a request, move or grant holds one of its dots. Finding those takes a scan,
-        // so a node that has any waits until there are more than `MANY` origins.
+        // An origin cannot be freed while a request, move or grant holds one of its dots. Finding those dots takes a
+        // scan, so a node with open requests, moves or grants waits until there are more than `MANY` origins.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
@@ -126,7 +126,7 @@ impl Hub {
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
         let former = member(self.part.start_boot);
-        // Each incarnation adds a different amount. The next one may begin with the same disk and an equally wrong
+        // The stride differs for each incarnation: the next one may begin with the same disk and an equally wrong
         // clock, and must not arrive at the same boot.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
@@ -183,7 +183,7 @@ impl Hub {
                 self.hook(step, HookEvent::NameForgotten { by: from.clone() });
             }
             self.part.forgotten_by.insert(from.clone());
-            // Some members may not run the hub, or may not have answered yet.
+            // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
             let (by, waited) = (self.part.forgotten_by.len(), step.now.since(self.part.forgotten_at) >= SEARCH);
             let listens =
                 |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.part.forgotten_by.contains(*node);

@@ -62,7 +62,7 @@ pub enum Stayed {
     LastCopies(Vec<LastCopies>),
 }
 
-/// This node's part in the taking of turns.
+/// This node's state in the protocol by which nodes take turns to leave.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Departure {
     /// The highest ticket that this node has seen.
@@ -75,11 +75,11 @@ pub(crate) struct Departure {
 struct Wish {
     ticket: u64,
     ask_at: Time,
-    /// The members have had time to answer.
+    /// Whether the wish has been repeated, which means that the members have had time to answer.
     is_repeated: bool,
     /// Enough members were connected for a quorum when the wish began.
     was_held: bool,
-    /// The ticket of each member that has answered, if it has one.
+    /// The members that have answered, each with its ticket if it has one.
     answers: BTreeMap<Member, Option<u64>>,
 }
 
@@ -196,7 +196,8 @@ impl Hub {
         self.part.departure.wish.as_ref().is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
     }
 
-    /// Whether no other member means to stay. A joiner does: it may be the replacement for which the others wait.
+    /// Whether all other members wish to leave. A joiner counts as staying: it may be the replacement for which the
+    /// others wait.
     fn all_wish_to_leave(&self) -> bool {
         let mut members = self.peers.values().filter(|peer| peer.is_accepted());
         members.all(|peer| peer.phase == Some(Phase::Leaving) || self.has_ticket(peer))
@@ -246,8 +247,8 @@ impl Attempt {
     }
 }
 
-/// The hubs that must announce a ticket for these attempts, or withdraw theirs. All get the same ticket: with another
-/// order in each hub, two nodes could wait for each other.
+/// The hubs that must announce or withdraw a ticket for these attempts. All hubs get the same ticket: if the order of
+/// leaves differed between hubs, two nodes could wait for each other.
 pub(crate) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
     let ticket = node.hubs().map(|hub| hub.part.departure.clock).max().unwrap_or(0).saturating_add(1);
     let change = |hub: &Hub| {

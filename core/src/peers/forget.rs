@@ -9,10 +9,11 @@ use crate::peers::incarnations::Incarnation;
 use crate::protocol::Phase;
 use crate::registry::MAX_ORIGINS;
 
-/// With this many absent names, the operator probably never forgets any.
+/// The number of absent names at which a hub counts as crowded: the operator probably never forgets any.
 const MANY_ABSENT: usize = 100;
 
-/// A hub's history of nodes has grown so much that an operator should act, long before it reaches a limit.
+/// A warning that a hub's history of nodes has grown so large that an operator should act. It comes long before any
+/// limit is reached.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Crowded {

@@ -70,13 +70,15 @@ impl Hub {
         self.end_solitude();
         let Some(peer) = self.peers.get_mut(from) else { return };
         (peer.mismatch, peer.has_other_settings, peer.lone) = (None, false, hello.terms.lone);
-        // A relayed hello may be stale. A member that became ready knowing this node has sent that in its stream.
+        // A relayed hello may be stale, so the phase only advances. A member that became ready after it knew of this
+        // node has announced that in its stream.
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
         let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
         self.part.incarnations.meet(from, incarnation);
         match delivery {
-            // A direct hello overrides any version: a forged relayed one may have used the highest.
+            // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the
+            // highest version.
             Delivery::Direct => peer.attributes = hello.attributes,
             Delivery::Relayed => {
                 peer.update_attributes(hello.attributes);

@@ -41,7 +41,7 @@ struct Acks {
 /// The newest incarnation of each name, and the acknowledgements collected so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnations {
-    /// The names that are not forgotten. Closing needs the acknowledgement of each.
+    /// The names that are not forgotten. Each of them must acknowledge before an incarnation is closed.
     names: BTreeMap<NodeId, Incarnation>,
     forgotten: BTreeMap<NodeId, Incarnation>,
     /// The forgotten names on which members are most likely to differ, the latest last.
@@ -52,18 +52,19 @@ pub(crate) struct Incarnations {
     acks: BTreeMap<NodeId, Acks>,
 }
 
-/// The most names that are remembered, forgotten ones included. It bounds the memory that a faulty member can take.
-/// Once the table is full, no incarnation is closed any more.
+/// The most node names in the table, including those that an operator has marked as forgotten. This limits the memory
+/// that a faulty member can make this node use. Once the table is full, new names are ignored, and their past
+/// incarnations are not compacted into one entry.
 const MAX_NAMES: usize = if cfg!(test) { 8_192 } else { 1 << 20 };
 
-/// How many recent forgotten names every list has.
+/// How many recently forgotten names are included in every list of incarnations that is sent.
 const RECENT: usize = 256;
-/// How many other forgotten names a list has. Consecutive rounds of comparison list consecutive ones.
+/// How many other forgotten names a list includes. Each round of comparison lists the next ones.
 pub(crate) const WINDOW: usize = 1_024;
-/// How many names that are not forgotten fit into a list beside those.
+/// How many names that are not forgotten fit into the rest of a list.
 const OTHERS: usize = limits::BATCH - RECENT - WINDOW;
 
-/// The `size` entries whose turn it is in this round, or all entries if there are no more.
+/// The window of `size` entries to list in this round, or all entries if there are at most `size`.
 fn window(
     names: &BTreeMap<NodeId, Incarnation>,
     round: u32,
@@ -109,7 +110,7 @@ impl Incarnations {
             from.remove(node);
             to.insert(node.clone(), incarnation);
         }
-        // Either this node has just learned that the name is forgotten, or the sender has yet to.
+        // Either this node has just learned that the name is forgotten, or the sender does not know that yet.
         if known.is_some_and(|known| known != met) {
             self.prioritize(node);
         }
@@ -305,7 +306,7 @@ mod tests {
         assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
         assert_eq!(lists.iter().flatten().map(|life| &life.member).collect::<BTreeSet<_>>().len(), 8_000);
 
-        // A member still lists a forgotten name as a member, so every list corrects that.
+        // A peer lists a forgotten name as not forgotten, so every list must include the correction.
         incarnations.meet(&node("n7"), incarnation(1, 1));
         assert!((0..5).all(|round| incarnations.list(round).iter().any(|life| life.member.node == node("n7"))));
     }

@@ -69,8 +69,8 @@ impl Hub {
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same
-    /// children. A joiner sends its own phase change before it acknowledges this node's, so the acknowledgement settles
-    /// that.
+    /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement removes
+    /// the doubt.
     pub(crate) fn may_have_cofounder(&self) -> bool {
         let unaware = |peer: &Peer| peer.phase == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
         self.part.founds && self.peers.values().any(unaware)
@@ -93,8 +93,8 @@ impl Hub {
         self.part.ready_op != u64::MAX
     }
 
-    /// Records the obstacle to the node's search. When it goes, the search begins again: the nodes behind it have yet
-    /// to be dialled and greeted.
+    /// Records why this node cannot find its cluster, such as a failed name lookup or a rejected handshake. When that
+    /// clears, the search timeout restarts, so that there is time to reach the other nodes.
     pub(crate) fn set_obstacle(&mut self, now: Time, obstacle: Option<NotReady>) {
         if obstacle.is_none() && self.obstacle().is_some() {
             self.extend_search(now);
@@ -102,8 +102,8 @@ impl Hub {
         self.part.obstacle = obstacle;
     }
 
-    /// The reason why this node may not found the hub, however long it has searched. It does not apply if the operator
-    /// founds a cluster on purpose, nor to several nodes that make a quorum, beside which no other part can serve.
+    /// The reason why this node may not found the hub, however long it has searched. `None` if the operator founds a
+    /// cluster on purpose, or if several connected nodes make a quorum, since no other part can then serve.
     pub(crate) fn obstacle(&self) -> Option<NotReady> {
         let obstacle = self.part.obstacle.filter(|_| !self.config.first_start)?;
         let nodes = self.peers.values().filter(|peer| peer.is_accepted()).count() + 1;

@@ -59,7 +59,7 @@ impl Hub {
     pub(crate) fn close(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_expired(END_OF_TIME) {
             if self.requests.is_undoing(number) {
-                // No other node would finish the rollback.
+                // Finish the rollback now, because no other node would.
                 self.stop_slice(step, number, usize::MAX);
             }
             self.expire_request(step, number);
@@ -107,7 +107,7 @@ impl Hub {
             && (self.all_partners_leave() || !self.requests.may_undo())
     }
 
-    /// Whether all partners leave too, so that no start can come up that would need a rollback.
+    /// Whether all other members of the view are leaving too, so that no child that would need a rollback can come up.
     fn all_partners_leave(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }

@@ -44,7 +44,7 @@ pub(crate) struct Participation {
     /// The node was asked to leave, but defers that while a joiner needs it.
     leave_deferred: bool,
     pub(crate) departure: departure::Departure,
-    /// The node is leaving, runs nothing, and has begun the second round of its goodbye.
+    /// The node is leaving, runs nothing, and has begun the second round of its goodbye (see `send_goodbye`).
     parted: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
     lost_peer_while_leaving: bool,

@@ -51,7 +51,7 @@ pub(crate) struct Peer {
     pub(crate) ever_compared: bool,
     /// A comparison has found that the peer has the same declared set as this node.
     pub(crate) was_in_sync: bool,
-    /// The peer took part before it knew that this node does, so it may have acted in views without this node.
+    /// The peer took part in the hub before it knew of this node, so it may have acted in views without this node.
     pub(crate) has_acted: bool,
     /// The last round whose lease the peer has released.
     pub(crate) released: Option<u64>,
@@ -63,7 +63,7 @@ pub(crate) struct Peer {
     pub(crate) ack: Option<(u32, u64)>,
     /// The link to the peer drops messages, so the stream to it is paused.
     pub(crate) congested: bool,
-    /// When the link to the peer last made progress that brings its next mark closer.
+    /// When the streams with the peer last made progress towards its next mark. The barrier timeout counts from then.
     pub(crate) advanced_at: Time,
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     pub(crate) slow: bool,

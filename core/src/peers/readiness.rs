@@ -119,7 +119,7 @@ impl Hub {
         if self.waits_to_leave() {
             return Err(NotReady::NeededForQuorum);
         }
-        // This precedes `Locked`, which asks the operator to start or restart the next node.
+        // Report an obstacle ahead of `Locked`, which would prompt the operator to start or restart the next node.
         if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
             return Err(obstacle);
         }
@@ -151,7 +151,7 @@ impl Hub {
     /// Records whether this node has become ready.
     pub(crate) fn note_readiness(&mut self) {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
-        // Readiness latches: a later node with other settings is the one that is not ready.
+        // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
         if serves && !self.part.was_ready.0 {
             self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings);
         }

@@ -64,7 +64,7 @@ impl Hub {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
 
-    /// Whether the leader has yet to choose a node for a child, and may choose this one.
+    /// Whether the balancer has yet to choose a node for a child, and this node is a possible choice.
     pub(super) fn awaits_balancer(&self, key: &Key) -> bool {
         let lacks = |subject| {
             self.view.owners(&subject).len() < self.view.copies() && self.view.can_own(&self.me.node, &subject)

@@ -125,7 +125,7 @@ impl<'a> Child<'a> {
             return;
         }
         let mut serving = self.all(Running);
-        // The copy that has been running in the cluster stays, even if it must then move to a lone node's place.
+        // Prefer the cluster's copy to one that was started alone, even if it must then move to the lone node.
         serving.sort_by_key(|claim| claim.alone);
         if self.how.hot && !self.how.merges {
             // At the end of a hot move both rows are `Running`, but only the later copy has the state. That copy stays,
@@ -232,7 +232,7 @@ impl<'a> Child<'a> {
     /// that includes a copy that is due to move, since its replacement may never come up.
     fn activate(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
-        // With leases, a lone copy must not get a later token than the replacement that is starting.
+        // With leases, a child's only copy must not get a later token than the replacement that is starting.
         let overlaps = self.how.hot && !(self.how.leased && self.targets.len() == 1);
         let counts =
             |claim: &&Claim<'_>| !is_passive(claim) && !(overlaps && (claim.is(Starting) || claim.is(Standby)));

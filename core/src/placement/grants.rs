@@ -153,7 +153,7 @@ impl Grants {
             return false;
         }
         party.last = number;
-        // Bound the memory: honest homes at most end every local instance and start as many new ones.
+        // Bound the memory. At most, correct homes order this node to end all its instances and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
             Some(grant) => self.received.insert(key.clone(), grant),
             None => self.received.remove(key),

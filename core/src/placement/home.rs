@@ -88,7 +88,7 @@ impl Hub {
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }
 
-    /// Whether this node can be sure, even in an incomplete view, that no other member was told to start the child
+    /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
     /// ("continuity", rule H4 in `docs/placement.md`).
     pub(crate) fn has_continuity(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)

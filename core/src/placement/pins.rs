@@ -72,7 +72,7 @@ impl Hub {
         }
     }
 
-    /// Whether a child is from before the hub became guided, and has no mapping yet.
+    /// Whether a child was declared before the hub switched to the guided distribution, and has no mapping yet.
     pub(super) fn lacks_mapping(&self, subject: &Subject<'_>) -> bool {
         self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
     }
@@ -112,7 +112,8 @@ impl Hub {
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
-        // Write no pin for an unreadable spec alone, so that the child moves to its owner once the owner can read it.
+        // Write no pin if the only reason is an unreadable spec: the child should move to its owner once that can read
+        // it.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
         if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
             return None;

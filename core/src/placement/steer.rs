@@ -142,8 +142,8 @@ impl Hub {
 
     // ---- moving a child to a node
 
-    /// Pins a child to a node once all members have acknowledged a probe. The home then moves the child, and the caller
-    /// is answered when it serves there.
+    /// Pins a child to a node once all members have acknowledged a probe, which shows that they are reachable. The home
+    /// then moves the child, and the caller is answered when the child serves on that node.
     fn migrate(
         &mut self,
         step: &mut Step<'_>,

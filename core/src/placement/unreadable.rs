@@ -1,7 +1,8 @@
 //! Members that cannot read a child's spec: their release lacks its kind, or has other types for its arguments.
 //!
-//! Each member announces those children ahead of every mark. A home then skips such an owner as if it were cordoned,
-//! provided that another node can run the child. Otherwise the owner tries, so that the start fails visibly.
+//! Each member announces the children that it cannot read before it confirms (marks) a view. A child's home then skips
+//! that member, provided that another node can run the child. If none can, the member tries to start the child anyway,
+//! so that the failure is visible.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -77,8 +78,7 @@ impl Hub {
         is_full
     }
 
-    /// Announces that this node cannot read a child's spec, if so. Skipped if this node lacks the required labels
-    /// anyway.
+    /// If this node cannot read a child's spec, announces that. Skipped if this node lacks the required labels anyway.
     pub(crate) fn announce_unreadable(&mut self, key: &Key) {
         let Some(start) = self.registry.record(key).and_then(Record::winner) else { return };
         let is_due =

@@ -23,7 +23,7 @@ pub struct CallInquiry {
 /// The answer to a [`CallInquiry`]. It omits the calls that the host is still working on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallReport {
-    /// The calls that have not arrived. The host drops them if they still do.
+    /// The calls that have not arrived. The host drops them if they arrive later.
     #[serde(with = "bounded::list")]
     pub missed: Vec<u64>,
     /// The calls whose replies the host has sent, and can send again.

@@ -11,8 +11,8 @@ use crate::wire::bounded;
 pub struct WireHistory {
     /// The sender has been a member since that ballot, without a restart.
     pub reaches_back: bool,
-    /// The sender remembers all such views that it helped to confirm, with its starts in them. All their members are in
-    /// the present view, and report too.
+    /// The sender remembers all such views that it helped to confirm, and the children that it started in them. All
+    /// members of those views are in the present view, so they report too.
     pub is_whole: bool,
     /// The hashes of the children that the sender started in those views.
     #[serde(with = "bounded::list")]

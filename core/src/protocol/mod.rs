@@ -82,7 +82,8 @@ pub enum Message {
         /// The recipient that could not be reached.
         to: Member,
     },
-    /// Asks for one keep-alive, and for no unsolicited ones on this link. Older versions get it as a keep-alive.
+    /// Asks the receiver to send one keep-alive now, and no unsolicited ones on this link. Older versions receive this
+    /// message as a keep-alive.
     Ping,
     /// A piece of a large encoded message. Small calls and probes travel between the pieces.
     Part {
@@ -102,8 +103,8 @@ impl Message {
         matches!(self, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. } | Message::Part { .. })
     }
 
-    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead. A member's
-    /// goodbye is not urgent: the messages that it overtook would be dropped.
+    /// Whether a receiver may handle this message ahead of its backlog, so that a busy node does not look dead. A
+    /// member's goodbye is not urgent: the messages that it overtook would be dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
@@ -173,7 +174,7 @@ pub enum HubMessage {
         /// The number of the last applied batch.
         number: u64,
         /// The epoch and next batch number of the sender's own stream to the receiver, or zeros without one. The
-        /// acknowledgement counts once the receiver has applied that stream so far.
+        /// acknowledgement counts once the receiver has applied that stream up to this position.
         told: (u32, u64),
     },
     /// Asks for a new stream with an epoch above `epoch`, because the sender cannot follow the current one.
@@ -348,7 +349,7 @@ pub enum HubMessage {
         #[serde(with = "bounded::list")]
         instances: Vec<WireGone>,
     },
-    /// Whether the sender wishes to leave. Members take turns at that, so that a quorum stays.
+    /// Announces whether the sender wishes to leave. Members take turns to leave, so that a quorum stays.
     Departure {
         /// The sender's place in the order of leaves, the lowest first. 0 if it is leaving; `None` if it stays.
         ticket: Option<u64>,
@@ -357,16 +358,16 @@ pub enum HubMessage {
         /// Whether the sender wants a `Departure` in return.
         answer: bool,
     },
-    /// An operator has forgotten a node at the sender, so its name is to leave the quorum. Repeated in each lease round
-    /// until it has. Since protocol version 4.
+    /// Asks to remove a name from the quorum, because an operator has forgotten that node at the sender. Repeated in
+    /// each lease round until the name is removed. Since protocol version 4.
     Retire {
         /// The epoch of the sender's quorum memory.
         epoch: u32,
         /// The name.
         node: NodeId,
     },
-    /// Asks which children were started without the sender, which has kept states through a lock. Answered by
-    /// [`HubMessage::History`] once the view is complete at the receiver.
+    /// Asks which children were started without the sender, which kept their states while its hub was locked. Answered
+    /// by [`HubMessage::History`] once the view is complete at the receiver.
     HistoryAsk {
         /// The hash and the epoch of the sender's complete view.
         view: (u64, u64),
@@ -380,7 +381,8 @@ pub enum HubMessage {
         /// The responder's report.
         history: WireHistory,
     },
-    /// A [`HubMessage::Call`] with its caller's trace context. An older link carries it as that call.
+    /// A [`HubMessage::Call`] with its caller's trace context. On a link of an older version it is sent as a plain
+    /// call.
     TracedCall {
         /// The caller's number for this call; never reused.
         number: u64,
@@ -493,8 +495,8 @@ pub struct Assignment {
     /// The assigned nodes. A view skips those that cannot own children in it.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
-    /// The pin was written under a distribution that replaces absent nodes, so it is no mapping of a guided hub. Nodes
-    /// before protocol version 4 keep and forward this, but neither set nor read it.
+    /// Whether the pin was written under a distribution that replaces absent nodes. A guided hub does not treat such a
+    /// pin as a mapping. Nodes before protocol version 4 keep and forward this flag, but neither set nor read it.
     pub is_preference: bool,
 }
 

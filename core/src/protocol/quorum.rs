@@ -51,7 +51,7 @@ pub struct Known {
 pub struct WireLoss {
     /// Its name.
     pub node: NodeId,
-    /// How long ago, in microseconds.
+    /// How long ago the member was lost, in microseconds.
     pub ago: u64,
 }
 

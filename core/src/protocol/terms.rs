@@ -39,7 +39,7 @@ pub struct WireTerms {
     /// The largest number of members that the hub has had under these settings. In a conflict between settings of the
     /// same generation, the higher number wins.
     pub reach: u32,
-    /// Before any member is ready: how many other nodes are configured with these settings.
+    /// How many other nodes are configured with these settings. Used only before any member is ready.
     pub votes: u32,
     /// How often the sender's desired settings or the generation have changed in this incarnation.
     pub version: u64,

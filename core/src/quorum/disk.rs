@@ -18,7 +18,8 @@ use crate::protocol::{Known, Phase, Standing};
 use crate::time::Time;
 use crate::wire::bounded;
 
-/// The most writes that are tracked until the driver confirms them. Others count only once a later one is confirmed.
+/// The maximum number of unconfirmed writes that are tracked. An untracked write counts only once the driver confirms a
+/// later one.
 const PENDING: usize = 8;
 
 /// The state that a restarted node needs in order to count at once. This is the layout of a section of the state file.
@@ -26,7 +27,7 @@ const PENDING: usize = 8;
 pub(crate) struct Promises {
     /// The incarnation that made them.
     by: Boot,
-    /// The partition strategy, as text. The promises mean nothing under another.
+    /// The partition strategy, as text. The promises are void under any other strategy.
     rule: SmolStr,
     /// How long after a grant all instances that relied on it have ended.
     fence: Duration,
@@ -36,7 +37,7 @@ pub(crate) struct Promises {
     /// The newcomers that were promised a place among the names.
     #[serde(with = "bounded::list")]
     newcomers: Vec<Member>,
-    /// The members that may serve on this node's vote, the writer among them until it has released its lease.
+    /// The members that may be serving on this node's vote. Includes this node until it has released its lease.
     #[serde(with = "bounded::list")]
     grantees: Vec<Member>,
     /// The names that an operator has forgotten, and that still count.
@@ -54,11 +55,11 @@ pub(crate) struct Disk {
     pending: VecDeque<(u64, Promises)>,
     /// The promises that the disk holds for certain, whichever of the pending writes have reached it.
     held: Option<Promises>,
-    /// The rounds to answer again when a write is confirmed.
+    /// For each member, the round to answer again when a write is confirmed.
     owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
-    /// The ballot of those promises, until it is taken.
+    /// The ballot of the restored promises, until `take_restored_ballot` takes it.
     restored_ballot: Option<u64>,
 }
 
@@ -71,7 +72,7 @@ impl Disk {
 
     fn requested(&mut self, number: u64) {
         let Some(latest) = self.latest.clone() else { return };
-        // The write may reach the disk at any moment, and it lacks the grants that have expired.
+        // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
         for earlier in self.pending.iter_mut().map(|(_, promises)| promises).chain(&mut self.held) {
             earlier.grantees.retain(|member| latest.grantees.contains(member));
         }
@@ -108,7 +109,7 @@ impl Quorum {
         self.disk.restored_ballot = Some(last.known.ballot);
     }
 
-    /// The highest ballot that an earlier incarnation has voted for, if the disk shows it. Only the first call has it.
+    /// The highest ballot that an earlier incarnation has voted for, if the disk shows it. Later calls return `None`.
     pub(crate) fn take_restored_ballot(&mut self) -> Option<u64> {
         self.disk.restored_ballot.take().filter(|_| self.disk.restored_from.is_some())
     }
@@ -191,7 +192,7 @@ impl Hub {
         self.quorum.disk.requested(number);
     }
 
-    /// Repeats the answers, and evaluates the round, that waited for the disk.
+    /// Handles a confirmed write: repeats the answers that waited for the disk, and evaluates this node's own round.
     pub(crate) fn promises_saved(&mut self, step: &mut Step<'_>) {
         if self.quorum.disk.pending.is_empty() {
             return;
@@ -208,10 +209,11 @@ impl Hub {
         }
     }
 
-    /// Handles evidence that this node's name had the incarnation `boot`. If that came after the restored promises, they
-    /// are from a backup, or from before a run that kept none. The node then waits like one without a disk.
+    /// Handles evidence that this node's name had the incarnation `boot`. If that incarnation is newer than the
+    /// restored promises, they are outdated: they come from a backup, or a later run saved none. The node then waits
+    /// like one without a disk.
     pub(crate) fn had_incarnation(&mut self, boot: Boot) {
-        // Peers report an incarnation that has left as the next boot.
+        // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
         let is_later = |writer: &mut Boot| boot != self.me.boot && boot.0 > writer.0.saturating_add(1);
         let is_outdated = self.phase == Phase::Joining && self.quorum.disk.restored_from.take_if(is_later).is_some();
         // The node may have switched to a rule without promises since, under which no round would end the wait.

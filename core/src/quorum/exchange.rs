@@ -13,8 +13,9 @@ use crate::request::ResetError;
 impl Hub {
     /// Merges the quorum state in a member's lease message. Returns whether the message counts.
     ///
-    /// Such a message has no names, and a size is safe only with the names that belong to it. So between nodes of
-    /// protocol version 4 it counts only within one epoch, and the node that is ahead sends its whole memory.
+    /// A lease message carries no names, and a cluster size is safe only together with its names. So between nodes of
+    /// protocol version 4 the message counts only if both are in the same epoch. Otherwise the node that is ahead sends
+    /// its whole memory.
     pub(super) fn meet_epoch(&mut self, step: &mut Step<'_>, from: &Member, theirs: Known) -> bool {
         let epoch = self.quorum.memory.known().epoch;
         if theirs.epoch == epoch || self.protocol_of(&from.node).min(self.max_protocol()) < 4 {
@@ -31,7 +32,7 @@ impl Hub {
     /// member itself.
     fn learn(&mut self, step: &mut Step<'_>, known: Known, names: Option<&[NodeId]>) {
         let before = self.quorum.memory.known();
-        // A reset begins a lineage. Without one, the epoch comes from a step that made the cluster smaller.
+        // A reset begins a new lineage. A new epoch without a new lineage comes from a step that shrank the cluster.
         let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.quorum.guards_names();
         if let Some(names) = names.filter(|_| is_step) {
             self.follow_step(step, known, names);
@@ -60,8 +61,8 @@ impl Hub {
         self.quorum.has_room_for(node, beside) && !self.awaits_listing(node)
     }
 
-    /// Whether `node` lacks a name, and must first list itself in a memory of this epoch. Once names can have been
-    /// removed, a peer that takes part may be one that does not know of its removal yet.
+    /// Whether `node` is missing from the quorum's names, and must first send a memory of this epoch that lists it.
+    /// After the first epoch names may have been removed, and a peer that takes part may not know of its own removal.
     pub(crate) fn awaits_listing(&self, node: &NodeId) -> bool {
         let memory = &self.quorum.memory;
         memory.known().epoch > 0
@@ -70,8 +71,9 @@ impl Hub {
             && self.protocol_of(node).min(self.max_protocol()) >= 4
     }
 
-    /// Adds the view's counting members to the quorum's names, if `unlisted` also those that have yet to list themselves.
-    /// Returns whether this node's own name is new. The quorum's size may change, so open requests are recounted.
+    /// Adds the view's counting members to the quorum's names. With `unlisted`, that includes those that have yet to
+    /// list themselves. Returns whether this node's own name is new. The quorum's size may change, so open requests are
+    /// recounted.
     fn admit_members(&mut self, unlisted: bool) -> bool {
         self.requests.recount();
         let had_name = self.quorum.memory.names().contains(&self.me.node);

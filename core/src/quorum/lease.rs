@@ -18,8 +18,8 @@ use crate::time::Time;
 pub(crate) struct Spans {
     /// How long a node may serve after it has asked.
     pub(crate) lease: Duration,
-    /// How often a node asks for a new lease. A cut may begin just before a round, so the node rides out cuts of
-    /// `lease - every`, less the time to reconnect.
+    /// How often a node asks for a new lease. A network outage may begin just before a round, so the node survives
+    /// outages of `lease - every`, less the time to reconnect.
     pub(crate) every: Duration,
     /// How long after a grant all instances that relied on it have ended.
     pub(crate) fence: Duration,
@@ -88,10 +88,10 @@ pub(crate) struct Lease {
     /// The time and round of this node's last grant to each member.
     given: BTreeMap<Member, (Time, u64)>,
     round: u64,
-    /// When each round of the last `lease` began. The last entry is that of `round`.
+    /// The start times of the rounds within the last lease duration. The last entry is that of `round`.
     asked: VecDeque<Time>,
     purpose: Purpose,
-    /// The first of the consecutive rounds with this purpose.
+    /// The number of the first round in the current series of rounds with the same purpose.
     since: u64,
     /// The confirmation is pending, so rounds repeat sooner in case an answer is lost.
     unconfirmed: bool,
@@ -213,7 +213,7 @@ impl Lease {
         }
     }
 
-    /// Discards the votes so far, because they were given under other names.
+    /// Discards the votes so far, because the quorum's names have changed since they were given.
     pub(crate) fn discard_votes(&mut self) {
         self.votes.clear();
     }

@@ -32,7 +32,7 @@ pub struct Margin {
 }
 
 impl Margin {
-    /// How many more nodes may fail before the quorum is lost. If negative, that many are lacking.
+    /// How many more nodes may fail before the quorum is lost. A negative value is the number of nodes missing.
     #[must_use]
     pub fn spare(&self) -> i64 {
         i64::from(len(&self.counting)) - i64::from(self.needed)
@@ -159,7 +159,7 @@ impl Quorum {
         self.memory.losses(Time::ZERO, Duration::ZERO).map(|(node, _)| node)
     }
 
-    /// How many nodes make a quorum, if the hub has `nodes` beside those that it has lost.
+    /// How many nodes make a quorum, if the hub has `nodes` members in addition to those that it has lost.
     fn needed_of(&self, nodes: u32) -> u32 {
         self.needed().unwrap_or_else(|| {
             let all = nodes.saturating_add(self.memory.lost(Time::ZERO));
@@ -168,7 +168,7 @@ impl Quorum {
         })
     }
 
-    /// Whether `nodes` hold the quorum, once the other connected ones have left in order.
+    /// Whether `nodes` members would hold the quorum after the other connected ones have left gracefully.
     pub(crate) fn holds_with(&self, nodes: usize) -> bool {
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
         nodes >= self.needed_of(nodes)

@@ -297,7 +297,7 @@ mod tests {
         assert!(gives(&mut memory, "d", 2));
     }
 
-    /// Counted twice, a newcomer would keep the last place from another one.
+    /// If a newcomer were counted twice, another newcomer could be denied the last place.
     #[test]
     fn admitted_newcomer_takes_only_one_place() {
         let mut memory = Memory::new(0);

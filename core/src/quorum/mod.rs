@@ -198,8 +198,8 @@ impl Quorum {
         }
     }
 
-    /// Whether a node has a place among the allowed names, or is promised one after `behind` other newcomers. Without
-    /// promises, members could admit different newcomers and together exceed the limit.
+    /// Whether `to` has a place among the allowed names, or is promised one now. `behind` other newcomers have
+    /// priority. Without promises, members could admit different newcomers and together exceed the limit.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
         match self.most_names().filter(|_| !self.grows()) {
             Some(most) => self.memory.gives_place(to, round, most, behind),
@@ -253,7 +253,7 @@ impl Quorum {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 
-    /// Whether a quorum decides which names count: the rule has leases, and a node that restarts does not simply count.
+    /// Whether a quorum decides which names count: the rule has leases, and a restarted node must recover to count.
     pub(crate) fn guards_names(&self) -> bool {
         self.needed().is_some() && !self.admits_without_promise()
     }
@@ -274,7 +274,7 @@ impl Quorum {
             return Some(Recovery::FromQuorum);
         }
         if self.reset_by_operator {
-            // Places go by name, so that several newcomers do not all take the last one.
+            // Places are given in order of name, so that several newcomers do not all take the last one.
             let names = self.memory.names();
             let new = before_me.iter().filter(|node| !names.contains(**node)).count();
             let has_place = match &self.partition {
@@ -286,7 +286,8 @@ impl Quorum {
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
         let most = self.most_names()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);
-        // With too many nodes the first by name count. `Waiting` may mean that another node was promised the place.
+        // If there are too many nodes, those whose names sort first count. A `Waiting` answer may mean that another
+        // node was promised the place.
         let has_place = self.grows() || (before_me.len() < most && count(Standing::Waiting) == 0);
         (all && has_place).then_some(Recovery::AllThere)
     }

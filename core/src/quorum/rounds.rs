@@ -36,7 +36,7 @@ impl Hub {
         }
     }
 
-    /// Returns this node's promised places if a member has rejected it, so that a competing newcomer can get them.
+    /// Gives back the places promised to this node if a member has rejected it, so that another newcomer can get them.
     fn give_places_back(&self, step: &mut Step<'_>) {
         let answers = self.quorum.lease.answers();
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
@@ -120,7 +120,7 @@ impl Hub {
         if !self.quorum.is_leased() || self.quorum.lease.is_released() {
             return true;
         }
-        // A recovering node confirms nothing: each answer would begin another round.
+        // A recovering node confirms no view: if it tried, each answer would begin another round.
         let may = self.quorum.standing == Standing::Counted && self.asks_leases();
         let held = self.quorum.verdict(step.now) == Verdict::Held;
         let Some(confirm) = self.wanted_confirm().filter(|_| held && may) else { return false };
@@ -181,8 +181,8 @@ impl Hub {
 
     /// Answers a member's request. An answer that promises more than the disk holds is repeated once the disk has it.
     pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
-        // The release may have overtaken the request, or the disk. Another grant would make the next view wait out the
-        // fence for a lease that the member no longer uses.
+        // The member may have released its lease before its request arrived, or while the answer waited for the disk.
+        // Another grant would make the next view wait out the fence for a lease that the member no longer uses.
         if self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && peer.has_released(round)) {
             return;
         }
@@ -204,7 +204,7 @@ impl Hub {
         if counts && (!votes || known != self.quorum.memory.known()) {
             reached!(AnswerAwaitsDisk);
             self.quorum.disk.owe_answer(to, round);
-            // Older versions take any grant for a vote, and any mark for a recorded ballot.
+            // Older versions treat any grant as a vote, and any mark as proof of a recorded ballot.
             if self.protocol_of(&to.node) < 4 {
                 (granted, mark) = (granted && votes, 0);
             }
@@ -247,7 +247,7 @@ impl Hub {
             return;
         }
         if !answer.granted && self.quorum.standing == Standing::Counted && self.quorum.memory.known().epoch > 0 {
-            // The member may lack this node's name, which it takes only from a list.
+            // The member may lack this node's name, which it accepts only from a memory's list of names.
             self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
         }
         if self.quorum.lease.answered(from, answer) {

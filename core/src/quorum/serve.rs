@@ -17,8 +17,8 @@ impl Hub {
         self.quorum.lease.until()
     }
 
-    /// Locks or unlocks the hub according to the current verdict. Returns whether it did. Both change the view: locking
-    /// raises this node's term, and unlocking may admit new members.
+    /// Locks or unlocks the hub according to the current verdict. Returns whether it did either. Both change the view:
+    /// locking raises this node's term, and unlocking may admit new members.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         if self.config.partition == Partition::Divergence && !self.quorum.locked {
             return false;
@@ -36,9 +36,9 @@ impl Hub {
         true
     }
 
-    /// Ends all instances, keeping the states that they hand over. Raises this node's `term`, an attribute that is
-    /// part of the hash of a view, so that all members mark a new view. That is needed because its copy of their rows
-    /// may be stale by the time it serves again.
+    /// Ends all instances, keeping the states that they hand over. Raises this node's `term`, an attribute that is part
+    /// of the hash of a view, so that all members mark a new view. That is needed because this node's copy of their
+    /// rows may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         reached!(LockByLease, if self.quorum.needed().is_some_and(|needed| self.quorum.connected >= needed));
         self.quorum.locked = true;

@@ -13,10 +13,11 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 
-/// The work that is left to make the cluster smaller. Every member keeps it, since any may become the first.
+/// The work that is left to make the cluster smaller. Every member keeps it, since any may become the first member of a
+/// view, which takes the steps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Shrinking {
-    /// The names to drop. True if the operator asked this node, which then repeats the request to the others.
+    /// The names to drop, each with whether the operator asked this node. If so, it repeats the request to the others.
     names: BTreeMap<NodeId, bool>,
     /// The size to reach, as far as the remaining names allow.
     size: Option<u32>,
@@ -64,7 +65,8 @@ impl Hub {
         }
     }
 
-    /// Handles a member's request to remove a name. One from another epoch may be about a name that has returned since.
+    /// Handles a member's request to remove a name. A request from another epoch is ignored: the name may have
+    /// returned.
     pub(crate) fn retire_asked(&mut self, epoch: u32, node: &NodeId) {
         if epoch == self.quorum.memory.known().epoch && self.is_removable(node) {
             self.quorum.plan_removal(node, false, 1);
@@ -139,7 +141,7 @@ impl Hub {
         self.begin_round(step);
     }
 
-    /// Adopts the memory that one or more steps of other members have left.
+    /// Adopts the memory that results from one or more shrinking steps of other members.
     pub(super) fn follow_step(&mut self, step: &mut Step<'_>, theirs: Known, names: &[NodeId]) {
         let names: BTreeSet<NodeId> = names.iter().take(self.quorum.names_to_learn()).cloned().collect();
         let mut size = theirs.size;

@@ -15,7 +15,7 @@ macro_rules! branches {
 
 branches! {
     // Quorum
-    /// A lock has more instances to end than one step examines.
+    /// Locking the hub must end more instances than one step examines.
     LockInSlices,
     /// A lease expires although the view still holds a quorum.
     LockByLease,
@@ -44,7 +44,7 @@ branches! {
     ViewEndsGrantToRun,
     /// A view gains a member that has acted without this node.
     SidesMeet,
-    /// A member has marked the same members under a higher epoch.
+    /// A member has marked a view with the same members under a higher epoch.
     EpochFollowed,
     /// A leave waits for a joiner that needs the declared set.
     LeaveDeferred,
@@ -91,10 +91,10 @@ branches! {
     RowBehindRumor,
     /// A superseded or forgotten incarnation sends a message.
     PastIncarnationRejected,
-    /// All names have acknowledged the past incarnations of one.
+    /// All names have acknowledged the past incarnations of one name, so these are closed.
     IncarnationsClosed,
     // Restores
-    /// A disk was saved by a boot that is not below this one.
+    /// A disk was saved under a boot that is not below the node's current boot.
     DiskFromLaterBoot,
     /// A node that was ready at once goes back to joining, to wait for other disks.
     RestoreRejoins,

@@ -1,5 +1,6 @@
-//! The causal context: the set of all dots (start ids) that a node has seen. Each incarnation takes one counter, plus
-//! the few dots beyond a gap. The closed incarnations of a node, whose starts all count as seen, share one entry.
+//! The causal context: the set of all dots (start ids) that a node has seen. For each incarnation it stores one
+//! counter, plus the few dots beyond a gap. The closed incarnations of a node, whose starts all count as seen, share
+//! one entry.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;

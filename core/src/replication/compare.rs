@@ -17,7 +17,7 @@ use crate::replication::apply::resolve;
 use crate::replication::outbox::Table;
 use crate::replication::recipients::choose;
 
-/// Bytes of a listing after which it is cut (one more entry may add [`limits::SPEC`]).
+/// The size in bytes at which a listing is cut off. The last entry may exceed it by [`limits::SPEC`].
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
 
 /// The maximum size of a causal context in a message. It leaves room for a listing, or for all nodes' incarnations.
@@ -285,8 +285,8 @@ impl Hub {
 
     /// This node's context, truncated to fit a message. Truncation is safe but repairs less, so `wanted` origins come
     /// first and the rest are shuffled in each round. Entries are grouped by node name, as closing incarnations
-    /// requires. If many names are forgotten, it has the closed incarnations only of those that are `named` or still
-    /// have open ones.
+    /// requires. If many names are forgotten, the closed incarnations of a forgotten name are included only if it is in
+    /// `named` or still has open incarnations.
     fn wire_context<'a>(
         &'a self,
         round: u32,

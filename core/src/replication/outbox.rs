@@ -233,8 +233,8 @@ impl Outbox {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
-/// The sustained interval between broadcasts. A broadcast that has to wait often waits a whole millisecond for the
-/// runtime's timer, so the limit must be out of reach of one caller that awaits its starts.
+/// The sustained interval between broadcasts. A delayed broadcast often waits a whole millisecond for the runtime's
+/// timer, so the interval must be too short to delay a single caller that awaits each of its starts.
 const GAP: Duration = Duration::from_micros(125);
 /// The burst size, in broadcasts.
 const AT_ONCE: u32 = 8;

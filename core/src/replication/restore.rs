@@ -14,7 +14,7 @@ use crate::saved::{RestoreError, SavedPart, Saving};
 /// A restore skips this many tokens, since they may have been issued after the last save.
 const TOKENS: u64 = 1 << 20;
 
-/// How long a joining hub waits for the next part of a restore. Then it takes the driver to have given up.
+/// How long a joining hub waits for the next part of a restore before it assumes that the driver has given up.
 const NEXT_PART: Duration = Duration::from_secs(10);
 
 impl Hub {
@@ -29,7 +29,7 @@ impl Hub {
     /// modify the hub.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
         let from = saving.next?;
-        // A context of several parts is saved ahead of the starts.
+        // A context that needs several parts is saved ahead of the starts.
         let (context, to) = match saving.contexts.len() {
             0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
             _ => (saving.contexts.pop_front().unwrap_or_default(), from),

@@ -105,7 +105,7 @@ impl Hub {
             // The link would drop the message.
             return self.fail_call(step, number, CallError::Overloaded);
         }
-        // A cast to a pid travels as a call: its host would forward an unhandled cast to the next instance.
+        // A cast to a pid is sent as a call. Otherwise the host would forward it to the next instance if unhandled.
         let (reply, payload, trace) = (call.reply, call.payload.clone(), call.trace.clone());
         let answered = reply || call.pid.is_some();
         if let Some(call) = self.calls.get_mut(number) {
@@ -343,7 +343,7 @@ impl Hub {
         }
     }
 
-    /// Passes on the messages that an instance has left in its mailbox.
+    /// Returns or forwards the messages that an instance has left in its mailbox.
     pub(crate) fn child_left_messages(&mut self, step: &mut Step<'_>, sequence: u64, queued: Vec<QueuedMessage>) {
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
         for message in queued {

@@ -14,16 +14,16 @@ use crate::time::Time;
 /// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
 /// is treated as a duplicate.
 const REMEMBERED: usize = 4_096;
-/// How many bytes of replies are kept for each caller. Each reply counts [`OVERHEAD`] bytes more than it has.
+/// How many bytes of replies are kept for each caller. Each reply counts as its length plus [`OVERHEAD`].
 const KEPT_BYTES: usize = 2 << 20;
 const OVERHEAD: usize = 256;
-/// How long a reply is kept. A caller that cannot ask for so long has given up on this node.
+/// How long a reply is kept. A caller that has been unable to ask for it for this long has given up on this node.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The outcome of a call that is not in progress on its host.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fate {
-    /// It has not arrived, and is dropped if it still does.
+    /// The call has not arrived, and is dropped if it arrives later.
     Missed,
     Answered(Result<Bytes, CallError>),
     Unknown,
@@ -49,7 +49,7 @@ struct Recent {
     numbers: VecDeque<u64>,
     /// The calls that have arrived, and have no reply yet.
     open: BTreeSet<u64>,
-    /// The latest fates, oldest first, and their weight.
+    /// The outcomes of the latest calls, oldest first. `bytes` is their total size.
     fates: VecDeque<(Time, u64, Fate)>,
     bytes: usize,
     /// The caller's previous boot, and the highest number seen under any earlier boot.
@@ -121,7 +121,7 @@ impl Callers {
         }
     }
 
-    /// The fates of those of a caller's calls that are not in progress. The caller's process began with `first_boot`.
+    /// The outcomes of the calls in `numbers`, except those in progress. The caller's process began with `first_boot`.
     pub(crate) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
         let recent = self.of(caller);
         let ended = numbers.iter().filter(|number| !recent.open.contains(number));
@@ -134,7 +134,7 @@ impl Callers {
                 *fate = kept.clone();
             }
         }
-        // A process that has raised its boot goes on with its numbers, so a call may have arrived under the old boot.
+        // A process keeps its numbering when it raises its boot, so a call may have arrived under the old boot.
         let former = recent.former.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
         for (number, fate) in &mut fates {
             if *number > former && recent.is_first(*number) {

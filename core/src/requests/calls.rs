@@ -73,7 +73,7 @@ pub(crate) struct Calls {
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
     delivered: BTreeSet<(u64, CallKey)>,
-    /// When the next inquiry is due, and the highest number that it covers.
+    /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
     inquiry: Option<(Time, u64)>,
 }
 
@@ -172,8 +172,8 @@ impl Calls {
         self.open.iter().filter(|(_, call)| call.host() == Some(member)).map(|(number, _)| *number).collect()
     }
 
-    /// The calls up to number `upto` that may have been lost, with their hosts. A host's core does not see the calls to
-    /// its driver, so it cannot be asked about those.
+    /// The calls up to number `upto` that may have been lost, with their hosts. Calls to a host's driver are left out:
+    /// the host's core does not see them, so it cannot answer an inquiry about them.
     pub(super) fn in_doubt(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
         let calls = self.open.range(..=upto).filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
         calls.filter_map(|(number, call)| Some((*number, call.host()?)))
@@ -188,7 +188,7 @@ impl Calls {
         self.inquiry.map(|(at, _)| at)
     }
 
-    /// Plans the inquiry after the one that is due. Returns the highest number that the due one covers.
+    /// Takes the inquiry that is due, and returns the highest call number that it covers. Plans the next one if needed.
     pub(super) fn next_inquiry(&mut self, now: Time) -> u64 {
         let upto = self.inquiry.take().map_or(0, |(_, upto)| upto);
         if self.in_doubt(u64::MAX).next().is_some() {

@@ -1,8 +1,8 @@
-//! Instances that are ending their child for good, and whose rows still say that they run.
+//! Instances that are ending their child for good, but whose rows still show them as running.
 //!
-//! A get-or-start must not return such an instance: the caller's next message would find no child. Its node announces
-//! it to the instance's callers ahead of their replies, and to all members if the exit takes a while. A lost
-//! announcement only costs a caller a `NotFound`.
+//! A get-or-start must not return such an instance: the caller's next message would find no child. So the instance's
+//! node announces that it is finishing: to its callers before they get their replies, and to all members if the exit
+//! takes a while. A lost announcement only costs a caller a `NotFound`.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use crate::protocol::{HubMessage, RowState, WireGone};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// Most instances exit within this time, and need no announcement to all members.
+/// The delay before a finishing instance is announced to all members. Most exit sooner, and need no announcement.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// The finishing instances on all nodes.

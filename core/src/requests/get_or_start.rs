@@ -20,8 +20,8 @@ use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartErro
 use crate::requests::Caller;
 use crate::spec::ChildSpec;
 
-/// How long a caller waits for its node to show a child that it has started. A short job may end before the node sees
-/// it.
+/// How long a caller waits for a child that it has started to appear in its node's registry. A short job may end before
+/// it appears there.
 const VISIBLE: Duration = Duration::from_secs(1);
 
 type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
@@ -243,7 +243,7 @@ impl Hub {
     }
 }
 
-/// Reads the reply to a local start, or to a forwarded one.
+/// Converts the reply to a local or forwarded start into a decision.
 impl From<Reply> for Decision {
     fn from(reply: Reply) -> Self {
         use StartError::{AlreadyStarted, Joining, Leaving, Locked, Overloaded};

@@ -9,7 +9,7 @@ use crate::id::{ChildId, RequestId};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
-/// The back-off between two attempts.
+/// The back-off between two attempts begins at this value, and doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
 const LONGEST_PAUSE: Duration = Duration::from_millis(64);
 
@@ -22,7 +22,7 @@ pub(crate) struct Getter {
     /// Whether the starter has declared the child with this getter's spec.
     pub(super) started: bool,
     pause: Duration,
-    /// When it looks at the child again; `None` while it waits for the starter's decision.
+    /// When the getter next checks the child; `None` while it waits for the starter's decision.
     due: Option<Time>,
 }
 

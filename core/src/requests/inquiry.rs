@@ -2,8 +2,8 @@
 //!
 //! The caller's node asks the host about its unanswered calls: whenever the route between them changes, and at
 //! intervals, since neither end sees every loss. It sends a call again only after the host has promised never to handle
-//! the first one. It asks for a reply again only after a report that was sent behind that reply, so a slow link carries
-//! nothing twice.
+//! the first one. It asks for a reply again only if a report that the host sent after that reply arrives without it, so
+//! a slow link carries nothing twice.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use crate::request::CallError;
 use crate::requests::Caller;
 use crate::requests::callers::Fate;
 
-/// The protocol version that has inquiries.
+/// The first protocol version that has inquiries.
 const SINCE: u16 = 4;
 
 impl Hub {
@@ -92,7 +92,7 @@ impl Hub {
         self.send_inquiry(step, from, &answered, true);
     }
 
-    /// Sends a call that its host has missed once more, to whichever copy serves now.
+    /// Resends a call that never reached its host, to whichever copy serves now.
     fn send_again(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(call) = self.calls.get_mut(number) else { return };
         if matches!(call.caller, Some(Caller::GetOrStart(_))) {

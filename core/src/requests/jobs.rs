@@ -28,7 +28,7 @@ impl Hub {
 }
 
 impl Requests {
-    /// Keeps the outcome of a start open to [`Requests::has_run`], until all members have acknowledged operation `op`.
+    /// Lets [`Requests::has_run`] still change a start's outcome, until all members have acknowledged operation `op`.
     fn doubt(&mut self, counter: u64, op: u64) {
         let Some((number, at)) = self.by_dot.get(&counter).copied() else { return };
         if let Some(Open::Start(start)) = self.open.get_mut(&number) {

@@ -83,7 +83,7 @@ impl Requests {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
-    /// Whether this is the rest of an expired request, which continues without a caller.
+    /// Whether this request is the unprocessed remainder of an expired one, which continues without a caller.
     pub(crate) fn is_rest(&self, number: Number) -> bool {
         self.open.get(&number).is_some_and(|open| match open {
             Open::Start(start) => start.reply.is_none() && start.on_failure == OnFailure::Continue && open.has_work(),

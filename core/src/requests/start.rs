@@ -16,7 +16,7 @@ use crate::requests::answer::answer;
 use crate::requests::{Caller, Number, Open, StartRequest};
 use crate::spec::ChildSpec;
 
-/// How many tombstones of a job are broadcast with its next start.
+/// The maximum number of a job's tombstones that are broadcast with its next start.
 const JOBS: usize = 16;
 
 impl Hub {
@@ -187,7 +187,8 @@ impl Hub {
             self.outbox.stop(&self.registry, &key.id, &removed);
         }
         if let Some(assignment) = assignment {
-            // The pin goes first: a batch may end between the two, and this node may crash before the next.
+            // Queue the pin before the start: a batch may end between the two, and this node may crash before it sends
+            // the next batch.
             self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
             self.registry.assign(&key, dot, assignment);
         }

@@ -119,9 +119,9 @@ impl Hub {
         }
     }
 
-    /// Makes the stops that a member has not acknowledged report `NodeDown`, because the member is about to be dropped.
-    /// It may have missed them. If it can own children, it may then start any of them, and not only restart its own.
-    /// The installed view must still contain the member.
+    /// Makes the stops that a member has not acknowledged report `NodeDown`, because the member is about to be dropped
+    /// and may have missed them. If it can own children, it may then start any of the stopped children, not only those
+    /// that it ran. The installed view must still contain the member.
     pub(crate) fn doubt_stops(&mut self, node: &NodeId) {
         let Some(peer) = self.peers.get(node) else { return };
         let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && self.view.has(&peer.member));

@@ -36,7 +36,7 @@ impl Hub {
             return peer.mismatch.clone().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
-        // A new order overrides the configuration of all current members, even one that its author did not know.
+        // A new order overrides the configured values of all current members, even values unknown to its author.
         let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
         self.note_terms(from, terms.clone());
         self.count_votes(step);
@@ -55,7 +55,8 @@ impl Hub {
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(&terms));
 
-        // Members may know different orders of one generation, and an older release drops them all.
+        // Members of one generation may know different orders, and an older release drops all orders. In both cases
+        // this node keeps its own.
         let is_same = theirs.generation == self.settings.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.settings.agreed.generation;
@@ -118,7 +119,7 @@ impl Hub {
         }
     }
 
-    /// Whether this node is held to protocol version 2, in which settings never change.
+    /// Whether this node is limited to protocol version 2, in which settings never change.
     pub(crate) fn has_fixed_settings(&self) -> bool {
         self.max_protocol() <= 2
     }

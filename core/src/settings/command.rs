@@ -1,4 +1,4 @@
-//! Operators' commands that give and withdraw orders, and the end of orders that no member needs.
+//! Handles operators' commands that give and withdraw orders, and removes orders that no member needs.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -14,7 +14,7 @@ use crate::steering::{Hindrance, SteerError};
 /// The shortest lease that an operator may set. A lease that expires within a round locks the hub, and a locked hub
 /// rejects further changes of settings.
 const SHORTEST_LEASE: Duration = Duration::from_millis(500);
-/// The first protocol version whose nodes pass orders on.
+/// The first protocol version in which nodes forward orders to each other.
 pub(super) const ORDERS_SINCE: u16 = 4;
 
 impl Hub {
@@ -62,7 +62,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Why no order can end now. A member that does not pass orders on cannot pass on their end either.
+    /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
+    /// cannot forward their withdrawal either.
     fn withdrawal_hindrance(&self) -> Option<Hindrance> {
         let older = self.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
@@ -84,7 +85,8 @@ impl Hub {
         if (is_outdated || !needless.is_empty()) && self.hindrance().is_none() {
             let mut next = self.next_generation(&self.config);
             if needless.is_empty() {
-                // Not the next one: this node may be cut off, and must then yield to the members of that generation.
+                // Use the disk's generation, not the one after it: this node may be cut off, and must then yield to the
+                // members that have that generation.
                 next.generation = self.settings.restored_generation();
             }
             for name in &needless {

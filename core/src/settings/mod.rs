@@ -55,7 +55,7 @@ pub(crate) struct Agreement {
 }
 
 impl Agreement {
-    /// An agreement that no member has had yet.
+    /// An agreement that no member has adopted yet.
     fn new(generation: u64, shared: Shared) -> Self {
         let generation = generation.min(LAST_GENERATION);
         Self { generation, reach: 0, votes: 0, ordered: None, shared, orders: Orders::default() }

@@ -51,7 +51,7 @@ impl Agreement {
         }
     }
 
-    /// Adds the orders of `other` for the settings that have the same value in both.
+    /// Adds the orders of `other` for the settings that have the same value in both agreements.
     pub(super) fn inherit(&mut self, other: &Self) {
         for (name, configured) in other.orders.to_list() {
             if self.shared.get(&name) == other.shared.get(&name) {
@@ -60,7 +60,7 @@ impl Agreement {
         }
     }
 
-    /// The wish of a node with this configuration. `None` if an ordered value conflicts with the rest of it.
+    /// The wish of a node with this configuration. `None` if an ordered value conflicts with its other settings.
     pub(super) fn wish_of(&self, configured: &HubConfig) -> Option<HubConfig> {
         let replaces = |(name, _): &&(SmolStr, SmolStr)| {
             let replaced = self.orders.0.get(name);

@@ -17,7 +17,7 @@ pub(crate) struct Terms {
     pub(super) overridden: Vec<(SmolStr, SmolStr)>,
     /// The peer runs an older release that cannot adopt other nodes' settings.
     pub(super) is_fixed: bool,
-    /// The peer's [`Settings::version`], and the last one of this node's that it has seen.
+    /// The peer's [`Settings::version`]. The next field is the last version of this node that the peer has seen.
     pub(super) version: u64,
     pub(super) seen: u64,
 }

@@ -50,7 +50,8 @@ impl Hub {
         }
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return false };
         let room = self.migrations.stands_by(sequence) || self.way(&key).hot || !self.is_crowded(&key);
-        // An owner that acts without grants would claim the child again at once, and never get past its handlers.
+        // An owner that acts without grants keeps its claim. Otherwise it would claim the child again at once, and run
+        // the handlers over and over.
         let is_wanted = self.view.is_complete() || self.owns(&key) && (self.acts_alone() || !self.view.is_doubted());
         if room && is_wanted && !self.quorum.locked {
             return true;

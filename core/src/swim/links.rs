@@ -16,7 +16,7 @@ use crate::time::Time;
 /// The redial interval for an alias: a second address of a member that is linked already.
 const ALIAS: Duration = Duration::from_secs(30);
 
-/// How often a seed must lead back to this node before it is treated as an alias.
+/// How many times a dial of a seed must reach this node itself before the seed is treated as an alias.
 const OFTEN: u32 = 8;
 
 /// How long this node waits for a link that explains why a peer knows its boot.
@@ -288,7 +288,8 @@ impl Membership {
         if let Some(node) = node.filter(|_| alias) {
             self.dials.answered(addr, &node);
         }
-        // No back-off while a verdict is pending: the link must return before it, and before leases expire.
+        // No back-off while the node's final probes run: the link must reopen before the node is declared down, and
+        // before leases expire.
         let is_urgent = reason == DialFailure::Unreachable
             && here.iter().any(|node| self.names.get(node).is_some_and(|name| name.called));
         let wait = if alias {

@@ -143,9 +143,10 @@ pub(crate) struct Membership {
     started: bool,
     /// Whether a [`Due::Beat`] is scheduled.
     beating: bool,
-    /// Whether this node has ever had so many links that it pings them.
+    /// Whether this node has ever had enough links to switch from keep-alives to pings.
     has_pinged: bool,
-    /// Whether this incarnation has linked to a node that did not know its boot. From then on gossip may spread it.
+    /// Whether this incarnation has linked to a node that did not know its boot. From then on, other nodes may learn
+    /// the boot by gossip.
     introduced: bool,
     /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this boot.
     doubtful: bool,
@@ -219,7 +220,7 @@ impl Membership {
         self.names.has_link(member)
     }
 
-    /// The boot that a handshake reports for this name: a new incarnation must not be below it.
+    /// The lowest boot that a new incarnation of `node` may use, if the node is known. The handshake reports it.
     pub(crate) fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         if *node == self.me.node {
             return Some(self.me.boot);

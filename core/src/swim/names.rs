@@ -25,9 +25,9 @@ pub(super) struct Link {
     pub(super) pinged: Option<Time>,
     /// Whether the peer has pinged, and so needs no keep-alives.
     pub(super) peer_pings: bool,
-    /// Whether a hub message has arrived since the last keep-alive or ping.
+    /// Whether this node owes the peer a keep-alive: a hub message has arrived since it last sent one, or a ping.
     pub(super) owes: bool,
-    /// Since when this node has waited for a frame. It counts only on a link that it pings.
+    /// Since when this node has waited for a frame. Used only if this node pings the peer.
     pub(super) awaited: Option<Time>,
 }
 
@@ -65,7 +65,7 @@ pub(super) struct Name {
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
     /// A relay that has been seen to reach the node since another has failed. It is used until it fails too.
     pub(super) proven_relay: Option<NodeId>,
-    /// The incarnation that the node's hubs have forgotten.
+    /// The incarnation of the node that this node's hubs have forgotten.
     pub(super) forgotten: Option<Boot>,
     pub(super) hash: u64,
 }

@@ -30,7 +30,8 @@ impl Membership {
                 && target.dead_ends.get(*node).is_none_or(open)
                 && may_relay(node)
         });
-        // A different order for each pair spreads the load; the same one every time keeps a stream on one path.
+        // Each pair of nodes ranks the relays differently, which spreads the load. The ranking is stable, which keeps a
+        // stream on one path.
         let mut pair = [0; 24];
         pair[..8].copy_from_slice(&stable_hash(self.me.node.as_str().as_bytes()).to_le_bytes());
         pair[8..16].copy_from_slice(&target.hash.to_le_bytes());

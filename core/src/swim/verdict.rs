@@ -138,8 +138,8 @@ impl Membership {
         }
     }
 
-    /// A suspicion has timed out `times` times. A slow node waits longer, since the refutation may lie unread. Then it
-    /// asks for indirect probes, where the library would declare the suspect down at once.
+    /// Handles a suspicion that has timed out `times` times. A slow node waits longer, since it may not have read the
+    /// refutation yet. Then it asks for indirect probes, whereas foca would declare the suspect down at once.
     pub(super) fn unrefuted(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
             return self.call(id, incarnation, 4, self.config.probe_period / 4);
@@ -165,7 +165,7 @@ impl Membership {
     }
 
     /// Suspects a member whose link cannot be reopened, once for each lost link. If the link was closed, half the usual
-    /// timeout applies. Silence may be a short cut of the network, which the whole timeout rides out.
+    /// timeout applies. If it fell silent, the full timeout applies, since the cause may be a brief network outage.
     pub(super) fn suspect(&mut self, node: &NodeId) {
         let Some(name) = self.names.get_mut(node).filter(|name| name.up.is_some() && !name.suspected) else { return };
         name.suspected = true;
@@ -283,7 +283,7 @@ impl Membership {
         self.watch_suspects();
     }
 
-    /// How long a refusal counts. Each refused dial renews it.
+    /// How long a refused dial counts as evidence that a member is down. Each further refusal restarts this time.
     fn refusal_holds(&self) -> Duration {
         self.config.keepalive * 2
     }

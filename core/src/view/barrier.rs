@@ -1,8 +1,9 @@
 //! Drops members that do not mark a view in time (rule V4 in `docs/placement.md`).
 //!
-//! A mark may be in time and still wait behind a backlog, or the news of the view may. So at the timeout this node
-//! sends a probe through its stream. A member's acknowledgement follows all that the member had sent by then: if no
-//! mark came before it, the member is late. Until then it stays, as long as its link makes progress.
+//! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
+//! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
+//! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
+//! stays in the view as long as its link makes progress.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -14,10 +15,10 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::time::{Time, earlier};
 
-/// For how many barrier timeouts a member's progress can delay a view.
+/// The longest that a member which keeps making progress can delay a view, in barrier timeouts.
 const MOST_TIMEOUTS: u32 = 120;
 
-/// A message of this many bytes is progress whatever it holds, since a mark may wait behind it.
+/// Any message of at least this many bytes counts as progress, since a mark may be queued behind it.
 const BULKY: usize = 16 << 10;
 
 /// The wait for the marks of the installed view.
@@ -34,7 +35,7 @@ struct Probe {
     op: u64,
     /// The members that had no mark at the timeout. One that has marked this view and moves on to the next is not late.
     awaited: BTreeSet<NodeId>,
-    /// When progress stops counting.
+    /// The time after which a member's progress no longer keeps it in the view.
     until: Time,
 }
 
@@ -82,16 +83,16 @@ impl Hub {
         (peer.acked_op() < probe.op).then_some(until.min(probe.until))
     }
 
-    /// Broadcasts a change that alters nothing. Returns its operation, and the end of the wait for it.
+    /// Broadcasts the probe, a change that alters nothing. Returns its operation number, and the deadline for it.
     fn send_probe(&mut self, now: Time) -> (u64, Time) {
         self.replication.count_op();
         self.outbox.phase(self.phase);
         (self.replication.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
     }
 
-    /// Records the progress that a message shows outside the streams, which share the link with it.
+    /// Records a member's progress for a message that is not part of its stream, but shares the link with the stream.
     pub(crate) fn note_progress(&mut self, now: Time, from: &NodeId, body: &HubMessage) {
-        // A small step of a handover may acknowledge the chunks that this node's stream waits behind.
+        // Even a small handover message counts: it may acknowledge chunks that are queued ahead of this node's stream.
         let is_progress = || matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY;
         if !self.view.is_complete()
             && let Some(peer) = self.peers.get_mut(from).filter(|_| is_progress())
@@ -100,7 +101,7 @@ impl Hub {
         }
     }
 
-    /// Whether a member's next acknowledgement is progress: it brings the probe, if there is one, closer to the member.
+    /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.
     pub(crate) fn is_probe_ahead_of(&self, node: &NodeId) -> bool {
         let Some(probe) = &self.view.barrier.probe else { return true };
         self.peers.get(node).and_then(|peer| peer.out.as_ref()).is_some_and(|out| out.received_op() < probe.op)

@@ -59,7 +59,7 @@ impl Hub {
         let is_unseated =
             |node: &&NodeId| !members.contains_key(*node) && self.peers.get(*node).is_some_and(Peer::takes_part);
         let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
-        // Before the view changes, while it still shows which of them may own children.
+        // Do this before the view changes, while it still shows which of these members may own children.
         unseated.iter().for_each(|node| self.doubt_stops(node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
@@ -106,7 +106,8 @@ impl Hub {
         self.begin_to_mark(step);
     }
 
-    /// Makes the view incomplete again. Members get the whole barrier timeout to complete it.
+    /// Makes the view incomplete again, so that this node waits for all members to mark it. The timeout for that starts
+    /// again, unless the view was incomplete already.
     pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
         self.view.reopen(step.now + self.barrier());
     }

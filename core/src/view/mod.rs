@@ -84,8 +84,8 @@ pub(crate) struct View {
     hash: u64,
     /// The last pause or resume of rebalancing. Each creates a new view, and so ends all grants at once.
     pause: Option<Pause>,
-    /// Grows with each installed view. Members agree on one for the same set, so that marks of an earlier view of that
-    /// set never count again.
+    /// Grows with each installed view. Members agree on one epoch for the same set of members, so that marks of an
+    /// earlier view of that set never count again.
     epoch: u64,
     /// The members that can own children. They have points on the ring only under consistent hashing.
     ring: Ring,
@@ -224,8 +224,8 @@ impl View {
         self.doubted
     }
 
-    /// Keeps this node from starting a child before the view is complete, even as its home all along. Called if a lost
-    /// member claimed the child, or a grant to start it was pending as the view changed.
+    /// Keeps this node from starting a child before the view is complete, even if it has been the child's home
+    /// throughout. Called if a lost member claimed the child, or a grant to start it was pending as the view changed.
     pub(crate) fn leave_behind(&mut self, key: &Key) {
         if !self.complete {
             self.left_behind.insert(key.clone());
@@ -525,7 +525,7 @@ fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
         let Seat { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
-        // The version too, so that old marks do not count when attributes change and change back.
+        // Include the version, so that old marks do not count when attributes change and change back.
         let _ = write!(text, "/{}/{}/{}", attributes.version, attributes.weight, attributes.seniority);
         let _ = write!(text, "/{}/{}", u8::from(attributes.cordoned), attributes.term);
         for label in attributes.labels.iter() {

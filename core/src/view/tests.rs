@@ -86,7 +86,7 @@ fn continuity_requires_an_unchanged_home() {
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)], "every child is looked at");
 }
 
-/// The child may run where it briefly belonged.
+/// The child may be running on the node that was briefly its home.
 #[test]
 fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));

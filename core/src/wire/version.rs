@@ -81,7 +81,7 @@ impl HubMessage {
                 | HubMessage::Handover { .. }
                 | HubMessage::Reset(_)
                 | HubMessage::StartOnce { .. }
-                // Older versions have it as a `Call`, so any relay can forward it.
+                // Older versions encode this as a `Call`, so any relay can forward it.
                 | HubMessage::TracedCall { .. }
         );
         if is_in_oldest { OLDEST } else { PROTOCOL }
@@ -120,7 +120,7 @@ impl Message {
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
         match self {
-            // Older versions have it as a `Keepalive`.
+            // Older versions encode this as a `Keepalive`.
             Message::Ping => OLDEST,
             Message::Part { .. } => PARTS_SINCE,
             Message::Keepalive | Message::Swim(_) | Message::Refused { .. } | Message::RelayFailed { .. } => OLDEST,

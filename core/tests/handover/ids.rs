@@ -1,4 +1,4 @@
-//! A state has an id, by which it is merged exactly once whatever its node has missed.
+//! Each state has an id, which ensures that it is merged exactly once, whichever messages its node has missed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,7 +17,8 @@ fn migrate(world: &mut World, child: &ChildId, to: &str) {
     world.request("n2", steer(Steer::Migrate { id: child.clone(), to: node(to), timeout: Duration::from_secs(1) }));
 }
 
-/// Three nodes, and a child whose state is on its way from `n1` to `n2`. No message of the step `lost` arrives.
+/// Three nodes, and a child whose state is on its way from `n1` to `n2`. All messages of handover step `lost` are
+/// dropped.
 fn moving(way: &str, lost: &HandoverStep) -> (World, ChildId) {
     let mut world = World::with(&["n1", "n2", "n3"], config(&[("migration", way)]));
     world.states = Some(BTreeMap::new());
@@ -42,7 +43,7 @@ fn given(world: &World) -> usize {
 #[test]
 fn state_is_not_merged_into_its_own_descendant() {
     let (mut world, child) = moving("cold:handover", &HandoverStep::Taken(Ok(())));
-    // The old node fails to take its state back, while the child serves with it and moves on.
+    // The old node fails to take its state back. Meanwhile the new copy serves with that state, and moves to n3.
     world.failing.insert(node("n1"));
     world.partition(&["n1"], &["n2", "n3"]);
     migrate(&mut world, &child, "n3");

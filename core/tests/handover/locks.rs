@@ -1,4 +1,5 @@
-//! States through a lock: they go on if no other node has run their children, and are dropped with a report otherwise.
+//! States of children while a hub is locked. A state survives if no other node has run its child meanwhile. Otherwise
+//! it is dropped, and the loss is reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -50,7 +51,7 @@ fn on(world: &World, names: &[&str]) -> Vec<ChildId> {
     world.live.keys().filter(|(_, at)| names.contains(&at.as_str())).map(|(child, _)| child.clone()).collect()
 }
 
-/// The number of lost states, which must equal that of the reports.
+/// The number of lost states. Checks that it equals the number of `MigrationFailed` hooks.
 fn lost(world: &World) -> usize {
     let lost = world.hubs.values().map(|hub| hub.lost_states()).sum::<u64>();
     assert_eq!(lost, world.hooks_of(HookKind::MigrationFailed).len() as u64);
@@ -146,7 +147,7 @@ fn state_is_dropped_after_an_unseen_takeover() {
     assert_eq!((lost(&world), emptied(&world)), (2 * taken.len(), taken));
 }
 
-/// Only `n1` gets all answers to its round, so it alone acts on the view. The others must remember that view too.
+/// Only `n1` gets all answers in its lease round, so it alone acts on the view. The others must remember that view too.
 #[test]
 fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
     let mut world = working(WAYS[0]);
@@ -176,7 +177,7 @@ fn takeover_of_one_child_spares_the_others() {
     assert_eq!((emptied(&world), lost(&world)), (vec![id("c1")], 1));
 }
 
-/// A `takeover_delay` looks like this to the core.
+/// To the core, a `takeover_delay` looks like the very slow start in this test.
 #[test]
 fn takeover_that_never_came_up_loses_no_state() {
     let mut world = working(WAYS[0]);
@@ -222,7 +223,7 @@ fn migrate(world: &mut World, child: &ChildId, to: &str) {
 
 type Loses = fn(&NodeId, &NodeId, &HubMessage) -> bool;
 
-/// The successor serves, and the source does not see that.
+/// Drops the batches that would show the source that its successor serves.
 const UNSEEN: Loses = |from, to, body| {
     let HubMessage::Batch { batch, .. } = body else { return false };
     (from.as_str(), to.as_str()) == ("n5", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)

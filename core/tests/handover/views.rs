@@ -93,7 +93,7 @@ fn reversed_move_keeps_the_successor() {
             world.request("n1", steer(Steer::Migrate { id, to, timeout }));
         };
         migrate(&mut world, "n2");
-        // n2 commits to n3, and does not see it serve.
+        // n2 sends `Commit` to n3, but does not learn that n3's copy serves.
         world.loses = Some(|from, to, body| {
             let HubMessage::Batch { batch, .. } = body else { return false };
             (from.as_str(), to.as_str()) == ("n3", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)

@@ -1,4 +1,4 @@
-//! A node that has missed its cluster starts children that run there, and meets the cluster later.
+//! A node fails to find its cluster, starts children that already run in that cluster, and meets the cluster later.
 
 use std::collections::BTreeMap;
 
@@ -33,7 +33,7 @@ fn world(names: &[&str], config: HubConfig, protocol: u16) -> World {
 
 /// Starts the children through n1, and gives each a state.
 fn populate(world: &mut World) {
-    // The lone node's counters for these ids would be lower than those of n1.
+    // Start other children first, so that n1's start counters for the shared ids are higher than the lone node's.
     world.start_ok_named("n1", "earlier", COUNT);
     world.start_ok("n1", COUNT);
     world.states.as_mut().unwrap().values_mut().for_each(|state| *state = Bytes::from(RUNNING));
@@ -77,7 +77,7 @@ fn running_children_win_over_lone_starts() {
     }
 }
 
-/// The founder of a cluster declares its children alone too.
+/// The founder of a cluster is also alone when it declares its children, so both starts are lone starts.
 #[test]
 fn the_earlier_of_two_lone_starts_wins() {
     let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
@@ -118,7 +118,7 @@ fn running_instances_win_over_restored_ones() {
     }
 }
 
-/// n1 started its instances alone, but the copies on the other side of a later partition are the fresh ones.
+/// n1 started its instances while alone. They must still win over the fresh copies that a later partition creates.
 #[test]
 fn a_founders_instances_win_over_takeovers() {
     let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);

@@ -1,4 +1,4 @@
-//! Datagrams between the layers above a hub.
+//! Datagrams that the layers above a hub send to each other through it.
 
 use bytes::Bytes;
 use process_hub_core::config::limits;

@@ -1,4 +1,4 @@
-//! The margin of a quorum, the causes of a lock, and leaves that take turns so that the quorum stays.
+//! How many nodes a quorum can spare, why a hub locks, and how nodes leave in turn to preserve the quorum.
 
 use std::time::Duration;
 
@@ -61,7 +61,7 @@ fn leave_waits_until_a_replacement_counts() {
     net.0.run(3 * SECOND);
     assert_eq!((net.reply("n2", id), hub(&net, "n2").readiness()), (None, Err(NotReady::NeededForQuorum)));
     assert_eq!(hub(&net, "n2").local_len() + hub(&net, "n3").local_len(), 6);
-    // The replacement has a new name, so four names need three nodes, and n2 is still needed.
+    // The replacement has a new name, so the quorum is now three of four nodes, and n2 is still needed.
     open(&mut net, &["n4"], &config(&[("partition", "majority:3")]));
     assert_eq!(net.reply("n2", id), None);
     let at = net.index("n1");
@@ -88,7 +88,7 @@ fn needed_node_stays_and_is_ready_again() {
     let words = "hub `h` needs 2 nodes for its quorum, and would keep 1 without this one (absent: n1)";
     assert_eq!(needed.iter().map(ToString::to_string).collect::<Vec<_>>(), [words]);
     assert_eq!(hub(&net, "n2").readiness(), Ok(()));
-    // The withdrawn wish does not make the next leave look like a stop of all nodes.
+    // n2 has given up its leave, so n3's leave must not look like a shutdown of the whole cluster.
     assert_eq!(leave_together(&mut net, &["n3"]), [""; 0]);
 }
 
@@ -104,7 +104,7 @@ fn simultaneous_leaves_use_up_only_the_margin() {
     }
 }
 
-/// With another order of turns in each hub, both nodes would wait.
+/// If each hub ordered the leaving nodes differently, the two nodes would wait for each other.
 #[test]
 fn turns_have_one_order_in_all_hubs() {
     let mut net = majority(3);
@@ -121,7 +121,7 @@ fn whole_cluster_stops_without_waiting() {
     net.0.latency = 1_000..40_000;
     assert_eq!(leave_together(&mut net, &NAMES), NAMES);
 
-    // n2 waits for the quorum, and n3 has the last copies.
+    // n2 waits to leave because the quorum needs it, and n3 has the last copies.
     let mut net = majority(3);
     leave_together(&mut net, &["n1"]);
     net.ask("n2", steer(Steer::Drain { deadline: SECOND }));

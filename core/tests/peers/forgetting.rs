@@ -1,4 +1,4 @@
-//! Forgotten names leave the members, and count towards no limit. Their children stay as they were.
+//! Forgotten nodes are removed from the members, and count towards no limit. Their children are not affected.
 
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ fn save(hub: &Hub) -> Vec<SavedPart> {
     std::iter::from_fn(|| hub.save_part(&mut saving)).map(encoded).collect()
 }
 
-/// The disk of a pod that has declared one child of its own name.
+/// The saved state of a pod that has declared one child, named after the pod.
 fn pod(name: &str) -> Vec<SavedPart> {
     let mut hub = Hub::new(config(&[]), Member { node: node(name), boot: Boot(1) }, true, Time::ZERO).unwrap();
     let request = start(vec![spec(name)]);
@@ -96,7 +96,7 @@ fn restore(world: &mut World, at: &str, parts: Vec<SavedPart>) {
     }
 }
 
-/// A restore brings a pod's name and starts into the hub as its membership would, at a fraction of the cost.
+/// Restoring a pod's saved state adds its name and starts to the hub, as a join would, but at a fraction of the cost.
 #[test]
 #[ignore = "long"]
 fn more_names_than_a_message_holds_come_and_go() {
@@ -109,7 +109,7 @@ fn more_names_than_a_message_holds_come_and_go() {
         names.iter().for_each(|name| restore(&mut world, "n1", pod(name)));
         world.run_for(sync);
         assert_eq!(world.hubs["n2"].crowded().map(|crowded| crowded.absent.len()), Some(PODS), "round {round}");
-        // The child of the first pod outlives it.
+        // Stop all children except the first pod's, which outlives its pod.
         let ids = names[1..].iter().map(id).collect();
         world.request("n2", Request::Stop { hub: hub_id(), ids, options: StopOptions::default() });
         for name in &names {
@@ -121,7 +121,7 @@ fn more_names_than_a_message_holds_come_and_go() {
         }
     }
 
-    // A newcomer learns all names, and so does its disk.
+    // A newcomer learns all names, and saves them too.
     world.join("n3", 1, false);
     world.crash("n1");
     world.crash("n2");

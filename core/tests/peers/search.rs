@@ -11,7 +11,7 @@ use process_hub_core::{DialFailure, NotReady};
 use crate::world::build::{children, config, start};
 use crate::world::{hub_id, node};
 
-/// The join address of machine 0, which is silent. The tests report the outcomes of its look-ups and handshakes.
+/// The join address of machine 0, which never answers. The tests supply the outcomes of look-ups and handshakes for it.
 const SEED: &str = "seed";
 
 struct Net(Network<Host>);

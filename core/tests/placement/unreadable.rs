@@ -91,7 +91,7 @@ fn kept_state_returns_when_spec_is_unreadable() {
     assert!(children.iter().all(|child| world.states.as_ref().unwrap()[&(child.clone(), node("n1"))] == "work"));
 }
 
-/// A custom distribution: the first of these nodes that is there owns all children.
+/// A custom distribution: the first of these nodes that is a member owns all children.
 struct FirstOf(&'static [&'static str]);
 
 impl Distribute for FirstOf {
@@ -105,7 +105,8 @@ impl Distribute for FirstOf {
     }
 }
 
-/// Eight children are started on n3 while their owner n2 is cut off. It finds them unreadable only after the heal.
+/// Eight children are started on n3 while their owner n2 is cut off. n2 finds that it cannot read their specs only
+/// after the partition heals.
 fn healed_under_custom(migration: Migration) -> World {
     let distribution = Distribution::Custom(Arc::new(FirstOf(&["n2", "n3"])));
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, migration, ..HubConfig::new(hub_id()) });

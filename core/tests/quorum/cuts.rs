@@ -20,7 +20,7 @@ fn reconnect(world: &mut World) {
     world.run();
 }
 
-/// The cuts begin at every phase of a round. Each lasts two seconds, and half a second more to reconnect.
+/// The cuts begin at every phase of a lease round. Each lasts two seconds, plus half a second to reconnect.
 #[test]
 fn short_cuts_end_no_child() {
     let mut world = founded("majority:5", &NAMES, false);
@@ -43,7 +43,7 @@ fn late_answers_keep_the_lease() {
     for _ in 0..10 {
         world.waits = all_links().map(|(from, to)| way(from, to)).collect();
         world.run_for(1_000);
-        // Only the messages so far arrive. Their answers are delayed in turn.
+        // Deliver only the messages held so far. The answers to them are delayed in turn.
         for (from, to, body) in std::mem::take(&mut world.held_messages) {
             world.input(to.node.as_str(), HubInput::Message { from, body });
         }
@@ -59,7 +59,7 @@ fn long_cut_still_ends_children_within_the_lease() {
     assert_eq!(world.live.len(), 0);
 }
 
-/// A relay may deliver a request after the release of its lease.
+/// A relay may deliver a node's lease request after that node has released its lease.
 #[test]
 fn late_request_of_a_leaver_delays_no_view() {
     let mut world = founded("majority:5", &NAMES, false);

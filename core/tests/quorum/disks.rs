@@ -1,4 +1,4 @@
-//! Nodes that keep their promises on a disk.
+//! Nodes that save their quorum promises to disk.
 
 use process_hub_core::id::Token;
 use process_hub_core::saved::DurableState;

@@ -12,7 +12,7 @@ use process_hub_core::internals::HubInput;
 use crate::world::build::config;
 use crate::world::{World, node};
 
-/// A new cluster with 30 children under the partition strategy `rule`. Nodes that join later are not first starts.
+/// A new cluster with 30 children under the partition strategy `rule`. Nodes that join later have `first_start` off.
 fn founded(rule: &str, names: &[&str], with_disks: bool) -> World {
     let mut world = World::with(&[], config(&[("partition", rule), ("first_start", "true")]));
     world.disks = names.iter().filter(|_| with_disks).map(|name| (node(name), None)).collect();
@@ -25,7 +25,7 @@ fn founded(rule: &str, names: &[&str], with_disks: bool) -> World {
     world
 }
 
-/// Stops a node in order.
+/// Makes a node leave gracefully.
 fn leave(world: &mut World, name: &str) {
     let gone = world.member(name).unwrap();
     world.input(name, HubInput::Leave);

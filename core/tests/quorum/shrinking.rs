@@ -1,4 +1,4 @@
-//! Names leave the quorum: forgotten ones, and those of nodes that leave a cluster which has grown.
+//! Removal of names from the quorum: those of forgotten nodes, and of nodes that leave a cluster which has grown.
 
 use process_hub_core::driver::Reply;
 use process_hub_core::steering::{Steer, Steered};
@@ -21,7 +21,7 @@ fn add(world: &mut World, name: &str, boot: u64) {
     assert!(serving(world).contains(&name));
 }
 
-/// Two of the first three nodes are a quorum.
+/// Asserts that two of the first three nodes are a quorum.
 fn assert_two_serve(mut world: World) {
     let before = locks(&world);
     world.crash("n2");
@@ -66,7 +66,7 @@ fn forgotten_names_no_longer_count() {
         let before = locks(&world);
         world.crash("n4");
         world.crash("n5");
-        // Neither node is the first member, and the view is not complete yet.
+        // Neither n3 nor n2 is the first member, and the view is not complete yet.
         forget(&mut world, "n3", "n4");
         forget(&mut world, "n2", "n5");
         world.run_for(10_000);
@@ -84,7 +84,7 @@ fn minority_cannot_forget_itself_into_a_quorum() {
     assert_eq!(serving(&world), FIVE[2..]);
 }
 
-/// The forgotten nodes' disks say that three of five are a quorum. With n3 they are three.
+/// According to the forgotten nodes' disks, three of five nodes are a quorum. Together with n3 they would be three.
 #[test]
 fn forgotten_nodes_cannot_return_as_a_quorum() {
     let mut world = founded("majority:5", &FIVE, true);

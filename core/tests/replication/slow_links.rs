@@ -90,7 +90,7 @@ fn member_is_dropped_a_timeout_after_its_progress_ends() {
     assert!(until_dropped(&mut world, BARRIER, |_, _| ()).is_some());
 }
 
-/// Passes on n2's messages to n1, without its marks. `acks` is whether its acknowledgements arrive.
+/// Forwards n2's messages to n1, with the marks removed. Acknowledgements are dropped unless `acks` is set.
 fn pass_without_marks(world: &mut World, acks: bool) {
     for (from, _, mut body) in std::mem::take(&mut world.held_messages) {
         match &mut body {

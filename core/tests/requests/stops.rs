@@ -7,7 +7,8 @@ use process_hub_core::request::{ChildFailure, Failure, StopOptions, StopOutcome}
 use crate::world::build::way;
 use crate::world::{World, hub_id, id, node};
 
-/// Stops a child through its own node. The other node receives nothing, and then `goes`. Returns the errors.
+/// Stops a child through its own node. The other node receives nothing, and is then removed by the input that `goes`
+/// builds. Returns the errors.
 fn stop_unheard(goes: fn(process_hub_core::id::Member) -> HubInput) -> (Vec<Failure>, &'static str) {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 1);

@@ -1,4 +1,4 @@
-//! A message keeps its trace on every way to its child.
+//! A message keeps its trace, whichever route it takes to its child.
 
 use std::sync::Arc;
 use std::time::Duration;

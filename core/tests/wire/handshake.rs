@@ -447,8 +447,8 @@ proptest! {
 /// Shows that the fuzz oracle is not vacuous: with messages delivered in order, links do open.
 #[test]
 fn the_adversary_can_be_honest() {
-    // Deliver n1's hello to n2, n2's answer to n1, and so on. Messages are indexed side by side, so indexes shift as
-    // each side sends more.
+    // Deliver n1's hello to n2, n2's answer to n1, and so on. The index counts all messages of one side, then all of
+    // the next, so indexes shift as each side sends more.
     let deliver = |to: u8, what: u8| [(to << 4) | 15, what, 0];
     let script = [deliver(1, 0), deliver(0, 1), deliver(1, 1), deliver(0, 3)].concat();
     adversary::run(&script);

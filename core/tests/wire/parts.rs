@@ -1,4 +1,4 @@
-//! A node joins the parts of a large message.
+//! A node reassembles a large message from its parts.
 
 use bytes::Bytes;
 use process_hub_core::config::{NodeConfig, limits};

@@ -82,7 +82,7 @@ pub(crate) struct World {
     /// How long a child takes to start. Its start event waits in `later` meanwhile.
     pub(crate) takes: Duration,
     pub(crate) later: Vec<(Time, NodeId, HubInput)>,
-    /// The nodes that have a disk, and the state that it holds.
+    /// The nodes that have a disk, and the state saved on each disk.
     pub(crate) disks: BTreeMap<NodeId, Option<DurableState>>,
     /// Nodes whose writes never finish.
     pub(crate) stuck_disks: BTreeSet<NodeId>,

@@ -16,13 +16,13 @@ use crate::store::{StateStore, StoreId};
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 const PREFIX: &str = "store:";
 
-/// The shards of this node's kinds that are not declared for its store.
+/// The shards of this node's kinds that are not declared for this node's store.
 #[derive(Default)]
 pub(crate) struct Survey {
     missing: Vec<ChildSpec>,
-    /// Those that are declared for another store.
+    /// The shards that are declared for another store.
     pub(crate) foreign: Vec<ChildId>,
-    /// The error for calls, if there are such shards.
+    /// The error that calls get if `foreign` is not empty.
     pub(crate) refusal: Option<DurableError>,
 }
 
@@ -37,7 +37,8 @@ impl Node {
         self.layer.spawn(self.clone().keep_shards());
     }
 
-    /// Adds or removes this node's labels as its health demands (rule 20). Returns whether it has them.
+    /// Adds or removes this node's store labels, depending on the store's health (rule 20). Returns whether the node
+    /// now has the labels.
     async fn offer(&self, is_offered: bool) -> bool {
         let (identity, offers) = {
             let health = lock(&self.state.health);
@@ -89,8 +90,8 @@ impl Node {
         }
     }
 
-    /// Rule 19: every node declares the missing shards again and again. An operator may stop one, or the hub may lose
-    /// it.
+    /// Rule 19: every node periodically declares the missing shards, since an operator may stop a shard or the hub may
+    /// lose one.
     async fn keep_shards(self) {
         let (hub, mut trouble, mut has_declared) = (self.layer.hub(), Trouble::default(), false);
         if hub.joined().await.is_err() {
@@ -105,7 +106,7 @@ impl Node {
             let may_declare = refusal.is_none() && !hub.is_locked() && !(has_declared && self.state.config.breaks(19));
             *lock(&self.state.other_store) = refusal;
             if may_declare && !missing.is_empty() {
-                // After a refusal, the next round tries again.
+                // If the hub rejects the start, the next round tries again.
                 let _ = hub.start_children(missing).check_existing(false).initiate().await;
             } else {
                 has_declared |= may_declare;

@@ -1,4 +1,4 @@
-//! The registered kinds without their types, and the code that runs a user's callbacks on a state in bytes.
+//! The registered kinds, type-erased, and the code that runs a user's callbacks on an encoded state.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -47,7 +47,7 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     fn check(&self) -> Result<(), String> {
-        /// Below this, a handle's own repeats could outlast the keys.
+        /// The minimum for `KEEP_KEYS`. With less, a handle could still be retrying a call after its key has expired.
         const SHORTEST: Duration = Duration::from_secs(60);
         if D::READS < D::VERSION {
             return Err(format!("kind `{}` could not read its own states: raise `READS` to `VERSION`", D::KIND));

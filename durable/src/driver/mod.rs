@@ -46,7 +46,7 @@ pub(crate) struct Node {
 
 pub(crate) struct State {
     pub(crate) config: Config,
-    /// In the order of [`Config::kinds`], as are `names`.
+    /// The registered kinds. They and `names` are in the order of [`Config::kinds`].
     pub(crate) kinds: Vec<Arc<dyn AnyKind>>,
     pub(crate) names: Arc<[&'static str]>,
     pub(crate) store: AnyStore,
@@ -69,7 +69,7 @@ struct Machine {
 }
 
 impl Node {
-    /// `None` if the hub has no durable kind.
+    /// The durable layer of a hub; `None` if the hub has no durable kind.
     pub(crate) fn of(layer: Layer) -> Option<Self> {
         let state = layer.extension::<Setup>()?.state.get()?.clone();
         Some(Self { layer, state })
@@ -163,8 +163,8 @@ impl Node {
         effects
     }
 
-    /// Carries out an effect in a new task. That task also takes one effect of each step that it causes, which saves a
-    /// lone call its changes of task.
+    /// Carries out an effect in a new task. That task also carries out one effect of each step that it causes, so that
+    /// a single call needs no task switches.
     fn spawn(&self, effect: Effect) {
         /// After this many effects the task ends, so that it cannot keep a thread for ever.
         const IN_A_ROW: usize = 16;
@@ -226,7 +226,7 @@ impl Node {
         })
     }
 
-    /// Awaits a request to the store. A timeout or a panic is its failure.
+    /// Awaits a request to the store. A timeout or a panic counts as a failure of the store.
     pub(crate) async fn ask_store<T>(
         &self,
         request: impl Future<Output = Result<T, StoreError>>,
@@ -242,7 +242,7 @@ async fn ask_store<T>(layer: &Layer, request: impl Future<Output = Result<T, Sto
         .unwrap_or_else(|error| Err(StoreError::new(StoreTrouble::Unreachable, error)))
 }
 
-/// Rejects the answer of a faulty store that has not one result for each request.
+/// Rejects the answer of a faulty store unless it has exactly one result for each request.
 pub(crate) fn one_each<T>(results: Vec<T>, requests: usize) -> Result<Vec<T>, StoreError> {
     match results.len() {
         len if len == requests => Ok(results),

@@ -15,12 +15,12 @@ use crate::store::{StoreError, Written};
 pub(super) struct Reporter {
     hub: HubId,
     names: Arc<[&'static str]>,
-    /// For each kind.
+    /// The metrics of each kind.
     meters: Vec<Meters>,
     troubles: Mutex<[Trouble; 5]>,
 }
 
-/// The problems whose log lines are limited separately.
+/// The kinds of problem. The log lines of each are rate-limited separately.
 #[derive(Clone, Copy)]
 enum Problem {
     Read,
@@ -44,7 +44,7 @@ impl Reporter {
         Self { hub: layer.hub().id().clone(), names, meters, troubles: Mutex::default() }
     }
 
-    /// How often the problem has happened since its last log line, if it is time for the next.
+    /// How often the problem has happened since its last log line; `None` if it is too early for another line.
     fn times(&self, problem: Problem, now: Time) -> Option<u64> {
         lock(&self.troubles)[problem as usize].happened(now)
     }
@@ -110,7 +110,7 @@ use process_hub::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram}
 
 #[cfg(feature = "metrics")]
 struct Meters {
-    /// In the order of [`Count`].
+    /// One counter for each variant of [`Count`], in the same order.
     counters: [Counter; 4],
     write_time: Histogram,
     awake: Gauge,

@@ -14,7 +14,7 @@ use crate::simulation::{Observer, Sizes};
 use crate::store::{AnyStore, StateStore, StoreId, StoreTrouble};
 
 const LONGEST_KIND: usize = 64;
-/// Each kind takes one of a node's 64 labels.
+/// The most durable kinds in a hub. Each kind uses one of a node's 64 labels.
 const MOST_KINDS: usize = 48;
 
 #[derive(Default)]
@@ -41,7 +41,8 @@ impl Extension for Setup {
                 Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
                 opened => health.probed(layer.now(), opened),
             }
-            // Until the node has compared its store with that of the shards, it must not let a rolling restart go on.
+            // The node is not ready until it has checked that the shards use its store, so a rolling restart waits for
+            // that.
             layer.hold_readiness(Some(NotReady::Comparing));
             self.state.get_or_init(|| Arc::new(self.state(&layer, store, health)));
             Ok(())

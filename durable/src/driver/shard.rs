@@ -14,7 +14,7 @@ use crate::kind::Durable;
 use crate::machine::Input;
 use crate::wire::{Answer, Refusal, Request, Why};
 
-/// How long a shard that stops waits for its writes. Their callers try again elsewhere after that.
+/// How long a stopping shard waits for its writes. After that, the callers retry on another node.
 const FINISH: Duration = Duration::from_secs(1);
 const CHECK_EVERY: Duration = Duration::from_millis(5);
 
@@ -35,7 +35,7 @@ impl Range {
         (0..=u8::MAX).step_by(together.max(1).into()).map(move |first| Self::around(first, together))
     }
 
-    /// The name of the child of the hub.
+    /// The id of the ordinary child that hosts these shards.
     pub(super) fn id(self, kind: &str) -> Result<ChildId, IdError> {
         ChildId::new(format_smolstr!("{kind}.shard.{}", self.first))
     }
@@ -46,7 +46,7 @@ impl Range {
 }
 
 impl Node {
-    /// The name of the child of the hub that hosts the durable child `id`.
+    /// The id of the ordinary child that hosts the durable child `id`.
     pub(crate) fn shard_id(&self, kind: &str, id: &ChildId) -> Result<ChildId, IdError> {
         Range::around(crate::store::shard_of(id), self.state.config.sizes.shards_together).id(kind)
     }
@@ -76,7 +76,7 @@ impl<D: Durable> Child for Shard<D> {
 
     async fn handle(&mut self, request: Request, ctx: &mut Context<Self>) -> Answer {
         self.node.call(self.kind, request, ctx.reply_later());
-        // The hub drops this value: the responder answers.
+        // The hub drops this placeholder: the real answer goes through `reply_later`.
         Answer::Refused { refusal: Refusal::new(Why::Other, ""), perhaps: true }
     }
 

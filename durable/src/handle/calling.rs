@@ -26,7 +26,7 @@ pub(super) enum Ask<'a> {
     Query { query: Bytes, is_cached: bool },
 }
 
-/// The numbers of this node's calls.
+/// Numbers this node's calls, and tracks which of them still await an answer.
 #[derive(Debug)]
 pub(crate) struct Numbers {
     caller: u128,
@@ -40,7 +40,7 @@ impl Numbers {
     }
 }
 
-/// A number that is awaited until this is dropped.
+/// A guard that marks a call's number as awaited until it is dropped.
 struct Awaited<'a> {
     node: &'a Node,
     entry: (Address, u64),
@@ -103,7 +103,7 @@ impl Node {
         result.and_then(reply).map_err(about)
     }
 
-    /// Delivers a child's message. `Ok` if it needs no repeat, with the error if the receiver has failed on it.
+    /// Delivers a child's message. `Ok` means that no retry is needed, and holds the receiver's error if it failed.
     pub(crate) async fn deliver(&self, delivery: &Delivery) -> Result<Option<DurableError>, DurableError> {
         let Delivery { to, key, message } = delivery;
         let about = |error: DurableError| error.about(&to.kind, to.id.as_str());
@@ -143,7 +143,8 @@ impl Node {
             if self.layer.now() + pause >= deadline {
                 return Err(self.explain(error).perhaps(perhaps));
             }
-            // A query is not stored, so one that takes long needs an attempt that lasts as long.
+            // A query's result is not stored, so a slow query must finish within one attempt. Allow more time for the
+            // next.
             if op.key().is_none() {
                 longest += LONGEST_ATTEMPT;
             }
@@ -153,7 +154,8 @@ impl Node {
         }
     }
 
-    /// A store that fails on this node is the likely cause of a timeout: no node hosts shards if it fails on all.
+    /// Replaces a timeout with this node's store failure, if there is one. That failure is the likely cause: if the
+    /// store fails on all nodes, none of them hosts shards.
     fn explain(&self, error: DurableError) -> DurableError {
         let failure = lock(&self.state.health).failure().cloned();
         failure.filter(|_| error.kind() == ErrorKind::Timeout).map_or(error, DurableError::from)

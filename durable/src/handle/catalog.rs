@@ -25,7 +25,7 @@ const BATCH: usize = 64;
 
 /// The durable children of a hub. Returned by [`DurableHub::durables`](crate::DurableHub::durables). Cheap to clone.
 ///
-/// A listing or an export is no snapshot: it has each child that exists throughout, as it was at some moment.
+/// A listing or an export is not a snapshot: it includes each child that exists throughout, as it was at some moment.
 #[derive(Clone)]
 pub struct Durables(Option<Node>);
 
@@ -182,8 +182,9 @@ impl Durables {
         Ok(imported)
     }
 
-    /// Makes the hub use this node's store, although its shards were declared for another. Returns how many were. The
-    /// children of the former store are then out of reach, so restart all nodes on the new one and import them first.
+    /// Makes the hub use this node's store, although its shards were declared for another store. Returns the number of
+    /// those shards. The children in the former store become unreachable, so first restart all nodes on the new store
+    /// and import the children.
     ///
     /// # Errors
     /// When a member still has the former store, or the shards cannot be stopped.
@@ -240,7 +241,7 @@ fn require_open(node: &Node) -> Result<(), DurableError> {
     health.failure().filter(|_| health.identity().is_none()).map_or(Ok(()), |error| Err(error.clone().into()))
 }
 
-/// Reading another store than the hub's would show its children as absent.
+/// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
 pub(super) fn require_own_store(node: &Node) -> Result<(), DurableError> {
     lock(&node.state.other_store).clone().map_or(Ok(()), Err)
 }

@@ -49,7 +49,7 @@ impl Durables {
         Ok(record.map(|record| (record.info(), record.state.and_then(|state| layer::decode(&state.bytes).ok()))))
     }
 
-    /// `call` is the optional key of a call, or `None` for a query.
+    /// Sends a call or a query. `call` is `Some` for a call, and holds its key if it has one; it is `None` for a query.
     async fn request_json(
         &self,
         kind: &str,

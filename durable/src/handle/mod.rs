@@ -32,8 +32,8 @@ mod sealed {
 pub trait DurableBuilder: sealed::Sealed {
     /// Sets the store of the hub's durable children. All nodes must name the same one.
     ///
-    /// The hub's start fails if the store refuses the node. If the store only does not answer, the hub starts, and
-    /// hosts durable children once it does.
+    /// If the store refuses this node, the hub fails to start. If the store does not answer, the hub starts anyway, but
+    /// hosts no durable children until the store answers.
     fn state_store(self, store: impl StateStore) -> Self;
 
     /// Registers a durable kind, so that this node can call and host its children.

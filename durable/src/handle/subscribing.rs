@@ -1,4 +1,5 @@
-//! Subscriptions to durable children. The hub carries the events; this module reads their stored position for it.
+//! Subscriptions to durable children. The hub carries the events; this module reads the stored position of a child's
+//! events for the hub.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -57,7 +58,7 @@ impl Node {
             Err(CallError::Closed(_)) => {
                 DurableError::new(ErrorKind::Closed, "this node has left the hub: ask another node")
             }
-            // One more read finds the cause.
+            // Read the store once more, to find out why subscribing failed.
             Err(_) => {
                 let read = self.layer.within(timeout / 4, self.stored_position(address, &Mutex::default())).await;
                 let slow = || DurableError::new(ErrorKind::Store, "the store has not answered in time: try again");

@@ -24,7 +24,7 @@ impl<T> Batcher<T> {
         self.queue.push_back((address, request, bytes));
     }
 
-    /// The next batch to send, if one may leave.
+    /// The next batch to send, unless the queue is empty or too many batches are under way.
     pub(super) fn next(&mut self, profile: &Profile) -> Option<(Vec<Address>, Vec<T>)> {
         if self.queue.is_empty() || self.under_way >= profile.batches.max(1) {
             return None;

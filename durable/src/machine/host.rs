@@ -20,7 +20,7 @@ use crate::wire::{Answer, Refusal, Request, Why};
 pub(crate) enum Input {
     /// Shards of a kind have started on this node.
     Started(usize, RangeInclusive<u8>),
-    /// They have ended. Each `Started` has one `Ended`; two instances of a shard may overlap.
+    /// Shards of a kind have ended. Each `Started` has one `Ended`; two instances of a shard may overlap.
     Ended(usize, RangeInclusive<u8>),
     Call(usize, CallId, Request),
     Ran(Address, Ran),
@@ -28,7 +28,7 @@ pub(crate) enum Input {
     Loaded(Vec<Address>, Result<Vec<Loaded>, StoreError>),
     Written(Vec<Address>, Vec<Written>),
     Scanned(usize, Result<Vec<Due>, StoreError>),
-    /// A delivery has ended, with or without an answer.
+    /// A delivery has ended. The flag is true if the receiver has answered.
     Delivered(Address, Delivery, bool),
     Tick,
 }
@@ -63,7 +63,7 @@ struct Shard {
     children: BTreeMap<process_hub::ChildId, Box<Child>>,
 }
 
-/// Children by a time, each at most once.
+/// A queue of children, ordered by time. Each child is in it at most once.
 #[derive(Debug)]
 struct Queue<T> {
     by_time: BTreeSet<(T, Address)>,
@@ -258,7 +258,8 @@ impl Host {
         }
     }
 
-    /// Few children handle timers at a time, so that a backlog of alarms cannot starve calls.
+    /// Whether another child may handle a timer now. Their number is limited, so that a backlog of alarms cannot starve
+    /// calls.
     fn may_wake(&self) -> bool {
         self.waking < self.shared.config.sizes.alarms
     }
@@ -274,7 +275,7 @@ impl Host {
         }
     }
 
-    /// Whether a page of due children waits for its turn. Scans pause meanwhile, which bounds the timers.
+    /// Whether more than a page of due children is waiting. Scans pause meanwhile, which limits the size of `timers`.
     fn has_backlog(&self, now: Now) -> bool {
         self.timers.by_time.iter().nth(self.shared.config.sizes.page).is_some_and(|(at_ms, _)| *at_ms <= now.wall_ms)
     }

@@ -156,7 +156,7 @@ pub(crate) struct Delivery {
     pub(crate) message: Bytes,
 }
 
-/// An action for the driver. Each but the first and the last three comes back as an [`Input`].
+/// An action for the driver. The results of `Run`, `Load`, `Write`, `Scan` and `Deliver` come back as an [`Input`].
 #[derive(Debug)]
 pub(crate) enum Effect {
     Answer(CallId, Answer),
@@ -165,7 +165,7 @@ pub(crate) enum Effect {
     Write(Vec<Address>, Vec<Write>),
     Scan(usize, Scan),
     Deliver(Address, Delivery),
-    /// The events after a position are stored, and are the last ones there.
+    /// Publishes stored events. They follow the given position, and are the record's latest events.
     Publish(Address, Position, Vec<Bytes>),
     /// For the observer of a simulation.
     Writing(Version, Vec<Applied>),

@@ -11,7 +11,7 @@ use crate::store::Due;
 /// The wait after a shard has started, so that shards which start together share a pass.
 const AFTER_START: Duration = Duration::from_millis(50);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
-/// A page is asked for this long before the end of the previous one is due.
+/// The next page is requested this long before the last record of the previous page is due.
 const LEAD_MS: u64 = 1_000;
 
 #[derive(Debug, Default)]
@@ -20,7 +20,7 @@ pub(super) struct Scanner {
     next: Option<Time>,
     pass: Option<Pass>,
     is_asking: bool,
-    /// A shard has started, whose records the current pass does not cover.
+    /// Whether a shard has started whose records the current pass does not cover.
     is_outdated: bool,
     /// The oldest due time in the last pass, and when that was seen. The latter is `None` while scans fail.
     oldest: Option<(u64, Option<u64>)>,

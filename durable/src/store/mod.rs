@@ -128,7 +128,7 @@ impl Key {
     }
 }
 
-/// Shards are stored, so this function must never change.
+/// The shard of a child. Stores keep the shard with each record, so this function must never change.
 pub(crate) fn shard_of(id: &ChildId) -> u8 {
     stable_hash(id.as_str().as_bytes()).to_le_bytes()[0]
 }

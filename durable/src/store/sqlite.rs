@@ -50,7 +50,8 @@ type Job = Box<dyn FnOnce(&mut Option<Connection>) + Send>;
 struct Worker(OnceLock<(mpsc::Sender<Job>, Option<thread::JoinHandle<()>>)>);
 
 impl Drop for Worker {
-    /// Waits for the connection to close. The last one moves the log into the file, so that a copy of the file is whole.
+    /// Waits for the connection to close. The last connection to close moves the write-ahead log into the file, so that
+    /// a copy of the file is complete.
     fn drop(&mut self) {
         if let Some((jobs, Some(thread))) = self.0.take() {
             drop(jobs);
@@ -85,7 +86,8 @@ impl Sqlite {
             }
             let result =
                 slot.take().map_or_else(|| file.connect(), Ok).and_then(|connection| work(slot.insert(connection)));
-            // SQLite goes on with a file that was deleted, although no restart would find those writes.
+            // Check that the file still exists: SQLite keeps writing to a deleted file, and a restart would lose those
+            // writes.
             let _ = answer.send(file.check_inode().and(result.map_err(|error| file.error(&error))));
         });
         let (jobs, _) = worker.0.get_or_init(|| {
@@ -113,7 +115,7 @@ impl File {
             Duration::from_micros(500) * attempts.unsigned_abs() < BUSY
         }))?;
         let began = Instant::now();
-        // Changing the journal ignores the busy handler, and nodes that start together all do it.
+        // Retry here: changing the journal mode ignores the busy handler, and nodes that start together all change it.
         while let Err(error) =
             connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON")
         {

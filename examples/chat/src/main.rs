@@ -1,7 +1,7 @@
 //! Chat rooms on three nodes, which keep them in `chat.db`.
 //!
 //! `cargo run -p chat` runs all three in one process, and `cargo run -p chat -- 2` only the second. Node 1 serves its
-//! page at the port `CHAT_PORT` + 1, by default 8001, and so on. The nodes meet ten ports higher.
+//! page at the port `CHAT_PORT` + 1, by default 8001, and so on. Its cluster port is ten higher.
 
 mod room;
 

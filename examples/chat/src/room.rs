@@ -40,7 +40,7 @@ impl Durable for Room {
     const KIND: &'static str = "room";
     type Message = Line;
     type Query = ();
-    /// The room for a query, and nothing for a line: the replies to calls are stored.
+    /// A query returns the room. A line returns `None`, because the replies to calls are stored and should be small.
     type Reply = Option<Room>;
     const KEEP_KEYS: Duration = Duration::from_secs(600);
 

@@ -1,4 +1,4 @@
-//! A scenario's calls to durable children, and its own faults of the store.
+//! A scenario's calls to durable children, and the store faults that a scenario can inject itself.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -19,7 +19,8 @@ use crate::machine::Running;
 use crate::process::Process;
 use crate::world::lock;
 
-/// Eight shards for each kind and short pages keep runs quick, and let a few children reach the limits.
+/// Hosts each kind's 256 shards in only eight groups of 32, which keeps runs quick. The page size of scans and the
+/// limit on concurrent alarms are low, so that a few children are enough to reach them.
 const SIZES: Sizes = Sizes { shards_together: 32, page: 4, alarms: 16 };
 
 /// Connects a hub to the run's store, if it has durable children.

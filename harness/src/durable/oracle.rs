@@ -12,7 +12,8 @@ use crate::failure::Promise;
 use crate::invariants::Verdict;
 use crate::log::spell;
 
-/// A record counts as overdue once it has been due for this long. Otherwise a recurring alarm would prevent rest.
+/// A record counts as overdue only once it has been due for this long. Without this slack, a cluster with a recurring
+/// alarm would never count as at rest.
 const SLACK_MS: u64 = 1_000;
 /// The cluster is not at rest while a message will be sent again within this time.
 const RESEND_MS: u64 = 90_000;
@@ -33,7 +34,7 @@ struct Child {
     states: Vec<Option<Bytes>>,
     /// The reply of each call that has taken effect, and until when its key is kept.
     calls: BTreeMap<CallName, (Option<Bytes>, u64)>,
-    /// The calls whose callers were assured that they have no effect.
+    /// The calls that ended with an error which guarantees that they had no effect.
     denied: BTreeSet<CallName>,
     alarms: BTreeSet<String>,
     /// The messages that other children have sent to this one, and that have not taken effect.
@@ -96,7 +97,7 @@ impl Oracle {
         let alarms = stored.iter().flat_map(|(info, _)| &info.alarms);
         let state = stored.as_ref().and_then(|(_, state)| state.clone());
         let child = self.children.entry(key.clone()).or_default();
-        // An import has no turns, and a damaged record no known state, so both begin a new history.
+        // An imported record has no turns, and a damaged record has no known state, so both begin a new history.
         let turns = self.turns.get(&write.version).cloned();
         if std::mem::take(&mut child.is_damaged) || turns.is_none() {
             child.states.push(if turns.is_none() { state.clone() } else { None });
@@ -202,7 +203,7 @@ impl Oracle {
                     format!("{} has acknowledged {}, which is not in the store", who(), spelled(message)),
                 )),
             },
-            // Another request may have the same key if the caller chose it.
+            // Check only numbered calls: a key that the caller chose may be shared by another request.
             (Asked::Call(name @ CallName::Numbered(..), message), Ended::Error(error, false)) => {
                 child.denied.insert(name.clone());
                 match child.calls.get(name) {

@@ -27,7 +27,7 @@ const CUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// A linearizable store that keeps each write that lands. Its faults concern only requests and answers.
 pub(crate) struct Store {
     pub(crate) down: Gate,
-    /// For each machine.
+    /// One gate for each machine, closed while that machine is cut off from the store.
     pub(crate) cut: Vec<Gate>,
     pub(crate) slow: Gate,
     pub(crate) lossy: Gate,
@@ -106,7 +106,7 @@ impl State {
         Written::Done
     }
 
-    /// Lets a write meet one of the faults of a lossy store, or none.
+    /// Handles a write in a lossy store: picks one of its faults at random, or none.
     fn land_lossily(&mut self, world: &World, machine: usize, write: &Write) -> Written {
         let lost = || Written::Unknown(failure("its answer is lost"));
         let (fate, delay) = (self.rng.random_range(0..8), self.rng.random_range(10..6_000));
@@ -115,7 +115,7 @@ impl State {
             self.late.push((world.now() + Duration::from_millis(delay), machine, write.clone()));
         }
         match (fate, now) {
-            // A driver that repeats a write by itself reports a conflict, even with its own first attempt.
+            // A real store's client may retry a write by itself, and then report a conflict with its own first attempt.
             (0 | 3, _) => Written::Conflict,
             (4, _) | (_, None) => lost(),
             (_, Some(result)) => result,

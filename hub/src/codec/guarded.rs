@@ -23,7 +23,8 @@ pub(super) struct Guard {
     depth: Cell<usize>,
     /// How many more elements the value may have. An element such as `()` takes no bytes, so the input is no bound.
     elements: Cell<usize>,
-    /// `None` if it is not needed. It is stored with values, so the way it is computed must never change.
+    /// The fingerprint so far, or `None` if none is needed. It is stored with values, so its algorithm must never
+    /// change.
     fingerprint: Option<Cell<u64>>,
 }
 
@@ -79,7 +80,7 @@ impl Guard {
     }
 }
 
-/// One of serde's helpers, which wraps each helper that it passes on.
+/// Wraps a serde deserializer, visitor or accessor, and in turn wraps each one that it passes on.
 struct Guarded<'a, T> {
     inner: T,
     guard: &'a Guard,
@@ -165,7 +166,7 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, D> {
     }
 }
 
-/// Bincode answers the requests of `compounds!` with these visits only.
+/// For the requests in `compounds!`, bincode calls only these visitor methods.
 impl<'de, V: Visitor<'de>> Visitor<'de> for Guarded<'_, V> {
     type Value = V::Value;
 

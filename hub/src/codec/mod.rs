@@ -32,7 +32,7 @@ const MARK: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 /// Follows [`MARK`] in sealed bincode: the header of a MessagePack extension of eight bytes, which are the fingerprint.
 const SEAL: [u8; 2] = [0xd7, 0x10];
 
-/// The size of arguments that always leaves room in a spec for its metadata, id and kind.
+/// Arguments of up to this many bytes always leave room in a spec for its metadata, id and kind.
 const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
 
 /// Bincode's limits count numbers by their size in memory, which may be eight times their encoded size.
@@ -131,10 +131,10 @@ pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError>
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
-    // Sealing needs a type that reads the value, and none is known here.
+    // No sealed bincode: its fingerprint needs a type that can read the value, and none is known here.
     let written = write(value, encoding, limits::STATE, || None).and_then(|bytes| within(bytes, limits::STATE));
     written.or_else(|error| {
-        // Without this, the child could not move at all.
+        // Fall back to plain bincode, or the child could not move at all.
         let bytes = stack::bincode(value, limits::STATE).ok_or(error)?;
         tracing::warn!(
             state = std::any::type_name::<T>(),

@@ -9,11 +9,11 @@ use bincode::enc::write::Writer;
 use bincode::error::EncodeError;
 use serde::Serialize;
 
-/// This many levels are read without a look at the stack.
+/// This many levels of nesting are read without checking the stack.
 const SHALLOW: usize = 256;
-/// The stack that a reader may use: half of that of a thread that Rust or tokio has spawned.
+/// How many bytes of stack a reader may use: half the stack of a thread that Rust or tokio has spawned.
 const BYTES: usize = 1 << 20;
-/// The limit where addresses do not reflect the stack's depth, as under a sanitizer.
+/// The most levels of nesting, for builds in which addresses do not reflect the stack's depth, as under a sanitizer.
 const DEEPEST: usize = 16 << 10;
 
 /// The position of the stack when a reader began.

@@ -48,7 +48,8 @@ impl Replay {
 fn frozen(effects: &driver::Effects) -> Effects {
     let mut frozen = Effects::new();
     for effect in effects {
-        // The wire may have a frozen form for a newer message, as it has for a relayed get-or-start.
+        // Convert messages through their wire encoding, which may map a newer message to a frozen one, as it does for a
+        // relayed get-or-start.
         match effect {
             driver::Effect::Send { to, lane, message } if let Some(message) = through_wire(message) => {
                 frozen.push(Effect::Send { to: to.clone(), lane: *lane, message });

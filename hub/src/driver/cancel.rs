@@ -8,7 +8,7 @@ use process_hub_core::driver::Input;
 use crate::driver::{Caller, Driver};
 
 impl Driver {
-    /// Runs before each tick, since the core retries a get-or-start only in a tick.
+    /// Cancels the get-or-starts whose callers are gone. Runs before each tick, since the core retries them only then.
     pub(super) fn cancel_dropped(&mut self, now: Time) {
         let flag = &self.shared.has_cancelled;
         if !flag.load(Ordering::Relaxed) || !flag.swap(false, Ordering::Acquire) {

@@ -20,7 +20,7 @@ use crate::instance::mailbox::{Envelope, Take};
 use crate::shared::HubSlot;
 use crate::view::ReadView;
 
-/// From this many effects on, a step is worth a prefetch.
+/// The fewest effects in a step for which `prefetch` is worth its cost.
 const MANY_EFFECTS: usize = 32;
 
 impl Driver {
@@ -124,7 +124,8 @@ impl Driver {
         }
     }
 
-    /// Prepares the read view for a large step's changes to the registry.
+    /// Before a large step's registry changes are applied, loads their rows of the read view into the processor's
+    /// cache.
     pub(super) fn prefetch(&self, effects: &Effects) {
         if effects.len() < MANY_EFFECTS {
             return;

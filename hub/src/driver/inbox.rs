@@ -40,8 +40,8 @@ pub(crate) struct Inbox {
 pub(super) struct Alarm(Option<(Time, BoxFuture<()>)>);
 
 impl Alarm {
-    /// Makes it ring at `at` or sooner. An earlier timer is kept: most timers never expire, and creating one costs more
-    /// than a spurious wake-up.
+    /// Sets the timer to fire at `at` or sooner. An earlier timer is kept: most timers never expire, and creating one
+    /// costs more than a spurious wake-up.
     pub(super) fn set(&mut self, runtime: &AnyRuntime, at: Time) {
         if self.0.as_ref().is_none_or(|(ends, _)| *ends > at) {
             self.0 = Some((at, runtime.sleep_until(at)));
@@ -153,7 +153,7 @@ impl Inbox {
                     Source::Links => self.from_links.poll_recv_many(cx, &mut self.news, BATCH),
                     Source::Store => self.from_store.poll_recv_many(cx, &mut self.written, BATCH),
                 };
-                // A channel that has ended is not polled again. Only that of the store does, on a node without one.
+                // A closed channel is not polled again. Only the store's channel closes, on a node without a store.
                 if matches!(received, Poll::Ready(1..)) {
                     (any, self.unregistered) = (true, self.unregistered | source.bit());
                 }

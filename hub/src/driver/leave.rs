@@ -71,8 +71,8 @@ impl Driver {
         ended.lost += u64::from(ended.others_stay.1);
     }
 
-    /// Warns of the children that end with the last node of `hub`, unless its leave has counted them. That is so after
-    /// a shutdown, and for children that were declared but not running.
+    /// Warns of the children that end with the last node of `hub`, unless a leave has already counted them. They are
+    /// uncounted after a shutdown, and if they were declared but not running.
     pub(super) fn warn_if_last(&self, hub: &HubId) {
         let Some(handle) = self.children.hub(hub) else { return };
         let view = &handle.shared().view;

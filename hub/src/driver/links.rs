@@ -13,7 +13,8 @@ use crate::session::urgent::{Activity, Urgent};
 /// A link is flushed after this many messages, without waiting for the end of the driver's turn. Otherwise all calls
 /// would travel as one batch, and the two nodes would alternate instead of working in parallel.
 const FLUSH_BATCH: usize = 32;
-/// The driver writes to this many links itself, which is cheaper than waking their writers.
+/// If at most this many links need a flush, the driver writes to them itself: that is cheaper than waking their
+/// writers.
 const FEW_LINKS: usize = 4;
 
 #[derive(Debug)]

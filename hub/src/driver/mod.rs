@@ -68,9 +68,9 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// burst of other work, peers would consider this node dead.
 const TURN: Duration = Duration::from_millis(5);
 
-/// How often a reading of the clock is used again while the steps only pass calls on.
+/// How many times a reading of the clock is reused while the steps only forward calls.
 const CLOCK_REUSES: u8 = 8;
-/// How often a driver that only passes calls on does its periodic work.
+/// How often the driver does its periodic work while it only forwards calls.
 const CHORES_PERIOD: Duration = Duration::from_millis(20);
 
 /// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
@@ -106,11 +106,11 @@ struct Driver {
     heard: Time,
     // When the driver last yielded its thread to other tasks.
     yielded_at: Time,
-    // The last reading of the clock, and how often it may still be used.
+    // The last reading of the clock, and how many more times it may be used.
     clock: (Time, u8),
-    // When the periodic work is due, unless a step does more than to pass a call on.
+    // When the periodic work is due. A step that does more than forward a call makes it due at once.
     chores_at: Time,
-    // The core's next timeout, or an earlier time. Cleared by each step that does more than to pass a call on.
+    // The core's next timeout, or an earlier time. Cleared by each step that does more than forward a call.
     timeout: Option<Option<Time>>,
     stopping: bool,
     /// The flight recorder, if recording is on.
@@ -277,7 +277,7 @@ impl Driver {
         self.clock.0
     }
 
-    /// The time, as of a few calls ago at most.
+    /// The current time, or a cached reading of the clock that has been reused at most `CLOCK_REUSES` times.
     fn recent_time(&mut self) -> Time {
         let Some(uses) = self.clock.1.checked_sub(1) else { return self.read_clock() };
         self.clock.1 = uses;
@@ -355,7 +355,7 @@ impl Driver {
         self.handle(now, Input::Child { hub, sequence, event });
     }
 
-    /// Returns the messages that an ended instance has left to the core.
+    /// Passes an ended instance's unhandled messages back to the core.
     fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
         if !queued.is_empty() {
             self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::unhandled(queued) });

@@ -1,4 +1,4 @@
-//! Passes each hub's durable state to the store, repeats failed writes, and confirms the others to the core.
+//! Passes each hub's durable state to the store, repeats failed writes, and confirms successful ones to the core.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(super) struct Persister {
 struct Unconfirmed {
     number: u64,
     state: Box<DurableState>,
-    /// Whether the write has failed, and is repeated at `due`. Otherwise the store counts as hung from then on.
+    /// If true, the write has failed and is repeated at `due`. If false, the store counts as hung from `due` on.
     has_failed: bool,
     due: Time,
 }
@@ -45,7 +45,7 @@ impl Persister {
         Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })
     }
 
-    /// The input that announces the disk for a hub that the node `me` is about to open.
+    /// Loads the saved state of a hub that the node `me` is about to open, as an `Input::Disk` for the core.
     pub(super) fn load(&self, hub: &HubId, me: &NodeId) -> Input {
         let last = self.store.0.states().and_then(|states| states.load_state(hub));
         if let Some(by) = last.as_ref().map(|state| &state.by().node).filter(|by| *by != me) {

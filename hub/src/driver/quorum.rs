@@ -14,7 +14,7 @@ use crate::log_backoff::Trouble;
 const EVERY: Duration = Duration::from_millis(200);
 /// How often the driver checks the size of the hubs' histories, which takes a scan.
 const HISTORY_EVERY: Duration = Duration::from_secs(10);
-/// A lock is logged again once it has lasted this long. Most end sooner, and so does the search of a new node.
+/// A lock is logged again once it has lasted this long. Most locks end sooner, as does a new node's search for peers.
 const LASTING: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]

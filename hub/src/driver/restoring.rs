@@ -24,7 +24,8 @@ pub(super) struct Restore {
 }
 
 impl Driver {
-    /// Begins to restore a newly opened hub. The first part follows at once, so that the hub waits for the others.
+    /// Begins to restore a newly opened hub. Passes the first part at once, which makes the hub wait for the remaining
+    /// parts.
     pub(super) fn begin_restore(&mut self, now: Time, hub: &HubId) {
         let Some(saver) = self.saver.as_ref().filter(|_| self.node.hub(hub).is_some()) else { return };
         let parts = saver.load(hub);

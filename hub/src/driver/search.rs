@@ -1,4 +1,4 @@
-//! Logs why a node that has not found its cluster founds none.
+//! Logs why a node that has not found its cluster does not start a new one.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::log_backoff::Trouble;
 /// A look-up is worth a warning once it has taken this long.
 const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
 
-/// The reason that was last logged, and its back-off.
+/// The last logged reason why the node cannot join, and the back-off for logging it again.
 #[derive(Debug, Default)]
 pub(super) struct SearchLog {
     why: Option<NotReady>,
@@ -22,7 +22,7 @@ pub(super) struct SearchLog {
 }
 
 impl Driver {
-    /// Reports the seeds as unresolved. This must precede the opening of any hub.
+    /// Reports the seeds to the core as not yet resolved. Call it before any hub is opened.
     pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
         self.search_log.has_seeds = !seeds.is_empty();
         for seed in seeds {

@@ -22,7 +22,7 @@ pub(super) struct SettingsMonitor {
     next: Time,
     /// The weight and labels that this node is configured with.
     pub(super) configured: (u32, Labels),
-    /// The labels that layers have added. They are no operator's doing.
+    /// The labels that layers have added. They are not logged as an operator's override.
     offered: BTreeSet<SmolStr>,
     waiting: BTreeMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.

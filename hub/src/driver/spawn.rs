@@ -105,7 +105,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let period = options.membership.keepalive;
     let accepts = async move {
         let guard = links.node.stall_guard.run(&links.runtime, period, || links.node.stats.keepalives_late.one());
-        // The guard never returns, so it ends with the accept loop.
+        // The stall guard never returns by itself; it is dropped when the accept loop ends.
         let _ = unless(session::accept(links.clone(), listener, stopped), guard).await;
     };
     runtime.spawn(accepts.instrument(span.clone()));

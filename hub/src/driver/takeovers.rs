@@ -1,7 +1,7 @@
 //! Takeovers that wait for a lost node to return.
 //!
-//! To the core such an instance is merely slow to start. If the lost node returns, the core stops the instance like any
-//! misplaced one, and the child starts there. So the wait needs no agreement between nodes.
+//! To the core, a waiting instance is merely slow to start. If the lost node returns, the core stops the instance like
+//! any misplaced one, and the child starts on that node. So the wait needs no agreement between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

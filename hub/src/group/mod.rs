@@ -107,7 +107,7 @@ impl<C: Child> Group<C> {
         self.gather(message, |child, message| async move { child.tell(message).await }).await
     }
 
-    /// The group's children with their nodes, and a result that has none of them yet.
+    /// The group's children with their nodes, and a `Gathered` that has no results yet.
     fn members<T>(&self) -> (Vec<(Option<NodeId>, ChildId)>, Gathered<T>) {
         let is_current = matches!(self.hub.readiness(), Ok(()) | Err(NotReady::NeededForQuorum));
         let metadata = self.metadata.iter().map(|(key, text)| (key.as_str(), text.as_str())).collect();
@@ -143,7 +143,8 @@ impl<C: Child> Group<C> {
                 gathered.results.insert(id.clone(), Err(GroupError::NoAnswer));
                 open.push(async move { (lane, id, sent.await) });
             }
-            // A call may wait for a busy driver beyond its own timeout, and a cast has none.
+            // Enforce the group's deadline here: a call may wait for a busy driver beyond its own timeout, and a cast
+            // has no timeout.
             let next = poll_fn(|cx| match open.poll_next_unpin(cx) {
                 Poll::Pending => expired.as_mut().poll(cx).map(|()| None),
                 ready => ready,

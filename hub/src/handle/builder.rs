@@ -148,7 +148,8 @@ impl HubBuilder {
     }
 
     /// Like [`HubBuilder::child`], for a kind whose children an extension declares and that keeps no state in memory.
-    /// The node does not warn when they end with it. Their callbacks get no spans, and pass their senders' traces on.
+    /// The node does not warn when such children end with it. Their callbacks get no spans; the messages that they send
+    /// continue the trace of the message being handled.
     pub fn stateless_child<C: Child>(mut self) -> Self {
         self.stateless.push(C::KIND);
         self.child::<C>()

@@ -17,7 +17,7 @@ use crate::spec::SpecExt;
 /// How long a caller waits before it asks an overloaded node again.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(64);
 
-/// Makes the driver look for dropped requests, unless the flag was taken out.
+/// When dropped, sets the flag that makes the driver look for cancelled requests. Does nothing if it holds `None`.
 struct CancelOnDrop<'a>(Option<&'a AtomicBool>);
 
 impl Drop for CancelOnDrop<'_> {

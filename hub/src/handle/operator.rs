@@ -156,9 +156,9 @@ impl Operator<'_> {
     /// Changes a shared setting on all members, such as `migration` to `hot:handover`. Returns once this node has
     /// changed; the others follow within a round trip. Only children that must move are restarted.
     ///
-    /// The order overrides the values that the members are now configured with, also when they restart. It ends with
-    /// [`Operator::unset_setting`], or when all are configured with one new value. Without data directories it is lost
-    /// when all nodes are down at once.
+    /// This command overrides the values that the members are now configured with, also when they restart. The override
+    /// ends with [`Operator::unset_setting`], or when all members are configured with one new value. Without data
+    /// directories it is lost when all nodes are down at once.
     ///
     /// # Errors
     /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed. `NotSaved`: the setting has changed.
@@ -166,8 +166,8 @@ impl Operator<'_> {
         self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
     }
 
-    /// Withdraws the order of [`Operator::change_setting`], if there is one. The members' configured value takes effect
-    /// once all have the same.
+    /// Removes the override of [`Operator::change_setting`], if there is one. The members' configured value takes
+    /// effect once all have the same.
     ///
     /// # Errors
     /// As [`Operator::change_setting`].

@@ -94,8 +94,8 @@ impl StartChildren {
         self
     }
 
-    /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from its
-    /// acceptance. Default: it is rejected at once.
+    /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from when
+    /// the hub accepts the start. Default: the start is rejected at once.
     pub fn wait_for_quorum(mut self, wait: bool) -> Self {
         self.wait_for_quorum = wait;
         self

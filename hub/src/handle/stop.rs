@@ -35,9 +35,9 @@ impl StopChildren {
         self
     }
 
-    /// Answers only once this node's store has written the stop, so that it survives a crash of all nodes: see
-    /// [`Hub::save`]. The save has a separate timeout, as long as the stop's; after it the error is
-    /// [`StopError::NotSaved`]. A node without a store refuses the stop. Default: no.
+    /// If `true`, answers only after this node's store has saved the stop, so that the stop survives a crash of all
+    /// nodes: see [`Hub::save`]. Saving has its own timeout, of the same length as the stop's. If that expires, the
+    /// error is [`StopError::NotSaved`]. A node without a store refuses a durable stop. Default: `false`.
     pub fn durable(mut self, durable: bool) -> Self {
         self.durable = durable;
         self

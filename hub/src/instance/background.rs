@@ -83,7 +83,7 @@ impl<C: Child> Background<C> {
 pub(crate) struct Tasks<C: Child> {
     sender: mpsc::Sender<Event<C>>,
     events: mpsc::Receiver<Event<C>>,
-    /// Each task holds a receiver until it has dropped its future.
+    /// Counts the running tasks: each holds a receiver of this channel until it has dropped its future.
     running: watch::Sender<()>,
 }
 
@@ -138,7 +138,7 @@ impl<C: Child> SelfSender<C> {
     /// queued.
     ///
     /// # Errors
-    /// When the instance has ended. It also drops the closures that are queued at its end.
+    /// When the instance has ended. Closures that are still queued when it ends are dropped.
     pub async fn send(&self, run: impl FnOnce(&mut C, &mut Context<C>) + Send + 'static) -> Result<(), InstanceEnded> {
         self.0.send(Event::Run(Box::new(run))).await.map_err(|_| InstanceEnded)
     }

@@ -269,8 +269,8 @@ impl Mailbox {
         Poll::Pending
     }
 
-    /// Registers the task's waker, and wakes it only if there is work. A plain yield would always wake the task, and an
-    /// idle thread with it.
+    /// Registers the task's waker, and wakes it only if there is work. A plain yield would always wake the task, and
+    /// would also wake an idle thread.
     pub(crate) fn park(&self, cx: &Context<'_>) {
         let mut state = self.state();
         state.waits_for = WaitsFor::Message;

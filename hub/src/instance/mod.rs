@@ -385,12 +385,13 @@ async fn answer<C: Child>(
         deferred.discard_unbound();
     }
     let through_driver = matches!(caller, Some(Caller::Encoded(..)));
-    // The reply is not the future's output, because moving it through the layers of `guarded` measurably slows a local
-    // call.
+    // Pass the reply through a variable: as the future's output it would be moved through the layers of `guarded`,
+    // which measurably slows a local call.
     let mut reply = None;
     let handle = async {
         reply = Some(child.handle(message, ctx).await);
-        // Report before replying, so that a caller that receives "the job has begun" can rely on the deferral.
+        // Report the move deferral before replying, so that a caller that receives "the job has begun" can rely on the
+        // move being deferred.
         ctx.note_deferral(child);
     };
     let outcome = match guarded(mailbox, handle).await {

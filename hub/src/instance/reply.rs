@@ -75,7 +75,8 @@ impl<C: Child> Caller<C> {
             Caller::Direct(call) => call.reply(outcome),
             Caller::Encoded(call, asked_in) => {
                 let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
-                // The value is dropped after the report: a panic in its `drop` does not concern the caller.
+                // Borrow the value, so that it is dropped after the report: a panic in its `drop` must not affect the
+                // caller.
                 let reply = match &outcome {
                     Ok(value) => codec::encode_reply::<C>(value, asked_in).map_err(unsent),
                     Err(text) => Err(text.clone()),

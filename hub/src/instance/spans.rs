@@ -1,4 +1,4 @@
-//! Runs an instance's callbacks in spans. The task comes here only while [`spans::are_on`].
+//! Runs an instance's callbacks in spans. The instance's task uses this module only while [`spans::are_on`].
 
 use std::pin::Pin;
 
@@ -54,7 +54,7 @@ impl<C: Child> Alive<C> {
             _ => return self.callback(todo),
         };
         let mut scope = scope::<C>(self.ctx.hub(), self.ctx.id(), callback, sender);
-        // A closure of the child runs at once, and so does the decoding of a message.
+        // `callback` itself runs a child's closure or decodes a message, so call it inside the span too.
         let future = scope.run(|| self.callback(todo));
         Box::pin(scope.around(future))
     }

@@ -37,7 +37,7 @@ pub trait SavedStore: Send + Sync + 'static {
     /// Returns the part if there is no room.
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>>;
 
-    /// The state of that hub's accepted parts. The driver repeats a lost save, for example after a full disk.
+    /// Whether the accepted parts of that hub are written. The driver repeats a lost save, such as after a full disk.
     fn outcome(&self, hub: &HubId) -> Outcome;
 
     /// The storage for the hubs' durable states; the same on every call. With `None`, the default, a restarted node

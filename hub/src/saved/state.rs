@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHSTATE\0";
-/// The version of the file's layout. The state itself grows without a new version.
+/// The version of the file's layout. Adding to the state itself needs no new version.
 const VERSION: u8 = 1;
 
 /// Storage for each hub's [`DurableState`]. [`SavedStore::states`](super::SavedStore::states) provides it.

@@ -99,7 +99,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Counts a failure, and returns the count if it is time to log it. Failures can come from any number of addresses,
-    /// so new ones are not logged while the table is full.
+    /// so a new pair of address and reason is not logged while `complaints` is full.
     pub(crate) fn news(&self, addr: &Addr, why: &str) -> Option<u64> {
         let now = self.now();
         let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);

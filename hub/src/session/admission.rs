@@ -38,8 +38,8 @@ struct State {
     accepted: u32,
 }
 
-/// One network's use of the limits. A network may use only half of each, because one IPv6 host can use countless
-/// addresses. That is more than one address gets, because a whole cluster may be in one network.
+/// One network's use of the limits. A network may use only half of each limit, because one IPv6 host can use countless
+/// addresses. A network still gets more than a single address, because it may contain a whole cluster.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     strangers: usize,

@@ -107,7 +107,8 @@ async fn reach<R: Runtime, T: Transport>(
             None => strangers.push(at),
         }
     }
-    // Nodes often share one list of names to join, so a node that has found others may well have its own in it.
+    // Nodes often share one list of names to join, so a name that resolves only to this node is normal once the node
+    // has links. Log it only if there are none.
     let is_alone = failure == DialFailure::Myself && strangers.is_empty() && !links.addresses.has_link();
     if is_alone && links.news(addr, ALONE).is_some() {
         tracing::info!(%addr, "{ALONE}");
@@ -128,7 +129,8 @@ async fn reach<R: Runtime, T: Transport>(
                     own.keep(stream, proved, Some(Dialled { asked: addr, at })).await;
                 }
                 Err(reason) => {
-                    // The outcome of the whole dial hides this rejection if another address has a link.
+                    // Report the rejection separately: the result of the whole dial hides it if another address has a
+                    // link.
                     if reason == DialFailure::Rejected {
                         own.report(SearchEvent::Rejected { seed: addr, at }).await;
                     }

@@ -67,7 +67,8 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_millis(500);
 
-    /// The times in milliseconds at which keep-alives were queued in a minute, with a turn of the driver every `turns`.
+    /// The times in milliseconds at which keep-alives were queued during one minute, if the driver has a turn at
+    /// intervals of `turns`.
     async fn keepalives(turns: Duration) -> Vec<u64> {
         let (runtime, guard, outbox) = (TestRuntime::current(), StallGuard::default(), Arc::new(Outbox::new(1_024)));
         let (began, times) = (runtime.now(), Mutex::new(Vec::new()));

@@ -22,7 +22,8 @@ use crate::session::{LinkId, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
 use crate::wait::{unless, within, write_all};
 
-/// Bytes read at a time, and written at a time unless a single message is larger: a probe never waits behind more.
+/// The bytes read or written at a time, and so the most that a probe waits behind. Only a single larger message makes a
+/// write exceed this.
 pub(crate) const CHUNK: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is shrunk again.
 const BUFFER: usize = 256 << 10;

@@ -9,7 +9,7 @@ use process_hub_core::links::{Pushed, SendQueue};
 
 use crate::session::writer::Writer;
 
-/// The most bytes that the driver writes itself.
+/// Up to this many queued bytes, the driver writes to the link itself instead of waking the writer's task.
 const FEW_BYTES: usize = 48 << 10;
 
 /// Filled by the driver, emptied by the link's writer. The driver wakes the writer once for many messages.

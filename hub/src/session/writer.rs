@@ -1,7 +1,7 @@
 //! The future that writes to a link. Its own task polls it, and the driver may do so in that task's place.
 //!
-//! That saves a single call one task switch in each direction. On tokio the switch would also wake an idle thread,
-//! which costs more than the write.
+//! Polling by the driver saves a lone call one task switch in each direction. On tokio the switch would also wake an
+//! idle thread, which costs more than the write.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -81,10 +81,10 @@ impl HubShared {
         let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
-    /// Whether the read view may still show an instance as running that has begun to end by itself.
+    /// Whether an instance has begun to end by itself while the read view may still show it as running.
     pub(crate) fn has_unapplied_endings(&self) -> bool {
         let any = Arc::strong_count(&self.endings) > 1;
-        // Pairs with the release of the last clone, which follows the update of the view.
+        // Pairs with the driver's drop of the last clone of `endings`, which happens after it has updated the view.
         fence(Ordering::Acquire);
         any
     }

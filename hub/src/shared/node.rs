@@ -29,7 +29,7 @@ pub(crate) struct NodeShared {
     pub(crate) advertises: Addr,
     /// When this node started.
     pub(crate) started: Time,
-    /// A caller has dropped a get-or-start since the driver last looked.
+    /// Whether a caller has dropped a get-or-start future since the driver last checked.
     pub(crate) has_cancelled: AtomicBool,
     /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,

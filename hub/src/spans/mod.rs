@@ -22,8 +22,9 @@ const TARGET: &str = "process_hub::callback";
 /// in a circle would otherwise use ever more memory.
 const MAX_DEPTH: u8 = 16;
 
-/// Stands for all spans of callbacks, to learn whether any subscriber may want them. `tracing::span_enabled!` would
-/// leave its answer in the state of per-layer filters, which then apply it to the thread's next event.
+/// A call site that represents all callback spans, used to check whether any subscriber may want them.
+/// `tracing::span_enabled!` is not used: it leaves its answer in the state of per-layer filters, which then apply it to
+/// the thread's next event.
 static CALLSITE: DefaultCallsite = DefaultCallsite::new(&METADATA);
 static METADATA: Metadata<'static> = metadata! {
     name: "handle",
@@ -43,7 +44,7 @@ thread_local! {
 enum Running {
     /// The number of callbacks on this node that led here, this one included; 0 outside callbacks.
     AtDepth(u8),
-    /// A callback without a span, which passes its message on in this trace.
+    /// A callback without a span. The messages that it sends continue this trace.
     Forwarding(Option<Trace>),
 }
 
@@ -144,7 +145,7 @@ impl Scope {
     pub fn new(hub: &Hub, callback: Callback, kind: &str, id: &ChildId, sender: Option<&Trace>) -> Self {
         let caller = sender.and_then(Trace::local::<Caller>);
         let span = callback.span(caller.and_then(|caller| caller.span.id()), hub, kind, id);
-        // Also for a local caller, whose current span may be one that the OpenTelemetry layer filters out.
+        // Set the parent for a local caller too, because the OpenTelemetry layer may filter out that caller's span.
         if let Some(context) = sender.and_then(Trace::context) {
             set_parent(&span, context, caller.is_none());
         }

@@ -18,7 +18,7 @@ use crate::shared::Hub;
 /// Reads a child's position from its store; `None` if that fails.
 pub(super) type Check = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
 
-/// The child of the hub whose instance has the events, and the stored child that it hosts, if any.
+/// Identifies a feed: the hub child whose instance has the events, and the stored child that it hosts, if any.
 pub(super) type Key = (ChildId, Option<Topic>);
 
 #[derive(Debug)]
@@ -27,7 +27,7 @@ pub(super) struct Listed {
     ring: Arc<Ring>,
 }
 
-/// A reader of a child's feed, which is started if this node has none. A stored child needs a `check`.
+/// Returns a reader of a child's feed, and starts the feed if this node has none. A stored child needs a `check`.
 pub(super) fn join(hub: &Hub, key: Key, check: Option<Check>) -> Reader {
     let mut feeds = lock(&hub.0.streams.feeds);
     let vacant = match feeds.entry(key.clone()) {

@@ -11,12 +11,12 @@ use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
 
 /// How long a log keeps an event, or a fetch that is not repeated.
 pub(super) const RETENTION: Duration = Duration::from_secs(10);
-/// The most events that a log or a feed holds, and their size.
+/// The most events that a log or a feed holds. `CAPACITY_BYTES` limits their total size.
 pub(super) const CAPACITY: usize = 4_096;
 pub(super) const CAPACITY_BYTES: usize = 4 << 20;
-/// Above this size of all logs, a log keeps only the events that were just added to it.
+/// Once all logs together exceed this many bytes, a log keeps only the events that were just added to it.
 const ALL_BYTES: usize = 64 << 20;
-/// The memory of an event beside its bytes.
+/// The bytes of memory counted for each event in addition to its payload.
 const OVERHEAD: usize = 64;
 /// The most events in a batch.
 const BATCH: usize = 1_024;
@@ -46,7 +46,8 @@ impl Logs {
         self.logs.is_empty()
     }
 
-    /// Adds an event of an instance, and returns its number. `None` skips a number, so that subscribers get a gap.
+    /// Adds an event of an instance, and returns its number. If `event` is `None`, skips a number, so that subscribers
+    /// get a gap.
     pub(super) fn publish(&mut self, now: Time, epoch: u64, event: Option<Bytes>, answers: &mut Answers) -> u64 {
         let last = self.instances.entry(epoch).or_default();
         *last += 1;
@@ -55,7 +56,7 @@ impl Logs {
         number
     }
 
-    /// An instance that has published has ended.
+    /// Marks the log of an instance as ended, if that instance has published.
     pub(super) fn end(&mut self, now: Time, epoch: u64, answers: &mut Answers) {
         let Some(number) = self.instances.remove(&epoch) else { return };
         self.logs.entry(Topic::Instance(epoch)).or_default().has_ended = true;

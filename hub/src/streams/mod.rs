@@ -1,6 +1,6 @@
-//! Children that push: subscriptions to their events, and streamed replies. A layer on the core's datagrams.
+//! Subscriptions to children's events, and streamed replies. A layer on the core's datagrams.
 //!
-//! An event takes this way:
+//! An event takes this path:
 //!
 //! | where | module | job |
 //! |---|---|---|

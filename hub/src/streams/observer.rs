@@ -1,4 +1,4 @@
-//! The interface from which a simulation judges subscriptions. It may change in any release.
+//! The interface through which a simulation checks subscriptions. It may change in any release.
 
 use bytes::Bytes;
 use process_hub_core::id::ChildId;
@@ -23,7 +23,7 @@ pub enum Seen<'a> {
     Event(Position, &'a Bytes),
     /// A gap.
     Gap,
-    /// Nothing yet: it waits.
+    /// No update yet: the subscriber waits.
     Waiting,
     /// The subscription has ended, or was dropped.
     Ended,

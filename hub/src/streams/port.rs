@@ -16,7 +16,7 @@ use crate::shared::{Command, Hub};
 #[derive(Debug)]
 pub(super) enum Mail {
     Datagram(Address, Body),
-    /// The child that a feed follows may have another instance.
+    /// The child that a feed follows may have a different instance now.
     RegistryChanged,
 }
 
@@ -28,7 +28,7 @@ pub(super) struct Ports {
 }
 
 impl Ports {
-    /// Returns whether the port is open.
+    /// Delivers mail to a port. Returns whether the port is open.
     pub(super) fn deliver(&self, port: u64, mail: Mail) -> bool {
         self.open.get(&port).is_some_and(|port| port.send(mail).is_ok())
     }
@@ -46,7 +46,7 @@ pub(super) struct Port {
 }
 
 impl Port {
-    /// The number is random, so that no datagram for an earlier incarnation of this node reaches the port.
+    /// Opens a port. Its number is random, so that no datagram for an earlier incarnation of this node reaches it.
     pub(super) fn open(hub: &Hub) -> Self {
         let (number, (sender, mail)) = (hub.runtime().random_u64(), mpsc::unbounded_channel());
         let mut ports = lock(&hub.0.streams.ports);
@@ -76,7 +76,7 @@ impl Drop for Port {
     }
 }
 
-/// Sends a datagram without waiting. Call it without a lock of the streams: a local datagram is handled at once.
+/// Sends a datagram without waiting. The caller must hold no lock of the streams: a local datagram is handled at once.
 pub(super) fn send(hub: &Hub, from: u64, to: &Address, body: Body) {
     let datagram = Datagram { from, to: to.port, body };
     if to.node == hub.member().node {

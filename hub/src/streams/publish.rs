@@ -88,7 +88,7 @@ impl<C: Child> Context<C> {
         Ok(number)
     }
 
-    /// Gives the subscribers a gap, because the state has changed by events that they have not seen.
+    /// Gives the subscribers a gap, because the child's state has changed without events that they could see.
     pub(crate) fn publish_gap(&mut self) {
         let epoch = self.epoch();
         with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
@@ -105,8 +105,9 @@ impl<C: Child> Context<C> {
 }
 
 impl Layer {
-    /// Publishes the events of a stored child that follow `before`. The store must have the position after them, and
-    /// keep an epoch for at least a minute. Without events, this only reports the stored position.
+    /// Publishes the events of a stored child that follow `before`. The store must already hold the position after
+    /// these events, and must keep each epoch for at least a minute. Without events, this only reports the stored
+    /// position.
     pub fn publish(&self, kind: &str, id: ChildId, before: Position, events: Vec<Bytes>) {
         let topic = Topic::Stored { kind: kind.into(), id };
         with_logs(self.hub(), |logs, now, answers| logs.append(now, topic, before, events, answers));

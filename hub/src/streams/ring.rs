@@ -22,7 +22,7 @@ pub(super) struct Chunk {
 #[derive(Debug)]
 pub(super) struct Event {
     pub(super) bytes: Bytes,
-    /// The first reader decodes the event for all.
+    /// The decoded event. The first reader decodes it, and all readers share the result.
     pub(super) decoded: OnceLock<Arc<dyn Any + Send + Sync>>,
 }
 
@@ -31,7 +31,7 @@ impl Chunk {
         Self { before, events: events.into_iter().map(|bytes| Event { bytes, decoded: OnceLock::new() }).collect() }
     }
 
-    /// The share of the capacity that it takes, in events and in bytes.
+    /// How much of the ring's capacity this chunk takes, in events and in bytes.
     fn size(&self) -> (usize, usize) {
         (self.events.len().max(1), self.events.iter().map(|event| event.bytes.len()).sum())
     }
@@ -44,7 +44,7 @@ pub(super) struct Ring(Mutex<State>);
 struct State {
     /// Each chunk, and how many readers have yet to take it.
     chunks: VecDeque<(Arc<Chunk>, usize)>,
-    /// How many chunks were dropped before the first.
+    /// How many chunks have been dropped, and so the index of the first one in `chunks`.
     first: u64,
     events: usize,
     bytes: usize,
@@ -114,7 +114,7 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Waits for the ring to begin. False if it was closed first.
+    /// Waits until the ring's first chunk is pushed. False if the ring was closed before that.
     pub(super) fn poll_begun(&self, cx: &Context<'_>) -> Poll<bool> {
         let mut state = lock(&self.ring.0);
         if state.has_begun || state.is_closed {

@@ -45,8 +45,8 @@ impl<E> Clone for Update<E> {
 /// The events of one child, as a [`Stream`]: see [`Publisher`](crate::Publisher). It follows the child through moves,
 /// restarts and sleep, and ends when this node leaves the hub.
 ///
-/// A subscriber that falls behind by more than 4,096 events or 4 MiB gets a gap, and delays no one else. So does an
-/// event that does not fit the type `E`, with a warning in the log.
+/// A subscriber that falls behind by more than 4,096 events or 4 MiB gets a gap, and delays no one else. An event that
+/// does not fit the type `E` also causes a gap, and a warning in the log.
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E> {
     child: ChildId,

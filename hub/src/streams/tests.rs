@@ -33,7 +33,7 @@ fn room() -> Topic {
     Topic::Stored { kind: "room".into(), id: ChildId::new("r").unwrap() }
 }
 
-/// The outputs that subscribers see.
+/// Runs one step of the follower, and returns only the outputs that subscribers see.
 fn step(follower: &mut impl Follower, millis: u64, input: Input) -> Vec<Output> {
     let mut outputs = Vec::new();
     follower.step(Time::from_millis(millis), input, &mut outputs);

@@ -1,5 +1,5 @@
-//! The datagrams of subscriptions and streamed replies. They are encoded with their names, so a later release may add
-//! fields that have defaults. A node drops a datagram that it cannot read.
+//! The datagrams of subscriptions and streamed replies. They are encoded with their field names, so a later release may
+//! add fields that have defaults. A node drops a datagram that it cannot read.
 
 use bytes::Bytes;
 use process_hub_core::hashing::stable_hash;
@@ -63,7 +63,7 @@ pub(super) struct Datagram {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Body {
     /// Asks for one batch of the events after a position, as soon as there are any. Without a position, asks for the
-    /// present one.
+    /// current position.
     Fetch {
         topic: Topic,
         after: Option<Position>,

@@ -16,12 +16,12 @@ use crate::kinds::Kinds;
 const ERRORS: [&str; 9] =
     ["not_found", "overloaded", "too_large", "timeout", "gone", "failed", "locked", "codec", "closed"];
 
-/// How many kinds that this node has not registered get their own series. Further ones share the empty name.
+/// The most unregistered kinds that get their own series. Further ones share a series with an empty kind name.
 const MAX_OTHERS: usize = 64;
 
 pub(super) struct Calls {
     labels: [Label; 2],
-    /// In the order of the hub's kinds, which is that of their names.
+    /// The series of the kinds registered on this node, sorted by name like the hub's kinds.
     registered: Box<[(SmolStr, Series)]>,
     /// The kinds that this node only calls, added at their first call.
     others: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
@@ -62,7 +62,8 @@ impl Calls {
 }
 
 impl Series {
-    /// Registers the failures too, at zero: a rate would miss the first failure of a series that begins with it.
+    /// Also registers the failure counters, at zero: if a series began only with its first failure, a rate query would
+    /// miss that failure.
     fn new(common: &[Label], kind: &str) -> Self {
         let labels = [common, &[label("kind", kind)]].concat();
         let failures = |error| {

@@ -72,7 +72,7 @@ struct Placed {
     gone: bool,
     /// The copy belongs to an earlier start of this child id, so it does not count as a predecessor.
     former: bool,
-    /// Whether a get-or-start finds the child. It is the same for all copies, and takes no room here.
+    /// Whether a get-or-start finds the child. The same for all copies; stored here because it fits in the padding.
     found: bool,
 }
 
@@ -503,7 +503,7 @@ impl Placed {
     }
 }
 
-/// A hash's shard. Its table uses the other half of the hash.
+/// The shard for a hash, chosen by its upper half. The shard's table uses the lower half.
 fn shard_of(hash: u64) -> usize {
     usize::try_from(hash >> 32).unwrap_or_default() % SHARDS
 }

@@ -18,7 +18,7 @@ pub(super) struct Table {
     index: HashTable<(u32, u32)>,
 }
 
-/// The hash for the index, which uses its lowest and its highest bits.
+/// Repeats a 32-bit hash in both halves, because the index uses both the lowest and the highest bits of a hash.
 fn spread(hash: u32) -> u64 {
     u64::from(hash) << 32 | u64::from(hash)
 }
@@ -76,8 +76,8 @@ impl Table {
 }
 
 impl ReadView {
-    /// Loads these children's rows and specs into the processor's cache. The loads of each pass overlap, which those of
-    /// separate lookups do not.
+    /// Loads these children's rows and specs into the processor's cache. It makes several passes over all of them, so
+    /// that the memory loads within a pass overlap; those of separate lookups would not.
     pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ChildId>) {
         let hashes: Vec<u64> = ids.map(|id| self.hash(id)).collect();
         let tables: Vec<_> = self.shards.iter().map(|it| it.read().unwrap_or_else(PoisonError::into_inner)).collect();

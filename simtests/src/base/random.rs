@@ -22,7 +22,7 @@ pub(crate) enum Purpose {
     Sequels = 16,
 }
 
-/// The streams of which a seed has exactly one. The discriminant holds the stream's purpose and key, so two streams
+/// The random streams that exist once per seed. The discriminant holds the stream's purpose and key, so two streams
 /// with the same numbers do not compile. Changing a number changes the run of every seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u128)]
@@ -86,11 +86,11 @@ pub(crate) enum Stream {
     SteeredTrial = keyed(Purpose::Trial, 1),
     /// The trial of a converged cluster in which two nodes communicate only through relays.
     RelayedTrial = keyed(Purpose::Trial, 2),
-    /// Which drill the run ends with.
+    /// Which drill (a scripted scenario on a healthy cluster) the run ends with.
     Drill = keyed(Purpose::Trial, 3),
     /// The hosts and times of the drill's steps.
     DrillSteps = keyed(Purpose::Trial, 4),
-    /// Whether cuts and stalls last about as long as timeouts, and whether faults have sequels.
+    /// Whether cuts and stalls last about as long as timeouts, and whether a second fault follows some faults.
     Outages = unkeyed(Purpose::Sequels),
     /// Which get-or-starts their callers cancel.
     Cancels = keyed(Purpose::Getters, 0),

@@ -137,8 +137,8 @@ pub(crate) fn bounds(
 fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
     let limit = micros((hub.lease * 7 / 8).min(membership.suspicion + 2 * membership.probe_period));
     let keepalive = micros(membership.keepalive);
-    // A link that stays open needs only the round trips of a lease round. One that has closed waits for the next dial
-    // and its retransmission, and then for the handshake and the hellos.
+    // If a link stays open, recovery needs only the round trips of a lease round. If it has closed, recovery waits for
+    // the next dial and its retransmission, and then for the handshake and the hellos.
     let stays_open = limit.saturating_sub(3 * delay + 1_000).min((2 * keepalive).saturating_sub(3 * delay));
     stays_open.max(limit.saturating_sub(keepalive / 4 + SECOND / 5 + 6 * delay))
 }

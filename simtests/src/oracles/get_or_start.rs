@@ -110,7 +110,7 @@ pub(super) struct Ran {
     open: BTreeMap<(HostId, RequestId), ChildSpec>,
     /// The kind of each instance.
     kinds: BTreeMap<Pid, Kind>,
-    /// The versions of get-or-starts of which an instance has served.
+    /// The versions of get-or-starts that have had a serving instance.
     served: BTreeSet<u64>,
     /// The instances that each host's registry lists.
     listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,

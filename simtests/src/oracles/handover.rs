@@ -211,8 +211,8 @@ impl StateMoves {
                     let (other, life, _) = of;
                     let settled = match taker {
                         None => truth.settled_together(host, *other).is_some_and(|since| since <= *at),
-                        // The adopting copy is gone, perhaps with its node. These two hosts must have stayed in each
-                        // other's view.
+                        // The adopting copy is gone, perhaps with its node. This host and the old copy's host must have
+                        // stayed in each other's view.
                         Some(taker) => {
                             let stays = |one: HostId, two: HostId| {
                                 truth.hosts[one].met[two] <= *at && truth.hosts[one].lost[two] <= *at
@@ -358,7 +358,8 @@ impl Oracle for StateMoves {
             // The node abandoned the state and reported that, so the loss is not silent.
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.left.remove(id);
-                // A lock may drop the state of a copy that ends only after the unlock.
+                // The report also covers copies that are still stopping: a lock may drop the state of a copy that ends
+                // only after the unlock.
                 let ends = |key: &&Key| key.0 == host && truth.instances[*key].stopping.is_some();
                 self.dropped.extend(truth.live(id).iter().filter(ends));
             }

@@ -1,4 +1,4 @@
-//! A majority that is there serves: invariant LOCK of `simtests/README.md`.
+//! Checks that a connected quorum does not stay locked: invariant LOCK of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,17 @@ use super::truth::Truth;
 use crate::base::HostId;
 use crate::base::names::node_name;
 
-/// LOCK: connected nodes that are a quorum of the names that count serve within a bound, if they have kept their memory
-/// or have their disks. A name counts from its node's first start until an operator forgets it or resets the size.
+/// LOCK: connected nodes that form a quorum must serve within a bound, if they still have their quorum state in memory
+/// or on disk. A node counts towards the cluster size from its first start until an operator forgets it or resets the
+/// size.
 ///
-/// The oracle errs towards a larger quorum: it believes a forget or a reset only if all nodes could learn of it.
+/// The oracle errs towards a larger quorum: it applies a forget or a reset only if all nodes could learn of it.
 #[derive(Debug, Default)]
 pub(super) struct MajorityServes {
     names: BTreeSet<HostId>,
-    /// The largest size that an operator has set, as far as some node may go by it.
+    /// The largest cluster size that an operator has set and that some node may still use.
     size: usize,
-    /// The hosts that have served, and have kept their quorum memory since.
+    /// The hosts that have served, and have kept their quorum state since.
     remember: BTreeSet<HostId>,
     /// The hosts whose current or last incarnation has served.
     served: BTreeSet<HostId>,
@@ -30,11 +31,11 @@ pub(super) struct MajorityServes {
     forgets: BTreeMap<(HostId, RequestId), HostId>,
     /// The hosts that were asked to leave in their current incarnation.
     leaving: BTreeSet<HostId>,
-    /// When the names or the size last changed.
+    /// When an operator last forgot a node or reset the cluster size.
     changed: u64,
 }
 
-/// Whether the host has all nodes that are up in its view, with links to them.
+/// Whether all running nodes are in the host's view and connected to it.
 fn reaches_all(host: HostId, truth: &Truth) -> bool {
     let up = truth.hosts.iter().filter(|other| other.member.is_some()).count();
     truth.hosts[host].settled.is_some() && truth.hosts[host].view.len() == up && truth.troubled_until <= truth.now
@@ -46,8 +47,8 @@ impl MajorityServes {
         if truth.bounds.majority { truth.bounds.quorum.max(names / 2 + 1) } else { truth.bounds.quorum }
     }
 
-    /// The nodes that are up and within reach of `host`, and since when; `None` unless all of them have links to each
-    /// other, and none to any other node.
+    /// The running nodes that `host` can reach, and since when; `None` unless all of them have links to each other, and
+    /// none to any other node.
     fn part_of(host: HostId, truth: &Truth) -> Option<(Vec<HostId>, u64)> {
         let up = || (0..truth.hosts.len()).filter(|other| truth.hosts[*other].member.is_some());
         let part: Vec<HostId> = up().filter(|other| !truth.is_cut(host, *other)).collect();
@@ -90,7 +91,7 @@ impl MajorityServes {
                     self.size = *size as usize;
                     self.names.retain(|name| truth.hosts[*name].member.is_some());
                 }
-                // The disks of absent nodes know nothing of the reset.
+                // Absent nodes miss the reset, so the quorum state on their disks no longer counts.
                 self.served.retain(|other| truth.hosts[*other].member.is_some());
             }
             Request::Steer { act: Steer::Forget { node }, .. } => {
@@ -122,7 +123,7 @@ impl Oracle for MajorityServes {
                 self.remember.remove(&host);
                 self.leaving.remove(&host);
             }
-            // The disk has the promises of the last incarnation only if that one took part.
+            // The disk holds the last incarnation's quorum state only if that incarnation has served.
             Seen::Recalled { host, all } => {
                 let has_served = self.served.remove(&host);
                 self.remember.extend((has_served && all).then_some(host));
@@ -135,7 +136,7 @@ impl Oracle for MajorityServes {
                 }
             }
             Seen::Probe if truth.bounds.quorum == 0 || truth.mixed => {
-                // A node's votes under other settings do not count under the next ones.
+                // Votes that a node cast under earlier settings do not count under new ones.
                 (self.remember, self.served) = Default::default();
             }
             Seen::Probe => {

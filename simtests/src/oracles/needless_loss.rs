@@ -1,4 +1,4 @@
-//! Children that end without need under a quorum: invariants CUT and KEPT of `simtests/README.md`.
+//! Checks that no child or state is lost needlessly under a quorum: invariants CUT and KEPT of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// CUT: a cut or stall that is no longer than the timings promise ends no child of a healthy cluster.
+/// CUT: in a healthy cluster, no child is ended by a cut or stall that is short enough for the configured timeouts to
+/// tolerate.
 #[derive(Debug, Default)]
 pub(super) struct RidesOut {
     outage: Outage,
@@ -28,7 +29,7 @@ impl Oracle for RidesOut {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // An outage that goes on counts up to now: the node cannot know that it will not end at once.
+        // An ongoing outage counts with its length so far: for all the node knows, it may end at once.
         let short = self.outage.length(truth).filter(|length| *length < truth.bounds.rides_out);
         let began = self.outage.began(truth);
         self.outage.see(seen, truth);
@@ -36,7 +37,8 @@ impl Oracle for RidesOut {
         match *seen {
             Seen::Probe if self.outage.began(truth).is_none() => verdict.checked(),
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
-                // A child that was started during the outage may have been placed in a passing view.
+                // A child that was started during the outage may have been placed under a temporary view, so it may
+                // move.
                 let is_older = truth.instance(host, *sequence).and_then(|it| it.up).is_some_and(|up| up < began);
                 if *why == StopReason::Locked || *why == StopReason::Moved && is_older {
                     let most = truth.bounds.rides_out;
@@ -49,8 +51,8 @@ impl Oracle for RidesOut {
     }
 }
 
-/// KEPT: after an outage of any length, a child with handover that a lock has ended goes on from its state, unless the
-/// other nodes have tried to serve without its node meanwhile.
+/// KEPT: if a lock ends a child with handover, the child resumes from its state after an outage of any length. The
+/// exception is when the other nodes have tried to serve without the child's node meanwhile.
 #[derive(Debug, Default)]
 pub(super) struct KeepsState {
     outage: Outage,
@@ -58,8 +60,8 @@ pub(super) struct KeepsState {
     ended: BTreeMap<ChildId, Key>,
     /// The instances that have adopted a state during the outage.
     heirs: BTreeSet<Key>,
-    /// The hosts that were missing from a view which some node has asked to confirm during the outage. Such a host
-    /// cannot know that no other node has run its children.
+    /// The hosts that were missing from a node's view when that node asked to confirm the view during the outage. Such
+    /// a host cannot rule out that another node has run its children.
     passed_over: BTreeSet<HostId>,
 }
 

@@ -9,7 +9,7 @@ use super::seen::{Seen, kind};
 use super::truth::{HostTruth, Truth};
 use crate::base::{HostId, SECOND};
 
-/// How long a cluster must have been settled to count as healthy. By then its dials have no back-off left.
+/// How long a cluster must have been settled to count as healthy. By then no dial is in back-off.
 pub(crate) const REST: u64 = 3 * SECOND;
 
 /// The current outage, if any. It lasts until the cluster is healthy again.
@@ -69,7 +69,7 @@ impl Outage {
     }
 }
 
-/// Whether a request concerns only children. Those of operators may change the view.
+/// Whether this is a caller's request, which concerns only children. An operator's request may change the view.
 fn is_of_caller(request: &Request) -> bool {
     use Request::{Call, Cast, Explain, GetOrStart, Plan, Start, Stop};
     matches!(

@@ -1,4 +1,4 @@
-//! Ready means joined: invariant READY of `simtests/README.md`.
+//! Checks that a node is ready only after it has joined: invariant READY of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 
@@ -11,14 +11,15 @@ use super::truth::Truth;
 use crate::base::names::address;
 use crate::base::{HostId, SECOND};
 
-/// How long a rejection must hold a node back, unless it is repeated. The core allows 20 s by its own clock.
+/// How long one rejection must keep a node from becoming ready alone. The core waits 20 s by its own clock.
 const REJECTION: u64 = 19 * SECOND;
 
-/// READY: a node that a peer rejects, or that cannot look a peer up, does not begin a cluster of its own, and so starts
-/// nothing. A node's first start is exempt: the simulator declares it with `first_start`, which founds one on purpose.
+/// READY: a node that is rejected by a peer, or cannot resolve a peer's address, does not found a new cluster, and so
+/// starts nothing. A node's first start is exempt: the simulator sets `first_start`, which founds a cluster on purpose.
 #[derive(Debug, Default)]
 pub(super) struct Joined {
-    /// For each joining host, the addresses behind which its cluster may be, why, and until when.
+    /// For each joining host: the addresses at which its cluster may still exist, each with the reason why it was not
+    /// reached and the time at which that reason expires.
     joining: BTreeMap<HostId, BTreeMap<(Addr, Doubt), u64>>,
 }
 
@@ -51,7 +52,7 @@ impl Oracle for Joined {
                     }
                     LinkEvent::Failed { reason: DialFailure::Unreachable, .. } => {}
                     LinkEvent::Failed { addr, .. } => drop(doubts.remove(&(addr.clone(), Doubt::Rejected))),
-                    // A node that has met a peer may join through that one.
+                    // A node that has a link to a peer may join through that peer, so stop tracking it.
                     LinkEvent::Up { .. } => drop(self.joining.remove(&host)),
                     _ => {}
                 }

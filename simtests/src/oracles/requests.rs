@@ -91,7 +91,8 @@ impl Oracle for Once {
                     // The request waits until the node has joined and the send window has room.
                     Request::Start { options, .. } if waits => options.timeout,
                     Request::Stop { options, .. } if waits => options.timeout,
-                    // A decision that lasts is answered once it is saved, or when the wait for the disk ends.
+                    // A command with a lasting effect is answered once it is saved, or when the wait for the disk times
+                    // out.
                     Request::Steer { act, .. } if truth.saves_states && lasts(act) => deadline(request) + DISK_TIMEOUT,
                     request => deadline(request),
                 };

@@ -10,8 +10,9 @@ use super::seen::{Seen, Verdict};
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
-/// Under a quorum, no copy serves with a state that it adopted after a lock of the state's node, if a later copy has
-/// served meanwhile. A successor that was lost before the lock does not count: its node's loss returned the state.
+/// Under a quorum, a state that was kept through a lock of its node is stale if a later copy has served meanwhile. No
+/// copy may then serve with it. A successor that was lost before the lock does not count as a later copy: the loss of
+/// its node returned the state to the source.
 #[derive(Debug, Default)]
 pub(super) struct Newest {
     /// When the hub of each incarnation locked.

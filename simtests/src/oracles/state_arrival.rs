@@ -15,8 +15,8 @@ use crate::base::HostId;
 /// If all children hand over their state, a serving copy is asked for its state before it is ended for a move or
 /// a lock. That state is then adopted, or its node reports the failure.
 ///
-/// A state may be lost if its node dies, or its child is stopped or declared anew. Except
-/// under `Divergence`, it may also be dropped in favour of a copy that came up independently.
+/// A state may be lost if its node dies, or its child is stopped or declared again. Except under `Divergence`, it may
+/// also be dropped in favour of a copy that came up independently.
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     /// Copies that have ended and whose state has not been adopted.

@@ -1,4 +1,4 @@
-//! Checks a stop at its answer: a part of invariant S22 of `simtests/README.md`.
+//! Checks that a successful stop has really ended the child: a part of invariant S22 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,8 @@ use super::seen::{Seen, Verdict};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// Once a stop has succeeded, no member of the view in which it was carried out serves that start, or begins to.
+/// Once a stop has succeeded, no member serves or starts an instance of the stopped start. This applies to the members
+/// of the view in which the stop was carried out.
 #[derive(Debug, Default)]
 pub(super) struct Confirmed {
     open: BTreeMap<(HostId, RequestId), Open>,
@@ -22,10 +23,10 @@ pub(super) struct Confirmed {
 #[derive(Debug)]
 struct Open {
     asked: u64,
-    /// The members of the view at that time.
+    /// The members of the view when the stop was requested.
     members: Vec<LifeKey>,
     /// The start that the node showed for each child, and whether it removed that start at once. If it queued the
-    /// request, the start and the view may have been others by then.
+    /// request instead, the start and the view may have changed before it carried out the stop.
     starts: BTreeMap<ChildId, (u64, bool)>,
 }
 
@@ -57,7 +58,7 @@ impl Confirmed {
                 for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {
                     let Some(start) = open.starts.get_mut(id) else { continue };
                     start.1 = true;
-                    // A timer of the same moment may have dropped a member before the stop was carried out.
+                    // A timer that fired at the same instant may have removed a member before the stop was carried out.
                     let view = &truth.hosts[host].view;
                     open.members.retain(|life| view.iter().any(|member| truth.members.get(member) == Some(life)));
                 }

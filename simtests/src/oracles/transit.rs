@@ -15,13 +15,13 @@ use crate::base::HostId;
 /// The calls that wait for another node, and the state of the links.
 #[derive(Debug, Default)]
 pub(super) struct Transit {
-    /// By caller and call number.
+    /// The pending calls, by caller and call number.
     calls: BTreeMap<(HostId, u64), Remote>,
-    /// The number under which each operation was sent last.
+    /// The call number under which each operation was last sent.
     numbers: BTreeMap<u64, u64>,
-    /// Since when one host has had a link to another that is not congested.
+    /// Since when each host has had an uncongested link to each peer.
     links: BTreeMap<(HostId, HostId), u64>,
-    /// The hosts whose protocol has no inquiries.
+    /// The hosts whose protocol version is too old for inquiries about lost calls.
     older: BTreeSet<HostId>,
 }
 
@@ -96,8 +96,8 @@ impl Transit {
         }
     }
 
-    /// Forgets a call that was answered. If it or its reply was still on its way, returns since when nothing has kept
-    /// the two nodes from recovering it.
+    /// Forgets a call that was answered. If the call or its reply was still in transit, returns the time since which
+    /// the two nodes have been able to recover it.
     pub(super) fn end(&mut self, caller: HostId, operation: u64, truth: &Truth) -> Option<u64> {
         let Remote { to, underway } = self.calls.remove(&(caller, self.numbers.remove(&operation)?))?;
         if truth.insider.is_some() || self.older.contains(&caller) || self.older.contains(&to) {

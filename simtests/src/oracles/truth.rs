@@ -43,7 +43,7 @@ pub(crate) struct Bounds {
     pub(crate) guided: bool,
     /// Whether owners are computed from a child's spec, so that an undeclared child has none.
     pub(crate) by_recipe: bool,
-    /// The window of the restart intensity.
+    /// The time window in which restarts count towards `max_restarts`.
     pub(crate) restart_window: u64,
     /// The number of restarts allowed in `restart_window`.
     pub(crate) max_restarts: u32,
@@ -59,13 +59,13 @@ pub(crate) struct Bounds {
     pub(crate) lease: u64,
     /// How long the members wait for the lease of a lost node to end; zero without leases.
     pub(crate) fence: u64,
-    /// How many members a side needs to serve; zero where there is no such number.
+    /// How many members a side needs to serve; zero if there is no fixed quorum.
     pub(crate) quorum: usize,
-    /// Whether the quorum is a majority of the names that count, and so grows and shrinks with them.
+    /// Whether the quorum is a majority of the known nodes, and so grows and shrinks with their number.
     pub(crate) majority: bool,
     /// The longest cut or stall that ends no child under a quorum; zero if none is promised.
     pub(crate) rides_out: u64,
-    /// The longest time for which nodes that are a quorum stay locked.
+    /// The longest time that connected nodes may stay locked although they form a quorum.
     pub(crate) unlocks: u64,
     /// Whether the quorum promises that tokens only grow.
     pub(crate) tokens: bool,
@@ -198,7 +198,8 @@ pub(crate) struct Truth {
     pub(crate) insider: Option<HostId>,
     /// Whether the run has no faults.
     pub(crate) calm: bool,
-    /// Until when faults other than cuts, stalls and crashes may show, such as slow links or failing children.
+    /// Until when faults other than cuts, stalls and crashes may have an effect, such as slow links or failing
+    /// children.
     pub(crate) troubled_until: u64,
     /// Whether some nodes may run an older release, which promises less.
     pub(crate) older_release: bool,

@@ -33,7 +33,7 @@ pub(crate) struct Client {
     random: Random,
     drawn: u64,
     next: u64,
-    /// The number of the last start, or of the last operation.
+    /// The last number that was assigned to a start or an operation.
     last: u64,
     /// The protocol step that the next timed request waits for. Once it has occurred, `sooner` has the request's time
     /// and host.

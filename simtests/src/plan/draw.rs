@@ -298,7 +298,7 @@ impl Plan {
         self.child_faults.start_hangs = rate(300_000, 1_000, 100_000);
         self.conditions.clocks_jump = random.chance(200_000);
         if random.chance(60_000) {
-            // At this rate few links last long, so few seeds have it.
+            // Few seeds use this corruption rate, because few links last long under it.
             self.net.corrupted *= 10;
         }
         // Nodes with incompatible encodings.
@@ -394,8 +394,8 @@ impl Plan {
         }
     }
 
-    /// Unless the seed keeps to few faults, draws outages that last about as long as a timeout, sequels, and
-    /// failing name servers.
+    /// Draws outages that last about as long as a timeout, follow-up faults (sequels), and failing name servers. Does
+    /// nothing in seeds that deliberately have few faults.
     fn draw_outages(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Outages);
         if self.calm || self.conditions.overlong || self.focus.is_some_and(Focus::keeps_to_its_faults) {

@@ -1,5 +1,4 @@
-//! Drills: what an operator does to a healthy cluster, or what happens to it, step by step. `run/drills` carries them
-//! out.
+//! Drills: step-by-step sequences of operator actions or faults on a healthy cluster. `run/drills` carries them out.
 
 use process_hub_core::config::{HubConfig, Partition};
 use serde::{Deserialize, Serialize};
@@ -17,19 +16,20 @@ pub enum Drill {
     ShortCuts,
     /// The whole network fails for about as long as a timeout, or much longer.
     Outage,
-    /// A new node comes, goes and is forgotten. Then another restarts.
+    /// A new node joins, departs and is forgotten. Then another node restarts.
     Visitor,
     /// A node is replaced by one of another name, and forgotten. Then another restarts.
     Rename,
     /// Nodes are retired and forgotten one by one, while the network fails.
     Shrink,
-    /// Nodes leave one after the other, beyond what the quorum can spare, and return.
+    /// More nodes than the quorum can spare leave one after the other, and return.
     Evictions,
     /// With disks: all nodes that the quorum can spare are killed, and one more restarts.
     KillAndRestart,
-    /// A rolling restart by readiness, after the cookie was replaced.
+    /// A rolling restart with a new cookie, which waits for each node to become ready.
     Cookie,
-    /// An operator changes a setting but no flags. Then the nodes restart one by one, or all at once with disks.
+    /// An operator changes a setting but not the nodes' command-line flags. Then the nodes restart one by one, or all
+    /// at once if they have disks.
     Setting,
     /// With disks: a node is drained and rebooted.
     DrainAndReboot,
@@ -38,7 +38,7 @@ pub enum Drill {
 }
 
 impl Drill {
-    /// Each drill with its weight. Those that fit few clusters weigh more.
+    /// Each drill with its weight in the random draw. Drills that fit few clusters have higher weights.
     const WEIGHTS: [(Drill, usize); 11] = [
         (Drill::ShortCuts, 2),
         (Drill::Outage, 1),
@@ -56,7 +56,7 @@ impl Drill {
     /// Whether the drill makes sense on such a cluster.
     pub(crate) fn fits(self, hub: &HubConfig, bounds: &Bounds, disks: bool) -> bool {
         let has_quorum = bounds.quorum > 0 && hub.partition.is_leased();
-        // The other rules may lock the hub for good, or until a reset, when a node is replaced.
+        // Other partition strategies may lock the hub for good, or until a reset, when a node is replaced.
         let may_lose_nodes = has_quorum || hub.partition == Partition::Divergence;
         match self {
             Drill::ShortCuts | Drill::Evictions => has_quorum,
@@ -96,7 +96,7 @@ impl Plan {
             return;
         }
         let is_plain = !self.neighbour && !self.conditions.two_releases && self.conditions.seeds == 0;
-        // Every fourth seed keeps its trial.
+        // Every fourth seed has no drill, so that it can end with a trial.
         let is_free = !options.seed.is_multiple_of(4) && self.hub_before.is_none() && !self.conditions.relays;
         if options.profile != Profile::Swarm || !is_plain || !is_free {
             return;

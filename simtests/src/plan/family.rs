@@ -26,7 +26,7 @@ pub(crate) enum Family {
     /// The hosts form three groups, which are cut off in turn. The group that stays connected while the other two swap
     /// may restart.
     Rotate,
-    /// Two majorities, one after the other, that share one host only.
+    /// Two successive majorities that share only one host.
     Hinge,
     /// Hosts leave and restart one by one, as in an upgrade.
     Rolling,
@@ -50,12 +50,12 @@ pub(crate) enum Family {
     Timed,
     /// A host restarts while its name server is down.
     LookUps,
-    /// The target of a handover is lost while `Commit` is on its way.
+    /// The target of a handover is lost while the `Commit` message is in transit.
     Successor,
 }
 
 impl Family {
-    /// Faults of several steps, which fewer seeds have than those of [`Family::ALL`].
+    /// Faults that consist of several steps. Fewer seeds have them than the families in [`Family::ALL`].
     pub(super) const COMPOUND: [Family; 4] = [Family::Skew, Family::Rotate, Family::Hinge, Family::Rolling];
 
     pub(crate) const ALL: [Family; 14] = [

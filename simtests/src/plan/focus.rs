@@ -63,7 +63,7 @@ impl Focus {
             return None;
         }
         let mut random = Random::new(options.seed, Stream::Focus);
-        // These three take their share from all the others alike.
+        // `Outages`, `Takeovers` and `Crowds` replace an equal share of each other focus.
         let other = Random::new(options.seed, Stream::OtherFocus).below(24);
         let focus = match random.below(16) {
             _ if options.focus.is_some() => options.focus?,
@@ -255,7 +255,7 @@ impl Focus {
                 *faults = ChildFaults { hangs_on_stop: 900_000, ..ChildFaults::default() };
                 plan.families = [(Family::Lease, 2 * SECOND)].into();
                 (plan.world.delay, plan.conditions.apart) = (random.log_between(100, 1_000), 0);
-                // One clock is as slow as the drift bound allows, and all others are as fast.
+                // One clock runs as slow as the drift bound allows, and all others run as fast as it allows.
                 let drift = i64::from(plan.world.hub.clock_drift_ppm);
                 let slow = random.below(plan.world.clocks.len());
                 for (host, clock) in plan.world.clocks.iter_mut().enumerate() {
@@ -282,13 +282,13 @@ impl Focus {
                 (client.weights, client.steering, client.moves) = ([2, 1, 10, 3], 300_000 + often(600_000), 800_000);
                 (faults.take_slow, faults.state_slow, faults.start_slow) =
                     (often(400_000), often(400_000), often(400_000));
-                // The quorum must last until the next move.
+                // Keep the other faults rare, so that the quorum lasts until the next move.
                 plan.families.values_mut().for_each(|every| *every = (*every).max(10 * SECOND));
                 plan.families.extend([(Family::Timed, 8 * SECOND), (Family::Successor, 2 * SECOND)]);
                 plan.target = Some(Moment::Move);
             }
             Focus::Crowds => {
-                // Operators' commands change the view without the wait for a lost node.
+                // Use operator commands: they change the view without waiting for a node's loss to be detected.
                 (client.weights, client.batch) = ([5, 3, 1, 0], 30);
                 (client.steering, client.operators) = (often(300_000), true);
                 (faults.start_slow, faults.start_hangs) = (400_000 + often(500_000), often(100_000));

@@ -5,7 +5,7 @@ use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
 use crate::world::act::{Act, Declared, Restarts};
 
-/// The first of `NAMES` children that the other callers do not start.
+/// The number of the first of the `NAMES` children that only get-or-start callers start.
 const FIRST_NAME: usize = 900;
 const NAMES: usize = 6;
 

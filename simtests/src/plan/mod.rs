@@ -98,9 +98,9 @@ pub(crate) struct Plan {
     pub(crate) aim: u32,
     /// The protocol step that all faults wait for, if the run is about one.
     pub(crate) target: Option<Moment>,
-    /// The share of faults that a second one follows, in millionths.
+    /// The share of faults that are followed by a second fault, in millionths.
     pub(crate) sequels: u32,
-    /// The drill that the run ends with, in place of a new node and a trial.
+    /// The drill that the run ends with. It replaces the usual final checks: a new node's join and a trial.
     pub(crate) drill: Option<Drill>,
     /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,

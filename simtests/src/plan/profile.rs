@@ -108,7 +108,8 @@ impl Profile {
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
         }
-        // These judge only what a fault does to a cluster that is otherwise healthy, which drills provide.
+        // These oracles check only faults in an otherwise healthy cluster. Drills provide those, and only `Swarm` draws
+        // drills.
         if ["CUT", "KEPT", "LOCK"].contains(&oracle_or_fault) {
             return self == Profile::Swarm;
         }

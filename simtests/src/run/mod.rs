@@ -454,7 +454,7 @@ impl Run {
         }
     }
 
-    /// When the next decision comes, before the faults are over.
+    /// The time of the next decision in the fault stage.
     fn next_act(&self) -> u64 {
         let next = match &self.source {
             Source::Drawn { chaos, client } => {
@@ -500,7 +500,7 @@ impl Run {
             hub.view_hash() == first.view_hash()
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.open_requests() == 0
-                // A lone node that waits for others after a restore owns nothing yet, and so seems to lack nothing.
+                // A lone node that waits for others after a restore owns nothing yet, and so would seem converged.
                 && hub.phase() != Phase::Joining
                 // A hub that takes time to forget lost members stays locked until then.
                 && !hub.is_locked()

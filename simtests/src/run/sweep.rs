@@ -25,11 +25,12 @@ const MUST_SEE_PAIRS: u64 = 1_000;
 /// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
 const MUST_SEE_RARE: u64 = 5_000;
 
-/// Oracles that seldom have anything to check, each with the number of seeds from which a sweep must exercise it.
+/// Oracles that seldom have anything to check, each with the smallest sweep (in seeds) that must exercise it.
 const RARELY_CHECKED: [(&str, u64); 5] =
     [("DROP", 20_000), ("WAIT", 2_000), ("CUT", 1_000), ("KEPT", 1_000), ("LOCK", 1_000)];
 
-/// Branches of the core that a thousand seeds take less than ten times, each with the number of seeds that must.
+/// Branches of the core that are taken fewer than ten times in a thousand seeds, each with the smallest sweep (in
+/// seeds) that must reach it.
 const RARELY_TAKEN: [(&str, u64); 5] = [
     ("CommitUnanswered", 5_000),
     ("FrozenCopyResumes", 5_000),

@@ -21,7 +21,7 @@ use crate::world::act::PARTED_FOR_GOOD;
 
 /// The first operation number of a trial's calls. The random callers never reach it.
 const OPERATION: u64 = u64::MAX / 2;
-/// How often a child refuses to give or to take a state, in one trial in four, in millionths.
+/// How often a child refuses to snapshot or adopt a state, in millionths. It applies in a quarter of the trials.
 const REFUSED: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
@@ -45,7 +45,7 @@ impl Run {
             return;
         }
         if self.world.steered {
-            // A node that was left alone is still drained or cordoned, and a trial may take the only other one away.
+            // Undo the drain or cordon that a lone node still has: a trial may remove the only other node.
             self.end_steering(core);
         }
         self.wait_until_idle(core);

@@ -1,4 +1,4 @@
-//! One shared setting is changed in a cluster at rest. Nothing else happens there, so every stop must come from it.
+//! A trial that changes one shared setting in an idle cluster. Nothing else happens, so any stop is due to that change.
 
 use super::Run;
 use crate::base::HostId;

@@ -99,7 +99,7 @@ pub enum Act {
         #[serde(with = "host_name")]
         host: HostId,
     },
-    /// A host that is leaving is killed.
+    /// Kills a host that is leaving.
     KillLeaver {
         #[serde(with = "host_name")]
         host: HostId,

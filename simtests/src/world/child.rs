@@ -230,7 +230,7 @@ impl World {
     fn child_gone(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let Some(this) = &mut self.hosts[host].life else { return };
         let Some(running) = this.instances.remove(&sequence) else { return };
-        // The message in hand is not returned: a real instance may have begun to handle it.
+        // The current message is not returned: a real instance may have begun to handle it.
         let queued: Vec<_> = running.mailbox.into_iter().skip(usize::from(running.in_hand)).collect();
         if !queued.is_empty() {
             let event = ChildEvent::Unhandled { queued };

@@ -152,7 +152,8 @@ impl Dice {
         }
     }
 
-    /// Whether a fault has occurred since the last call. Those of any closing link and any timer do not count.
+    /// Whether a fault has occurred since the last call. `TailLost` and `TimerTwice` do not count: they can occur on
+    /// any closing link and any timer.
     pub(crate) fn take_mishap(&mut self) -> bool {
         std::mem::take(&mut self.mishap)
     }

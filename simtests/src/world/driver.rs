@@ -49,7 +49,7 @@ impl World {
             }
             // Nothing to do: after `HubClosed`, the reply that follows ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
-            // Only a corrupted frame makes one: the simulated drivers send none.
+            // The simulated drivers send no datagrams, so only a corrupted frame can cause this effect.
             Effect::Datagram { .. } => {}
             Effect::SampleLoad { hub } => self.sample_load(host, hub),
             Effect::Persist { number, state } => self.persist(host, number, &state),

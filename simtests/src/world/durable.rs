@@ -15,7 +15,7 @@ const WRITES: (u64, u64) = (200, 10_000);
 const SLOW_WRITES: (u64, u64) = (1_000, 300_000);
 /// The delay before a failed write is repeated, as in the real driver.
 const RETRY_DELAY: u64 = 200_000;
-/// Separates these rolls from those for saves of the declared children.
+/// The key that separates the dice rolls for these writes from those for saves of the declared children.
 const ROLLS: &str = "state";
 
 /// A host's state file, and the writes that have not reached it.

@@ -93,7 +93,7 @@ pub(crate) enum Arrival {
         id: RequestId,
     },
     Search(SearchEvent),
-    /// The user has alter handlers.
+    /// Notifies the node that the user has registered alter handlers, which may change a spec before its start.
     Altering,
     /// The node's child types cannot read this child's arguments.
     Unreadable {
@@ -103,7 +103,7 @@ pub(crate) enum Arrival {
         hub: HubId,
         sample: LoadSample,
     },
-    /// The disk has written the durable state of this number.
+    /// The disk has finished writing the durable state with this number.
     Persisted {
         number: u64,
     },
@@ -212,11 +212,11 @@ pub(crate) struct Host {
     pub(crate) setting: Option<u8>,
     /// The host's encoding, as an offset from the one that all hosts start with.
     pub(crate) encoding: i8,
-    /// The highest protocol version of each of its incarnations.
+    /// The highest protocol version of each of the host's incarnations.
     pub(crate) protocols: Vec<u16>,
     /// The last incarnation with changed child types, and the version of each child that it found unreadable.
     pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
-    /// When its name server works again, if that has failed during this incarnation.
+    /// The time at which the host's name server works again, if it has failed during this incarnation.
     pub(crate) resolves_from: Option<u64>,
     /// Whether every child start fails on this host.
     pub(crate) starts_fail: bool,

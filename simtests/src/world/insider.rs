@@ -89,7 +89,7 @@ fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
 }
 
 /// Whether a message carries data on behalf of others: their changes, their specs, or an operator's order to forget a
-/// name, which only a restart of that node undoes.
+/// node's name. Only a restart of the forgotten node undoes that order.
 fn speaks_for_others(body: &HubMessage) -> bool {
     let forgets = |context: &WireContext| context.names.iter().any(|life| life.forgotten);
     match body {

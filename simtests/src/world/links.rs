@@ -174,7 +174,7 @@ impl World {
     }
 
     /// Delivers a message after `wait`, outside the link's order. Only the receiver's current incarnation gets it,
-    /// because a relay knows which one it is linked to.
+    /// because a relay knows which incarnation it is linked to.
     pub(super) fn arrives_after(&mut self, wait: u64, to: HostId, from: HostId, letter: Letter) {
         let index = self.late.len();
         self.late.push(Some((to, self.hosts[to].lives, from, letter)));
@@ -288,7 +288,7 @@ impl World {
         link.ends[end].member == *member && (link.is_preferred() || !preferred)
     }
 
-    /// Whether `peer` dialled the link that `host` holds to it. If it dials again, it has lost that link.
+    /// Whether `peer` dialled the link that `host` holds to it. If so, a new dial shows that `peer` has lost that link.
     fn dialled_by(&self, host: HostId, peer: HostId) -> bool {
         let link = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link));
         link.is_some_and(|link| link.ends[0].host == peer)
@@ -370,8 +370,8 @@ impl World {
             let mut roll = self.dice.roll(Occasion::Close, from, node_name(to).as_str());
             let loses = self.dice.is_odd(&roll, Oddity::TailLost, TAILS_LOST);
             for lane in this.dirs[dir].lanes.iter_mut().filter(|lane| loses && !lane.is_empty()) {
-                // After the faults, keep a pending `Accept`: a reset loses data only if the other end has sent some,
-                // and a dialler sends none before it is accepted.
+                // Once the faults are over, never lose a pending `Accept`: a connection reset loses data only if the
+                // other end has sent data too, and a dialler sends none before it is accepted.
                 let arrives = usize::from(self.healed && matches!(lane.front(), Some(Frame::Accept(_))));
                 lost.extend(lane.split_off(roll.some(lane.len()).max(arrives)));
             }
@@ -464,7 +464,7 @@ impl World {
         }
     }
 
-    /// Ends one cut of a direction. Frames flow again after the last one.
+    /// Ends one cut of a direction. Frames flow again once no cut remains.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) {
         if self.net.uncut(from, to) {
             self.flow(from, to);
@@ -502,7 +502,7 @@ impl World {
         }
     }
 
-    /// The queue of a direction is full until `until`.
+    /// Makes the queue of a direction full until `until`.
     pub(crate) fn congest(&mut self, from: HostId, to: HostId, until: u64) {
         let Some(link) = self.net.slot(from, to) else { return };
         let Some(this) = self.net.links.get_mut(&link) else { return };

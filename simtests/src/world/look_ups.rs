@@ -7,7 +7,7 @@ use super::host::Arrival;
 use crate::base::HostId;
 
 impl World {
-    /// Lets all look-ups of a host fail for `span` microseconds. Its peers can still dial it.
+    /// Makes all name look-ups of a host fail for `span` microseconds. Its peers can still dial it.
     pub(super) fn lose_name_server(&mut self, host: HostId, span: u64) {
         self.count("name_server_lost");
         self.trouble(span + self.config.dial_timeout);

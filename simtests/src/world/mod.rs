@@ -63,10 +63,10 @@ use crate::oracles::truth::Bounds;
 pub(crate) struct NetFaults {
     /// The maximum extra latency of a frame, in millionths of its delay.
     pub(crate) jitter: u64,
-    /// Relayed frames that are duplicated, and (`relayed_late`) that are delayed, in millionths.
+    /// The shares of relayed frames that are duplicated and (`relayed_late`) delayed, in millionths.
     pub(crate) relayed_twice: u32,
     pub(crate) relayed_late: u32,
-    /// Frames that come with bits flipped, in millionths.
+    /// The share of frames that arrive with bits flipped, in millionths.
     pub(crate) corrupted: u32,
     /// Messages that also arrive as a misaddressed copy, in millionths.
     pub(crate) misdelivered: u32,
@@ -335,7 +335,7 @@ impl World {
         self.work(host);
     }
 
-    /// A slow host is busy for a while after each input.
+    /// Keeps a slow host busy for its `service` time after an input.
     fn work(&mut self, host: HostId) {
         let this = &mut self.hosts[host];
         if this.service > 0 {

@@ -13,7 +13,7 @@ pub(crate) enum Moment {
     Answer,
     Boot,
     Leave,
-    /// A node sends a new start to a member. Only faults that concern starts wait for this.
+    /// A node sends a new start to a member. Only faults that target starts are timed to hit this step.
     Declaration,
     /// An operation with several parts has done, sent or written some of them, but not all.
     Part,

@@ -44,7 +44,7 @@ pub(crate) struct Direction {
     pub(crate) lanes: [VecDeque<Frame>; 2],
     /// The arrival time of each lane's last frame. Later frames cannot arrive before it.
     pub(crate) last: [u64; 2],
-    /// Frames that were due while the direction was cut.
+    /// For each lane, the number of frames that were due while the direction was cut.
     pub(crate) stalled: [u32; 2],
     /// The sender has closed this direction.
     pub(crate) fin: bool,
@@ -91,7 +91,7 @@ pub(crate) struct Net {
     delay: Vec<u64>,
     /// How many times slower each direction is at present.
     slow: Vec<u64>,
-    /// How many latencies were drawn for each direction. The count keys the next draw.
+    /// How many latencies were drawn for each direction. The count is the key of the next random draw.
     ways: Vec<u64>,
     pub(crate) links: BTreeMap<u32, Link>,
     next_link: u32,

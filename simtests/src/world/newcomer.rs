@@ -37,8 +37,8 @@ impl World {
         lives.into_iter().any(|life| life.node.members().iter().filter(|info| is_up(info)).count() > hosts.len())
     }
 
-    /// Whether each of these hosts, if restarted alone, can rejoin the others. A node that has left is dialled only if
-    /// it is a join address, so the host must list another one or be listed by one.
+    /// Whether each of these hosts, if restarted alone, can rejoin the others. A node that has left is dialled only
+    /// through a join address, so each host must have another as a join address, or be a join address of another.
     pub(crate) fn can_rejoin(&self, hosts: &[HostId]) -> bool {
         let told = |one: HostId, other: HostId| {
             let (addr, join) = (address(other), &self.hosts[one].config.join);
@@ -49,8 +49,8 @@ impl World {
     }
 
     /// Whether these hosts can all discover each other on a healthy network. Each dials its join addresses and the
-    /// members that its incarnation has met, except those that announced a leave. Meeting one member reveals all that
-    /// it knows.
+    /// members that its incarnation has met, except those that announced a leave. A host that meets a member learns of
+    /// all nodes which that member knows.
     pub(crate) fn can_meet(&self, hosts: &[HostId]) -> bool {
         // If one host knows that a member has left, it informs those that considered the member lost.
         let has_left = |host: HostId| {

@@ -8,7 +8,8 @@ use crate::base::HostId;
 use crate::oracles::ledger;
 use crate::oracles::seen::Seen;
 
-/// How long a mishap, such as a late message or a child that is going to fail, may take to show.
+/// How long a mishap, such as a late message or a child that is going to fail, may take to have a visible effect, in
+/// microseconds.
 pub(super) const AFTERMATH: u64 = 20_000_000;
 
 impl World {
@@ -18,14 +19,14 @@ impl World {
         *until = (*until).max(self.now.saturating_add(span));
     }
 
-    /// Notifies the oracles if the dice have drawn a fault since the last call.
+    /// Notifies the oracles if a random fault has been drawn since the last call.
     pub(super) fn note_mishap(&mut self) {
         if self.dice.take_mishap() {
             self.trouble(AFTERMATH);
         }
     }
 
-    /// Shows the oracles whether all hubs are at rest. Only the checks of quorums ask.
+    /// Shows the oracles whether all hubs have settled. Only the quorum checks need this.
     pub(super) fn look_at_rest(&mut self) {
         let rests = |host: HostId| self.hub(host).is_none_or(process_hub_core::Hub::is_settled);
         self.watch.truth.at_rest = self.config.bounds.quorum > 0 && (0..self.hosts.len()).all(rests);

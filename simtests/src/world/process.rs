@@ -33,7 +33,8 @@ impl World {
             boot = Boot(former.0.saturating_sub(random.between(1, 1_000_000)));
         }
         if self.clocks_jump && random.chance(200_000) {
-            // The clock is a second to a day ahead. The next boot number is lower, unless its clock is ahead too.
+            // Set the clock a second to a day ahead. The next incarnation then gets a lower boot number, unless its
+            // clock is ahead too.
             boot.0 += random.log_between(1_000_000, 86_400_000_000);
             self.count("clock_ahead");
         }
@@ -104,7 +105,7 @@ impl World {
         }
     }
 
-    /// Ends the process of a host at once. A silent machine answers nothing; else its sockets close.
+    /// Ends the process of a host at once. If `silent`, the machine stops answering; otherwise its sockets close.
     pub(crate) fn crash(&mut self, host: HostId, silent: bool) {
         if !self.is_up(host) {
             return;

@@ -106,7 +106,7 @@ pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
         1 => hub.restart_window += tick,
         2 => hub.restart_backoff += tick,
         3 => hub.concurrent_moves += 1,
-        // Lower the limit: restarts beyond the configured one would count as a violation.
+        // Lower the limit instead of raising it: restarts beyond the configured limit would count as a violation.
         _ => hub.max_restarts = (hub.max_restarts - 1).max(1),
     }
 }

@@ -40,15 +40,15 @@ impl World {
         self.expect(field, value);
     }
 
-    /// An operator changes a setting for all, through this host.
+    /// Changes a setting for the whole cluster, by an operator's request to this host.
     pub(crate) fn set(&mut self, host: HostId, field: &str, value: &str) {
         self.count("setting_ordered");
         self.expect(field, value);
         self.steer(host, Steer::Set { name: field.into(), value: value.into() });
     }
 
-    /// Prepares the oracles for a value that may take effect later, even after the faults. If it enables leases, the
-    /// faults must end with a quorum left.
+    /// Prepares the oracles for a value that may take effect later, even after the faults. If the value enables leases,
+    /// a quorum must remain when the faults end.
     fn expect(&mut self, field: &str, value: &str) {
         self.watch_settings();
         let mut config = self.config.hub.clone();
@@ -57,8 +57,8 @@ impl World {
         }
     }
 
-    /// Makes the settings in effect the ones that every host wants, now and after a restart, so that they do not change
-    /// again.
+    /// Makes every host wish for the settings that are in effect, now and after a restart, so that the settings do not
+    /// change again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
         let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();

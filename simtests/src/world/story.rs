@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use crate::oracles::seen::Violation;
 
-/// The most lines a story has.
+/// The maximum number of lines in a story.
 const LINES: usize = 60;
 
 /// Keeps the last lines about the violation's child or, if it names none, its host.

@@ -1,4 +1,4 @@
-//! States through outages and stalls under a quorum, with default settings.
+//! Children's states during outages and stalls under a quorum, with default settings.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ fn names() -> Vec<String> {
     (0..15).map(|number| format!("c{number}")).collect()
 }
 
-/// Five nodes under a majority, whose counters are all at 1.
+/// Five nodes under a majority quorum, with children whose counters are all at 1.
 fn five(migration: Migration) -> Cluster {
     let mut c = Cluster::with(5, |hub| {
         hub.partition = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };
@@ -56,7 +56,8 @@ fn absent_node_keeps_its_states_unless_they_were_taken_over() {
     let mut c = five(Migration::hot_swap());
     let stalled: Vec<bool> = names().iter().map(|child| c.host_of(child) == "n5").collect();
     for (value, seconds) in (2..).zip([4, 7, 20]) {
-        // A stall that outlasts the fence would break the quorum's assumptions, so the long absence is a cut.
+        // A stall that outlasts the wait before a takeover would break the quorum's assumptions, so simulate the long
+        // absence with a cut.
         if seconds > 9 {
             c.partition(&[&ALL[..4], &ALL[4..]]);
         } else {

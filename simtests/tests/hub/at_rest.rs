@@ -123,7 +123,7 @@ fn pins_do_not_block_promotion_while_paused() {
             c.steer(&others[0], Steer::Pause).expect("the request is valid");
             let free: Vec<String> = others.iter().filter(|node| !c.roles("a").contains_key(*node)).cloned().collect();
             for to in free.iter().take(moves) {
-                // Do not wait: the reply comes only once a copy runs there, which is after the pause.
+                // Do not wait for the reply: it comes only once a copy runs on the target, which is after the pause.
                 let _ = c.ask(&others[0], migration("a", to));
                 c.run_for_secs(1);
             }

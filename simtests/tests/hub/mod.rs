@@ -1,4 +1,4 @@
-//! Whole clusters, across topics.
+//! Tests of whole clusters that span several topics.
 
 mod at_rest;
 mod conformance;

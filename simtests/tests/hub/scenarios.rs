@@ -483,7 +483,8 @@ fn slow_node_stays_without_delaying_others() {
     c.assert_converged();
 }
 
-/// Nodes of an incompatible version found no second cluster. A node that is rolled back to the old version rejoins.
+/// Nodes of an incompatible version do not form a second cluster. A node rejoins once it is rolled back to the old
+/// version.
 #[test]
 fn nodes_rejoin_after_upgrade_rollback() {
     let mut c = Cluster::new(4);

@@ -16,7 +16,8 @@ fn raised_boot_numbers_do_not_collide() {
     script.assert_holds();
 }
 
-/// A node that waits for the others after a restore owns no child yet. A brief run must not take that for convergence.
+/// A node that waits for the others after a restore owns no child yet. A `brief` run, which ends early once the nodes
+/// agree, must not mistake that for convergence.
 #[test]
 fn a_brief_run_waits_for_a_lone_restored_node() {
     let mut script = Script::new(1, 2);

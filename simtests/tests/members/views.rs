@@ -3,8 +3,8 @@
 use process_hub_simtests::decisions::*;
 
 /// The quorum rule allows five nodes, and four run. Two restart, and so forget the leases that they granted. An
-/// operator then resets the cluster size. The two must apply that reset, although answers to their lease requests bring
-/// them its epoch before the reset itself arrives (L5 in `simtests/README.md`).
+/// operator then resets the cluster size. The two must apply that reset, although they learn its epoch from the answers
+/// to their lease requests before the reset itself arrives (L5 in `simtests/README.md`).
 #[test]
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);

@@ -59,7 +59,7 @@ impl Scenario {
     pub(crate) fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
         config.first_start = true;
-        // Hellos trigger comparisons. Periodic ones are disabled, since they would never end.
+        // Hellos trigger registry comparisons. Disable the periodic comparisons, since they would never end.
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(300 * 24 * 3_600) };
         Self {
             config,

@@ -115,7 +115,8 @@ fn counting_direct_neighbours_is_unsafe() {
             })
             .count()
     };
-    // With three nodes the three paths fail. With four, the three rings and the six graphs that lack one link.
+    // With three nodes, the three path graphs fail. With four, the three rings fail, as do the six graphs that lack one
+    // link.
     assert_eq!([1, 2, 3, 4, 5].map(fails), [0, 0, 3, 3 + 6, 597]);
 }
 

@@ -15,11 +15,11 @@ use crate::counts::{self, large};
 use crate::properties::{all_agree, is_quiet, serving};
 use crate::state::{Knows, Left, Life, State};
 
-/// Two children: the first belongs to n3 while n3 is there, the second to n1.
+/// The ids of two children. `THEIRS` belongs to n3 while n3 is a member, and `OURS` belongs to n1.
 pub(crate) const THEIRS: &str = "d";
 const OURS: &str = "a";
 
-/// Explores a scenario, and compares the number of its states.
+/// Explores a scenario, and compares its number of states with the recorded count.
 fn check(name: &str, scenario: Scenario) {
     let limit = counts::limit("model", name);
     // Zero means no limit.

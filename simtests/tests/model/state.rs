@@ -113,7 +113,7 @@ pub(crate) struct Left {
     pub(crate) restarts: u8,
     /// Nodes that are cut off.
     pub(crate) cuts: u8,
-    /// Departures from first come, first served.
+    /// Departures of the scheduler from first come, first served order.
     pub(crate) delays: u8,
 }
 

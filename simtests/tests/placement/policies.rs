@@ -64,7 +64,7 @@ impl Replicate for Half {
     }
 }
 
-/// One thing that happens to a cluster.
+/// One operator command, fault or other event in a test run.
 #[derive(Clone, Debug)]
 enum Act {
     /// An operator sends a steering request to a node.

@@ -22,7 +22,7 @@ pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &
     decision.acts
 }
 
-/// Of two claims that are equally well placed the one with the higher rank stays.
+/// Ranks a claim. Of two claims that are equally well placed, the one with the higher rank stays.
 pub(crate) fn rank((node, claim): &(usize, Claim)) -> (bool, u8, usize) {
     (claim.active, claim.token, *node)
 }
@@ -37,7 +37,8 @@ struct Decision<'a> {
 }
 
 impl Decision<'_> {
-    /// Without handover: misplaced copies end, and free targets start theirs as places become free.
+    /// Placement without handover: misplaced copies end, and targets without a copy start one as soon as there are
+    /// fewer copies than wanted.
     fn place(&mut self) {
         let (wanted, serving) = (self.targets.len(), self.all(Phase::Serving));
         let placed = serving.iter().filter(|(node, _)| self.targets.contains(node)).count();
@@ -73,7 +74,7 @@ impl Decision<'_> {
         }
     }
 
-    /// No copy serves. This is the only case in which the home lets a standby serve.
+    /// Handles the case that no copy serves. This is the only case in which the home lets a standby serve.
     fn start_without_state(&mut self, standbys: &[(usize, Claim)]) {
         match (standbys, self.all(Phase::Waiting).is_empty()) {
             ([], _) => self.fill(1, Act::Run),
@@ -101,7 +102,7 @@ impl Decision<'_> {
         }
         let is_sound = |node: &&usize| self.claim(**node).is_none_or(|claim| claim.phase != Phase::Waiting);
         let serving: Vec<usize> = self.all(Phase::Serving).into_iter().map(|(node, _)| node).collect();
-        // The home does not wait for a replacement, which may never come up.
+        // Do not delay the promotion until a misplaced copy is replaced: the replacement may never come up.
         let is_replaced = serving.iter().any(|node| !self.targets.contains(node));
         let first = if is_replaced { serving.first() } else { self.targets.iter().find(is_sound) };
         if let Some(first) = first

@@ -3,13 +3,13 @@
 
 use crate::hub::{Hub, Rule};
 
-/// Starts are numbered below this.
+/// The exclusive upper bound of start numbers.
 pub(crate) const STARTS: usize = 4;
 
 /// The nodes that a start is assigned to. Of two pins the higher one wins.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Pin {
-    /// 0: no member has written it.
+    /// The pin's version, or 0 if no member has written the pin.
     pub(crate) version: u8,
     by: u8,
     nodes: [Option<u8>; 2],
@@ -24,7 +24,7 @@ impl Pin {
 /// A node's knowledge of the starts of one child, or a change to merge into it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Starts {
-    /// One bit for each start.
+    /// A bit mask of the known starts.
     seen: u8,
     removed: u8,
     pins: [Pin; STARTS],

@@ -45,8 +45,8 @@ impl Node {
         self.claims(child).all(|(node, claim)| claim.phase == Phase::Standby || is_source(node)).then_some(source)
     }
 
-    /// A standby serves if it has the state. Otherwise it ends, since it started too early to see its
-    /// predecessor's work.
+    /// Lets a standby serve if it has the state. Otherwise ends it, since it started too early to see its predecessor's
+    /// work.
     pub(crate) fn succeed(&mut self, child: usize, effects: &mut Vec<Effect>) {
         match (self.instances[child].source.take(), &mut self.own_mut().claims[child]) {
             (Some(_), Some(claim)) => {
@@ -60,7 +60,7 @@ impl Node {
         }
     }
 
-    /// Gives this node's claim a token above all that it has seen.
+    /// Gives this node's claim a token above all tokens that the node has seen.
     pub(crate) fn renew_token(&mut self, child: usize) {
         self.token += 1;
         if let Some(claim) = &mut self.reports[self.at].claims[child] {

@@ -79,7 +79,7 @@ impl Node {
         self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
     }
 
-    /// A grant is over when the claim that it names has changed. Its member drops it by the same rule.
+    /// Drops the grants to member `of` whose named claim has changed. The member drops them by the same rule.
     pub(crate) fn drop_outdated_grants(&mut self, of: usize) {
         let report = &self.reports[of];
         self.pending.retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.stamp(grant.child));
@@ -105,8 +105,8 @@ impl Node {
         }
     }
 
-    /// All grants end with their view. A pending grant may have added a claim that shows only once all members have
-    /// marked the new view. A grant that names an existing claim adds none, so it preserves continuity.
+    /// Ends all grants when their view ends. A pending grant may have added a claim that becomes visible only once all
+    /// members have marked the new view. A grant that names an existing claim adds none, so it preserves continuity.
     pub(crate) fn end_grants(&mut self, hub: &Hub) {
         for Pending { grant, .. } in std::mem::take(&mut self.pending) {
             self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);

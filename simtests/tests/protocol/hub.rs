@@ -16,7 +16,7 @@ pub(crate) enum Rule {
     NewStreams,
     /// H2: a home grants nothing while a withdrawal is under way.
     AwaitWithdrawals,
-    /// H2: an acknowledgement counts for one withdrawal.
+    /// H2: an acknowledgement counts only for the withdrawal whose number it carries.
     WithdrawalNumbers,
     /// H4: a grant that may add a claim, and is pending as the view changes, ends continuity.
     PendingGrants,
@@ -26,7 +26,7 @@ pub(crate) enum Rule {
     Doubt,
     /// H4: in an incomplete view a home starts a child on itself only.
     OnItself,
-    /// M1: a grant holds in one view.
+    /// M1: a grant is valid only in the view in which it was issued.
     GrantViews,
     /// M1: a member drops a grant when the claim that it names changes.
     NamedClaims,
@@ -54,7 +54,8 @@ pub(crate) enum Rule {
     Confirmation,
     /// H4, with leases: a lost member's instances may still serve.
     LostClaims,
-    /// With leases: a restarted node counts at once, but first waits out the grants that its disk names.
+    /// With leases: a restarted node counts at once, but first waits until the leases that it has granted, according to
+    /// its disk, have expired.
     SavedGrants,
 }
 

@@ -4,7 +4,8 @@ use crate::hub::{Hub, Rule};
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes, View};
 
-/// A lease's duration in ticks. The holder counts from its request, so the lease never outlasts the granter's estimate.
+/// A lease's duration in ticks. The holder counts from the time of its request, so the lease never expires later than
+/// the granter assumes.
 const LEASE: u8 = 2;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -12,7 +13,7 @@ pub(crate) struct Lease {
     until: u8,
     /// The lease has expired, so this node runs nothing.
     pub(crate) locked: bool,
-    /// When this node last granted each other one a lease; 0: never.
+    /// When this node last granted a lease to each other node, or 0 if it never did.
     granted: [u8; NODES],
     pub(crate) round: Round,
     /// A round has found all members in the installed view.

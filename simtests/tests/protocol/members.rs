@@ -8,8 +8,8 @@ use crate::node::{Effect, Node};
 use crate::words::{Act, Body, Claim, Grant, Phase, View};
 
 impl Node {
-    /// **M1.** A member accepts a grant from the home in its installed view. The grant stands until the view or the
-    /// claim that it names changes, or the home withdraws it. The member does not acknowledge it.
+    /// **M1.** A member accepts a grant from the home in its installed view. The grant is valid until the view changes,
+    /// the claim named in the grant changes, or the home withdraws the grant. The member does not acknowledge it.
     pub(crate) fn accept(&mut self, hub: &Hub, from: usize, view: &View, grant: Grant) {
         if self.is_from_home(hub, from, view, grant.child) || !hub.keeps(Rule::GrantViews) {
             self.parties.add(from);
@@ -31,8 +31,8 @@ impl Node {
         self.is_mine(hub, view) && hub.home(child, &self.view) == Some(from)
     }
 
-    /// **M1.** The grant that this member may carry out now: its own view is complete, and it knows the
-    /// start as the winner.
+    /// **M1.** The grant that this member may carry out now. The member's view must be complete, and it must know the
+    /// grant's start as the winner.
     pub(crate) fn due(&self, hub: &Hub, child: usize) -> Option<Grant> {
         let grant = self.received[child]?;
         let is_known = self.declared[child].winner() == Some(grant.start) || !hub.keeps(Rule::KnownStart);

@@ -28,7 +28,8 @@ pub(crate) struct Node {
     pub(crate) lease: Lease,
     /// The members that this node has sent a grant to, or accepted one from, in this view.
     pub(crate) parties: Nodes,
-    /// Until the view is complete, a copy may run that no visible claim shows.
+    /// For each child, whether a copy might be running although this node sees no claim for it. Cleared when the view
+    /// becomes complete.
     pub(crate) unseen: [bool; CHILDREN],
     /// The highest token that this node has seen or issued.
     pub(crate) token: u8,
@@ -71,7 +72,8 @@ pub(crate) enum Event {
         from: usize,
         message: Message,
     },
-    /// A peer is considered down. **V4**: so is a peer that does not mark the view in time, until its next hello.
+    /// A peer is considered down. **V4**: a peer that does not mark the view in time is also considered down, until its
+    /// next hello.
     Lost {
         node: usize,
     },

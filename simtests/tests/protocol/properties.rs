@@ -66,8 +66,8 @@ pub(crate) fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
     actions.is_empty()
 }
 
-/// Whether the nodes of each part of the cluster agree, and each declared child serves as often as
-/// wanted, where it belongs.
+/// Whether the nodes of each part of the cluster agree, and each declared child has the wanted number of serving
+/// copies, on the right nodes.
 fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
     // A joiner that reaches no member takes no part yet.
     cluster.up().filter(|node| !node.joining).all(|node| {
@@ -81,7 +81,7 @@ fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
     })
 }
 
-/// Whether a child serves as often as wanted in a part of the cluster that has come to rest.
+/// Whether a child has the wanted number of serving copies in a part of the cluster that has come to rest.
 fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
     let hub = &scenario.hub;
     let claims: Vec<_> = part.iter().filter_map(|node| Some((node.at, node.own().claims[child]?))).collect();
@@ -97,7 +97,8 @@ fn is_served(scenario: &Scenario, part: &[&Node], child: usize) -> bool {
         }
 }
 
-/// Whether a child serves as often as operators let it, and on no node that drains while others can take it.
+/// Whether a child has as many copies as cordons and drains allow, and none on a draining node while other nodes can
+/// take it.
 fn is_spread(copies: usize, part: &[&Node], child: usize) -> bool {
     let has = |node: &&&Node| node.own().claims[child].is_some();
     let is_open = |node: &&&Node| !node.own().seat.cordoned && !node.own().seat.draining;

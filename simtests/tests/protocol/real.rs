@@ -117,7 +117,7 @@ impl<'a> Real<'a> {
                 let owners = hub.owners(&self.child).into_iter().filter(|_| self.is_declared(hub)).map(index).collect();
                 return Trace { events: std::mem::take(&mut self.seen), owners };
             }
-            // The core paces its batches by less than this.
+            // Fire the timers that pace the core's batches. They are due in less than a millisecond.
             while self.fire_timer(self.now + Duration::from_millis(1)) {}
             if self.seen.len() > count {
                 last_event = self.now;

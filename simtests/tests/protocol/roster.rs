@@ -1,7 +1,8 @@
-//! The names that count in a majority, while nodes join and are removed (`core/src/quorum/shrink.rs`).
+//! A model of which node names count in a majority while nodes join and are removed (`core/src/quorum/shrink.rs`).
 //!
-//! A node's memory survives restarts on its disk, or is read from a quorum, so this model has no crashes. Any memory may
-//! reach any node at any time, or never. The property: two disjoint sets of nodes never both count as a quorum.
+//! A node's memory (epoch, cluster size and names) survives restarts on its disk, or is read from a quorum, so this
+//! model has no crashes. Any memory may reach any node at any time, or never. The property: two disjoint sets of nodes
+//! never both count as a quorum.
 
 use std::collections::HashSet;
 
@@ -18,12 +19,12 @@ fn subsets(of: Set) -> impl Iterator<Item = Set> {
     (1..=of).filter(move |set| set & !of == 0)
 }
 
-/// The rules that the safety rests on.
+/// The rules on which safety depends. A *step* begins a new epoch, and may drop names or lower the cluster size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Rule {
     /// A newcomer votes only once a quorum knows its name.
     Witnesses,
-    /// A step waits until the members of the view know the last one.
+    /// A step waits until the members of the view know the previous step.
     AwaitMembers,
     /// A node that finds its name dropped must join again.
     JoinAgain,
@@ -55,7 +56,7 @@ struct Node {
     /// Only at the first member of a view: its members, and those that have yet to learn of the last step.
     leads: Set,
     unaware: Set,
-    /// The current epoch is this node's own step, in this view.
+    /// Whether this node began the current epoch with a step of its own, in this view.
     stepped: bool,
 }
 
@@ -82,7 +83,7 @@ impl Cluster {
         (0..NODES).filter(|at| wanted(&self.nodes[*at])).fold(0, |set, at| set | 1 << at)
     }
 
-    /// The nodes whose votes count for a node with this memory, once they have exchanged theirs.
+    /// The nodes whose votes count for a node with this memory, once they have exchanged memories with it.
     fn voters(&self, memory: Memory) -> Set {
         self.those(|node| node.memory == memory && node.counts && node.witnesses == 0) & memory.names
     }

@@ -41,7 +41,7 @@ pub(crate) struct Scenario {
     pub(crate) hub: Hub,
     /// The number of the start under which the first child runs at the beginning, if it does.
     pub(crate) runs: Option<u8>,
-    /// Which nodes are up at the beginning. Others may join, as restarts.
+    /// Which nodes are up at the beginning. The others may join later, which counts as a restart.
     pub(crate) up: Vec<usize>,
     pub(crate) script: Vec<Ask>,
     pub(crate) left: Left,

@@ -11,7 +11,8 @@ use crate::hub::Hub;
 use crate::scenario::{Ask, Scenario};
 use crate::words::Steer;
 
-/// Starts, named after the node that they are mapped to. `PLAIN` has no mapping, so it belongs to the home, n3.
+/// Start numbers, named after the node that the start is mapped to. `PLAIN` has no mapping, so it belongs to the home,
+/// n3.
 pub(crate) const ON_N2: u8 = 1;
 pub(crate) const ON_N1: u8 = 2;
 pub(crate) const PLAIN: u8 = 3;
@@ -152,7 +153,7 @@ fn a_node_is_lost_during_a_hot_move() {
     explore("hot move, crash", scenario);
 }
 
-/// The home and one other node: few enough for many faults at once.
+/// Only the home and one other node run, which keeps the model small enough for many faults at once.
 pub(crate) fn two_nodes() -> Scenario {
     let left = Left { cuts: 1, losses: 1, failures: 1, ends: 1, ..Left::default() };
     Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], left, ..calm() }

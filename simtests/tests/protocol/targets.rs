@@ -41,14 +41,15 @@ impl Wanted {
         Some(Self { start, owners, pinned, ring, copies: hub.copies, view })
     }
 
-    /// The owners that may have a copy. A cordoned one must have it already, or be named by the pin.
+    /// The owners that may have a copy. A cordoned owner qualifies only if it has a copy already or the pin names it.
     fn open_owners(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
         let has = |node: usize| claims.iter().any(|(at, claim)| *at == node && claim.start == self.start);
         let is_open = |node: &usize| !self.view.seats[*node].cordoned || has(*node) || self.pinned.contains(node);
         self.owners.iter().copied().filter(is_open).collect()
     }
 
-    /// The nodes that are to have a copy, best first. A copy stays where it is in a pause, and while no owner takes it.
+    /// The nodes that are to have a copy, best first. A copy stays where it is while rebalancing is paused, and while
+    /// no owner can take it.
     pub(crate) fn targets(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
         let mut targets = self.open_owners(claims);
         let (paused, untaken) = (self.view.is_paused(), targets.is_empty() || targets != self.owners);
@@ -70,7 +71,7 @@ impl Wanted {
         targets
     }
 
-    /// The pin that puts other nodes in place of cordoned owners: those with a claim, then the next on the ring.
+    /// The pin that replaces cordoned owners with other nodes: first those with a claim, then the next on the ring.
     pub(crate) fn past_cordons(&self, claims: &[(usize, Claim)]) -> Option<Vec<usize>> {
         let open = self.open_owners(claims);
         let takes = |node: &usize| !self.view.seats[*node].cordoned && !self.owners.contains(node);

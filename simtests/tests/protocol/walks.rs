@@ -53,7 +53,7 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
     Scenario { runs: None, script, left, crashable: vec![0, 1, 2], splittable: vec![0, 1, 2], ..scenario }
 }
 
-/// Two moves while nodes lose sight of each other, and their leases.
+/// Two moves, while nodes lose contact with each other and lose their leases.
 pub(crate) fn leases() -> Scenario {
     let plain = calm();
     let hub = Hub { leases: true, ..plain.hub };

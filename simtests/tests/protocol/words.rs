@@ -118,7 +118,7 @@ pub(crate) enum Phase {
     Ending { serves: bool },
 }
 
-/// A member's row of a child: it has an instance, or is about to.
+/// A member's row for a child. It shows that the member has an instance of the child, or is about to start one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Claim {
     pub(crate) start: u8,
@@ -149,7 +149,8 @@ pub(crate) struct Report {
     pub(crate) term: u8,
     pub(crate) claims: [Option<Claim>; CHILDREN],
     pub(crate) seat: Seat,
-    /// How often rebalancing was paused or resumed. The highest number counts; it is odd in a pause.
+    /// How often rebalancing was paused or resumed. The highest count among the members applies, and an odd count means
+    /// paused.
     pub(crate) pauses: u8,
 }
 

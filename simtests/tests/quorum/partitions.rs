@@ -61,7 +61,7 @@ fn divergence_never_locks() {
     assert_eq!(c.placed().values().map(Vec::len).sum::<usize>(), 40);
 }
 
-/// Scenario I11 in `simtests/CONFORMANCE.md`: a static quorum of seven that is confirmed from the start.
+/// Scenario I11 in `simtests/CONFORMANCE.md`: a static quorum of seven, which nodes must see before they first serve.
 #[test]
 fn static_quorum_with_confirmed_start() {
     let mut c = Cluster::unbooted(8, fixed(7));
@@ -350,7 +350,8 @@ fn receive_only_minority_stops_serving() {
     c.assert_converged();
 }
 
-/// A restart within a minority creates no second quorum: a node that has forgotten its lease grants counts in none.
+/// A restart within a minority creates no second quorum: a node that has forgotten its lease grants counts towards no
+/// quorum.
 #[test]
 fn a_restart_inside_a_minority_makes_no_quorum() {
     let mut c = Cluster::with(5, majority(5));
@@ -490,7 +491,7 @@ fn static_quorum_without_confirmed_start() {
     c.assert_converged();
 }
 
-/// Tokens of a child grow from host to host.
+/// A child's fencing token grows each time another host takes the child over.
 #[test]
 fn tokens_grow_across_takeovers() {
     let mut c = Cluster::with(3, fixed(2));

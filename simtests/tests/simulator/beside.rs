@@ -52,7 +52,7 @@ fn compared(decisions: &Decisions) -> Beside {
     found
 }
 
-/// The last cause of the failure is that the child hangs, so the two runs are equal until it is stopped.
+/// The last cause of the failure is that the child hangs, so the two runs are equal until the child is stopped.
 #[test]
 fn passing_run_omits_one_cause() {
     let found = compared(&two_sides_serve(&["c0"], 1));

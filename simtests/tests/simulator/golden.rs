@@ -4,7 +4,7 @@ use process_hub_simtests::{GOLDEN_SEEDS, Profile, golden_traces};
 
 const FIXTURE: &str = include_str!("golden.txt");
 
-/// One seed of each profile, or all with `SIM_LONG=1`.
+/// Checks one seed of each profile, or all seeds with `SIM_LONG=1`.
 #[test]
 fn traces_match_the_fixture() {
     let traces = golden_traces(if crate::long() { GOLDEN_SEEDS } else { 1 });

@@ -28,7 +28,7 @@ fn history_tracks_messages_without_changing_runs() {
         }
         whats.extend(history.steps.iter().map(|step| step.what));
     }
-    // One seed does not have every kind of event.
+    // A single seed does not produce every kind of event, so only the long run checks for them.
     if !crate::long() {
         return;
     }

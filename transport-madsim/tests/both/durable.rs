@@ -11,10 +11,11 @@ use serde::{Deserialize, Serialize};
 use crate::sim::{Cluster, Faults, Simulation};
 
 const NAMES: [&str; 6] = ["rent", "food", "fuel", "tax", "gifts", "travel"];
-/// Milliseconds beyond the limit of a turn, and beyond any pause: a turn that has ended during one is not dropped.
+/// A delay in milliseconds that exceeds the turn timeout. It also exceeds any pause of a node, because a turn that
+/// finishes during a pause is not dropped.
 const TOO_LONG: u64 = 3_600_000;
 
-/// An account. Those with `SLEEPY` fall asleep between most calls, and the others never do.
+/// An account. With `SLEEPY` it goes idle and is unloaded between most calls; otherwise it stays in memory.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Account<const SLEEPY: bool> {
     deposits: Vec<u64>,
@@ -32,7 +33,7 @@ pub(crate) enum Ask {
     Remind(String, u64),
     Cancel(String),
     Close,
-    /// Takes this many milliseconds, which may be too long.
+    /// Makes the turn take this many milliseconds, which may exceed the turn timeout.
     Dawdle(u64),
 }
 
@@ -123,7 +124,7 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
             matches!(ask, Ask::Dawdle(TOO_LONG)).then_some(ErrorKind::Failed)
         );
     } else {
-        // A caller in a node's process, with automatic keys. It may give up, and it ends with its node.
+        // Call from a node's process, with automatic keys. This caller may time out, and it ends with its node.
         let hub = cluster.hub(cluster.pick(("node", number), &(0..cluster.size()).collect::<Vec<_>>()));
         let timeout = Duration::from_millis(cluster.pick(("timeout", number), &[300, 15_000]));
         let account = hub.durable_ref::<Account<SLEEPY>>(name).unwrap().with_timeout(timeout);
@@ -152,7 +153,7 @@ fn durable_children_keep_their_promises_under_a_quorum_and_a_small_budget() {
     simulation.resources(|hub, _| cramped(hub)).faults(Faults::any()).seeds(0..3).run(busy_day);
 }
 
-/// The same result as a user's own assertion sees it, without the harness's checks.
+/// Checks that each call takes effect once, with a user's own assertion instead of the harness's checks.
 #[test]
 fn each_deposit_is_booked_once() {
     accounts().faults(Faults::any()).seeds(0..3).run(|cluster| async move {
@@ -173,7 +174,7 @@ fn each_deposit_is_booked_once() {
 #[derive(Default, Serialize, Deserialize)]
 struct Upgraded<const VERSION: u32> {
     deposits: Vec<u64>,
-    /// Counted from version 1 on.
+    /// The number of calls. Only version 1 and later count them.
     #[serde(default)]
     calls: u64,
 }

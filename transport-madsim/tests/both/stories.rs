@@ -109,7 +109,8 @@ fn a_durable_story_leaves_the_shards_out() {
     assert!(!report.contains(".shard."), "{report}");
 }
 
-/// Runs itself in another process. The test passes there, so the runner drops all output that it has captured.
+/// The test runs itself in another process. It passes there, so the test runner drops all captured output, and only
+/// output that bypasses the capture remains.
 #[test]
 fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     if std::env::var_os("INNER_TEST").is_some() {

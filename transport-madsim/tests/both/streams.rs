@@ -14,7 +14,7 @@ use crate::sim::{Cluster, Faults, Simulation};
 
 const NAMES: [&str; 3] = ["red", "green", "blue"];
 
-/// A durable child that falls asleep between most calls.
+/// A durable child that goes idle and is unloaded between most calls.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Room {
     posts: u64,
@@ -22,9 +22,9 @@ pub(crate) struct Room {
 
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) enum Ask {
-    /// Publishes this text that many times.
+    /// `Post(text, times)` publishes `times` events that carry `text`.
     Post(u64, u64),
-    /// An alarm publishes and deletes the room after this many milliseconds.
+    /// Sets an alarm that publishes an event and deletes the room after this many milliseconds.
     Close(u64),
 }
 
@@ -63,7 +63,8 @@ impl Durable for Room {
     }
 }
 
-/// An ordinary child with the same events. It answers a post with a stream of that many hundred numbers.
+/// An ordinary child with the same events as `Room`. It answers a post with a stream of a hundred numbers for each
+/// event published.
 struct Radio(u64);
 
 impl Publisher for Radio {

@@ -17,7 +17,7 @@ use crate::private;
 /// The extension of state files.
 pub(super) const EXTENSION: &str = "phstate";
 
-/// The next write of each hub.
+/// The next pending state write of each hub.
 type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
 
 #[derive(Debug)]
@@ -102,8 +102,8 @@ pub(super) fn read(path: &Path, cluster: &str) -> Result<DurableState, DataDirEr
     Ok(file.state)
 }
 
-/// Advice for the operator about a state file that cannot be read. An older copy is no remedy: the node would go back
-/// on its promises.
+/// Advice for the operator about a state file that cannot be read. Restoring an older copy is no remedy: the node would
+/// break the promises that it has made since.
 pub(super) fn remedy(problem: &StateFileError) -> &'static str {
     match problem {
         StateFileError::Version(_) => "start the version that wrote it, and follow docs/upgrading.md to change it",

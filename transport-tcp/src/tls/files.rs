@@ -133,11 +133,12 @@ impl Configs {
         self.dialling.verify_client_cert(own, between, at).map(|_| ())
     }
 
-    /// When peers would accept this node's certificate, which an intermediate one may limit.
+    /// The period in which peers would accept this node's certificate. An intermediate certificate may shorten it.
     pub(super) fn validity(&self) -> Range<SystemTime> {
         /// The last second of the year 9999, which X.509 cannot exceed.
         const LATEST: Duration = Duration::from_secs(253_402_300_799);
-        // The verifier names the bound that a time violates. Each certificate of the chain moves it at most once.
+        // The verifier's error names the start or end of validity that a time violates, so retry at that time. Each
+        // certificate of the chain moves the time at most once.
         let bound = |from: Duration| {
             self.own.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.would_serve(at) {
                 Err(Error::InvalidCertificate(

@@ -65,7 +65,7 @@ impl Loaded {
     }
 }
 
-/// The interval of the background check for changed files. Metrics show a renewed certificate after it.
+/// The interval of the background check for changed files. Metrics show a renewed certificate within this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// How long before the certificate expires the warnings start. They repeat every `AGAIN`.
 const SOON: Duration = Duration::from_secs(14 * 24 * 3_600);
@@ -150,7 +150,7 @@ impl Inner {
         self.warn();
     }
 
-    /// Logs a warning when the certificate expires, and once a day after and shortly before that.
+    /// Logs a warning once a day while the certificate is about to expire or has expired, and also when it expires.
     fn warn(&self) {
         let now = SystemTime::now();
         let mut loaded = self.loaded();

@@ -45,7 +45,7 @@ pub struct HubCheckupRow {
     /// One of the children that are down.
     pub down_child: Option<String>,
     pub unsaved_ms: u64,
-    /// The warning of a hub that remembers many nodes.
+    /// A warning, present if the hub remembers many nodes.
     pub crowded: Option<String>,
     pub store_failure: Option<String>,
     /// For how long the oldest alarm of a durable child has been due.

@@ -20,7 +20,8 @@ pub const LARGEST_BODY: usize = 64 << 20;
 /// The most memory that a request may take once parsed, by [`in_memory`](super::size::in_memory): a million children.
 pub const LARGEST_PARSED: usize = 1 << 30;
 
-/// The same for one message or one child. The largest array of numbers that fits a message takes a seventh of it.
+/// Like `LARGEST_PARSED`, for one message or one child. The largest array of numbers that fits into a message takes a
+/// seventh of this limit.
 pub const LARGEST_PARSED_VALUE: usize = 128 << 20;
 
 /// How often an idle event stream sends a comment.

@@ -15,9 +15,10 @@ use crate::failure::Failure;
 const HOUR_MS: u64 = 3_600_000;
 /// A certificate needs renewal in its last two weeks, or in the last quarter of a shorter validity.
 const NOTICE_MS: u64 = 14 * 24 * HOUR_MS;
-/// Clocks that differ by more are not synchronized at all.
+/// The largest accepted difference between two nodes' clocks. Clocks that differ by more are not synchronized at all.
 const SKEW_MS: i128 = 5_000;
-/// A node that is late now and then doubles its timeouts for a second.
+/// The highest timeout factor that is not reported. A node that is only occasionally late doubles its timeouts for a
+/// second.
 const CALM_FACTOR: u64 = 2;
 
 /// Checks the nodes that have answered. `failures` has the addresses that have not.

@@ -10,9 +10,10 @@ use crate::api::checkup::HubCheckupRow;
 use crate::api::steering::{NodeRow, SettingsRow, SteeringRow};
 use crate::client::table::differences;
 
-/// A save takes a second or two, even with a million children.
+/// How long changes may stay unsaved before that is reported. A save takes a second or two, even with a million
+/// children.
 const UNSAVED_MS: u64 = 10_000;
-/// With S3, an alarm whose node has died can be a minute late.
+/// How late an alarm may be before that is reported. With S3, an alarm whose node has died can be a minute late.
 const OVERDUE_MS: u64 = 120_000;
 
 pub(super) fn check(all: &[Node], node: &Node, hub: &Hub, about: &mut About<'_>) {
@@ -166,7 +167,7 @@ fn operators(steering: &SteeringRow, about: &mut About<'_>) {
 }
 
 fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
-    // Locks and other settings have checks of their own.
+    // A locked hub and mismatched settings are reported by separate checks.
     if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
         let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);

@@ -33,9 +33,9 @@ struct Node {
     health: Health,
     members: Vec<MemberRow>,
     hubs: Vec<Hub>,
-    /// `None` for a release without that route.
+    /// `None` if the node's release lacks the route `/v1/checkup`.
     checkup: Option<CheckupRow>,
-    /// The least and the most by which its clock can be ahead of this machine's, in milliseconds.
+    /// The lower and upper bound on how far the node's clock is ahead of this machine's, in milliseconds.
     ahead_ms: Option<[i128; 2]>,
 }
 
@@ -115,7 +115,7 @@ fn members(first: &Client, nodes: &[Node], failures: &mut Vec<(String, Failure)>
         if is_tls {
             return first.of_peer(&format!("https://{host}:{port}"));
         }
-        // A node accepts a host name only with `--admin-host`, but any IP address.
+        // Resolve the host here: a node accepts any IP address, but a host name only with `--admin-host`.
         let found = format!("{host}:{port}").to_socket_addrs().ok().and_then(|mut found| found.next());
         let found = found.ok_or_else(|| Failure::unreachable(format!("the host {host} cannot be looked up")))?;
         first.of_peer(&found.to_string())

@@ -15,7 +15,7 @@ use crate::output::complain;
 /// Returns only if the program cannot be run, with the status that a shell would give.
 pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The keeper leads the session. Any other parent means that it died too early for the signal.
+    // The keeper leads the session. Any other parent means that the keeper died before the death signal was set up.
     if getppid() != Some(getsid(None)?) {
         return Err(io::Error::other("the keeper has ended"));
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::protocol::{Cause, End, Exit};
 
-/// How often the keeper kills again. A process may have forked between the search for it and its death.
+/// How often the keeper repeats the kill. A process may have forked after it was found and before it was killed.
 const KILL_AGAIN: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +62,7 @@ pub(super) struct Machine {
 }
 
 impl Machine {
-    /// Takes one input. Deadlines come first: a renewal that arrives after the lease's end revives nothing.
+    /// Handles one input. Deadlines are checked first, so a renewal after the lease's end cannot prevent the stop.
     pub(super) fn step(&mut self, now: Duration, input: Input) -> impl Iterator<Item = Action> + use<> {
         let lapsed = (self.state == State::Running && now >= self.until).then(|| self.stop(self.until, Cause::Lapsed));
         let is_due =
@@ -106,7 +106,7 @@ impl Machine {
             (State::Waiting, Input::NodeGone) => Some(self.finish()),
             (State::Waiting, _) => None,
             (State::Running, Input::Stop(cause)) => Some(self.stop(now, cause)),
-            // Without leases a successor may start at once, so there is no time for a grace.
+            // Without leases a successor may start at once, so there is no time for a grace period.
             (_, Input::NodeGone) => Some(self.kill(now)),
             (_, Input::MainEnded(exit)) => {
                 self.end.exit = Some(exit);

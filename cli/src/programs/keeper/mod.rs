@@ -209,7 +209,7 @@ impl Keeper {
     }
 
     fn kill(&self) {
-        // The group comes first, because that takes no search.
+        // Kill the process group first, because that needs no search through the processes.
         self.signal_group(Signal::KILL);
         tree::kill_below(getpid());
     }

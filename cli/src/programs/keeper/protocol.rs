@@ -27,7 +27,7 @@ pub(crate) fn now() -> Duration {
     clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
 }
 
-/// A keeper's task.
+/// The program that a keeper runs, and how to run and stop it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(crate) command: Vec<String>,

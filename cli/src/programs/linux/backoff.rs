@@ -1,5 +1,5 @@
-//! When the programs that have ended on this node may start again. The hub's own back-off is made for children that
-//! start in microseconds.
+//! Restart delays for the programs that have ended on this node. The hub's own back-off is made for children that start
+//! in microseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,14 +13,14 @@ const LONGEST: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
 pub(super) struct Backoff {
-    /// Each child's last delay and its end, until the child's next instance takes them.
+    /// Each child's latest delay and the time at which it ends. The child's next instance removes the entry.
     delays: BTreeMap<ChildId, (Duration, Time)>,
 }
 
 impl Backoff {
     /// Records the end of a program that ran for `ran`, after a delay of `waited`.
     pub(super) fn ended(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
-        // Children that were removed or have moved leave their entries behind.
+        // Drop old entries, which children that were removed or have moved leave behind.
         self.delays.retain(|_, (_, until)| now < *until + LONGEST);
         let delay = if ran >= LONGEST { FIRST } else { (waited * 2).clamp(FIRST, LONGEST) };
         self.delays.insert(id.clone(), (delay, now + delay));

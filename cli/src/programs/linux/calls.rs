@@ -66,7 +66,7 @@ impl Calls {
             if lines.is_empty() {
                 self.queued.notified().await;
             } else if input.write_all(&lines).await.is_err() {
-                // Each message is one line. The program may still answer earlier ones.
+                // Fail only the calls in this write, one per line. The program may still answer earlier ones.
                 let count = lines.iter().filter(|byte| **byte == b'\n').count() as u64;
                 (last_id + 1 - count..=last_id).for_each(|id| _ = self.fail(id, "the program has closed its input"));
             }
@@ -98,7 +98,7 @@ impl Calls {
 }
 
 fn parse(line: &[u8]) -> Option<(u64, Value)> {
-    // Most lines of a log fail here, which is cheaper than an error of the parser.
+    // Reject most log lines here, which is cheaper than letting the JSON parser fail.
     line.trim_ascii_start().strip_prefix(b"{")?;
     let mut fields: Map<String, Value> = serde_json::from_slice(line).ok()?;
     Some((fields.get("id")?.as_u64()?, fields.remove("reply")?))

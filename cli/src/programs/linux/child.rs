@@ -109,8 +109,9 @@ impl Program {
     }
 }
 
-/// Waits within `start`, so that the child does not count as running and `explain` shows its failure. A stop does not
-/// interrupt `start`, so this returns early if one seems to be coming. [`supervise`] waits for any rest.
+/// Waits out the back-off within `start`, so that the child does not count as running and `explain` shows its failure.
+/// A stop does not interrupt `start`, so this returns early if a stop seems to be coming. [`supervise`] waits for the
+/// remaining time.
 async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
     let layer = Layer::of(hub);
     while layer.now() < until && !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked)) {

@@ -25,7 +25,7 @@ use crate::programs::allowed::{self, Allowed};
 use crate::programs::keeper::protocol::{self, End, Order, PLAN, Plan, Report};
 use crate::programs::keeper::{self, KEEPER, lock, tree};
 
-/// In a hub without leases, a keeper stops its program after this long without word from the node.
+/// In a hub without leases, a keeper stops its program after this long without a renewal from the node.
 const SILENCE: Duration = Duration::from_secs(10);
 /// The bounds of the time between renewals. It shrinks as the lease runs out, so that the keeper gets a last renewal.
 const RENEW: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
@@ -81,7 +81,8 @@ impl Launch {
                 calls.feed(input).await;
             }
         };
-        // These go on until the keeper has reported the end, which it may do without reading the last order.
+        // Sending orders and messages continues until the keeper reports the end. It may do so without reading the last
+        // order.
         let (mut orders, mut started) = (orders, None);
         let send = async {
             tokio::join!(self.send_orders(&mut orders, stop), feed);
@@ -119,7 +120,7 @@ impl Launch {
     async fn send_orders(&self, orders: &mut OwnedWriteHalf, stop: &mut watch::Receiver<bool>) {
         let (layer, mut waits_since) = (Layer::of(&self.hub), Some(Instant::now()));
         while !*stop.borrow() {
-            // The keeper's clock is read first, so that a stall in between can only shorten the deadline.
+            // Read the keeper's clock first, so that a stall between the two readings can only shorten the deadline.
             let (shared, own) = (protocol::now(), layer.now());
             let left = layer.lease_end().map_or(SILENCE, |end| end.since(own));
             let grace = self.program.grace_in(&allowed::in_effect(&self.hub));
@@ -135,7 +136,7 @@ impl Launch {
                 break;
             }
         }
-        // If the keeper is gone, `read_reports` ends.
+        // Ignore errors: if the keeper is gone, `read_reports` ends.
         let _ = orders.write_all(&protocol::line(&Order::Stop)).await;
     }
 
@@ -178,7 +179,7 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // The keeper does this too when its socket closes, but it may be stalled.
+        // The keeper also kills the program when its socket closes, but the keeper may be stalled.
         if !self.is_done {
             tree::kill_below(self.pid);
         }

@@ -23,7 +23,7 @@ use super::{Args, label};
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 
-/// How long `process-hub run` waits for its child's start before it looks again.
+/// How long `process-hub run` waits for its child to start before it checks the child again.
 const DECLARE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The programs of a node.
@@ -50,7 +50,7 @@ impl Programs {
                     .hint("set TMPDIR to a writable directory, the same at every start")
             })?;
         }
-        // Without this, a node that stands by would show its problem only when it has to take over.
+        // Warn now: otherwise a standby node would show the problem only when it has to take over.
         for (program, entry) in allowed.iter().filter(|(_, entry)| !is_installed(entry)) {
             let file = entry.command.first();
             tracing::warn!(program, file, "the program's file is missing or not executable: it will fail on this node");
@@ -59,10 +59,11 @@ impl Programs {
         Ok(Self { allowed: Arc::new(allowed), job })
     }
 
-    /// Adds the kind. A node that allows no program needs it too, to start and call the programs of other nodes.
+    /// Registers the kind `program`. Even a node that allows no program needs it, to start and call those of other
+    /// nodes.
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
         let hub = hub.resource(Shared::new(self.allowed.clone()));
-        // Every node of `process-hub run` declares the child again, so it is not lost when the last one ends.
+        // Every node of `process-hub run` declares the child again, so the child is not lost when the last node ends.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
         if is_only_job { hub.stateless_child::<Program>() } else { hub.child::<Program>() }
     }

@@ -14,7 +14,8 @@ use super::calls::{Calls, LONGEST_REPLY};
 const LONGEST_LINE: usize = 8 << 10;
 /// How much of the last line goes into the cause of a failure, in bytes.
 const LONGEST_QUOTE: usize = 300;
-/// In each window, a stream may log this many lines and bytes. A flood would crowd the node's own lines out of the log.
+/// In each `WINDOW`, a stream may log `LINES` lines and `BYTES` bytes. A flood would crowd the node's own lines out of
+/// the log.
 const WINDOW: Duration = Duration::from_secs(5);
 const LINES: usize = 5_000;
 const BYTES: usize = 1 << 20;
@@ -79,7 +80,7 @@ impl Stream {
     }
 }
 
-/// The lines of one window.
+/// Counts the output that was logged and dropped in one window.
 #[derive(Debug, Default)]
 struct Budget {
     lines: usize,

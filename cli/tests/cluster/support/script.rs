@@ -42,7 +42,7 @@ impl Script {
         path
     }
 
-    /// A name for the script's node. Nodes of other tests with the same name would share its lock files.
+    /// A unique name for the script's node. Nodes of other tests with the same name would share its lock files.
     pub(crate) fn node_name(&self) -> String {
         format!("n{}", self.dir.path().file_name().unwrap().display())
     }

@@ -1,6 +1,6 @@
 //! A user's program with a kind `counter` of its own, in two releases: the second has one more field in the arguments.
 //!
-//! It is this test program, started again to run a single test that calls [`run_if_asked`] first.
+//! The user's program is this test binary, started again to run a single test that calls [`run_if_asked`] first.
 
 use std::marker::PhantomData;
 use std::process::Command;

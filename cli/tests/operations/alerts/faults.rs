@@ -87,7 +87,7 @@ pub(super) fn a_node_has_another_cookie(job: &Job<'_>) {
     job.clears();
 }
 
-/// Starts a cluster with children, and cuts n1 off until `during` fire.
+/// Starts a cluster with children, and cuts n1 off until the alerts in `during` fire.
 fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], &str), after: &[&str]) {
     let mut doors = Doors::new(names);
     let nodes =

@@ -18,7 +18,7 @@ use crate::on_call::{findings, own_host};
 use crate::support::process::Node;
 use crate::support::{http, when};
 
-/// The longest `for` or window of a rule, and time to spare.
+/// The timeout for waits: the longest `for` or window of any rule, plus a margin.
 const LIMIT: Duration = Duration::from_secs(8 * 60);
 
 pub(super) struct Prometheus {
@@ -87,7 +87,7 @@ impl Prometheus {
             .to_vec()
     }
 
-    /// The alerts that have fired in their fault.
+    /// The alerts that have fired during the fault meant to provoke them.
     pub(super) fn provoked(&self) -> BTreeSet<String> {
         self.provoked.lock().unwrap().clone()
     }
@@ -176,7 +176,7 @@ impl Job<'_> {
         let alerts = self.prometheus.get("alerts", &[]);
         for alert in items(&alerts["alerts"]).iter().filter(|alert| alert["labels"]["job"] == self.name) {
             let summary = alert["annotations"]["summary"].as_str().unwrap();
-            // A label that the rule has aggregated away leaves a gap.
+            // If the summary uses a label that the rule has aggregated away, it has two spaces in a row.
             assert!(!summary.contains("<error") && !format!(" {summary} ").contains("  "), "{alert}");
         }
         eprintln!("{}: {names:?} fired after {seconds} s", self.name);
@@ -192,7 +192,7 @@ impl Job<'_> {
         eprintln!("{}: clear after {seconds} s; in all, these fired: {:?}", self.name, self.fired());
     }
 
-    /// Asserts that `process-hub doctor` reports `check`, when it begins at `node`.
+    /// Asserts that `process-hub doctor` reports `check` when it is run against `node`.
     pub(super) fn doctor_finds(&self, node: usize, check: &str) {
         let (status, found) = findings(&["--admin", &self.admin(node)]);
         assert!(status == 1 && found.contains_key(check), "{}: {found:#?}", self.name);

@@ -350,7 +350,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         }
     }
 
-    /// Answers all effects, except the starts of children that hang, and takes the traffic.
+    /// Answers all effects, except the starts of children in `hangs`. Then removes and returns the outgoing traffic.
     pub(crate) fn settle(&mut self) -> Vec<T> {
         while let Some(due) = self.due.pop_front() {
             let hangs = |key| self.instances.all.get(&key).is_some_and(|instance| self.hangs.contains(&instance.id));

@@ -234,7 +234,7 @@ impl<M: Machine> Network<M> {
         self.sites[at].paused = Some(self.now + span);
     }
 
-    /// Pauses a machine again and again, for up to `span` each time, as an overloaded processor does. `None` ends that.
+    /// Pauses a machine repeatedly, for up to `span` each time, as an overloaded processor does. `None` turns this off.
     pub fn starve(&mut self, at: usize, span: Option<Duration>) {
         self.sites[at].starved = span.filter(|span| !span.is_zero());
     }

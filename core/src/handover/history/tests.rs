@@ -1,4 +1,4 @@
-//! Tables for the history, and an exhaustive search of short runs for a stale state that is judged the newest.
+//! Table tests of the history, and an exhaustive search of short runs for a stale state that is judged the newest.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 

@@ -13,8 +13,8 @@ use crate::time::Time;
 /// Unacknowledged batches are sent again after this long without progress, then after twice as long, and so on.
 pub(crate) const RETRANSMIT: Duration = Duration::from_millis(500);
 
-/// A batch gets [`RETRANSMIT`] for each this many bytes before it is sent again, up to the longest timeout. Otherwise
-/// a slow link would fill with copies of batches that are still on their way.
+/// The retransmission timeout of a large batch is one [`RETRANSMIT`] for every `SLOW_BYTES` of its size, up to the
+/// longest timeout. Otherwise a slow link would fill with copies of batches that are still on their way.
 const SLOW_BYTES: usize = 16 << 10;
 
 /// How many times the retransmission timeout doubles at most.
@@ -53,8 +53,8 @@ pub(crate) struct Outbound {
     next: u64,
     unacked: VecDeque<Sent>,
     bytes: usize,
-    /// The send window in bytes. New work waits once half of it is unacknowledged, and the epoch is abandoned at
-    /// double.
+    /// The send window in bytes. New work waits once half a window is unacknowledged, and the epoch is abandoned once
+    /// two windows are.
     window: usize,
     acked_op: u64,
     /// Acknowledged operations, oldest first, each with the position of the peer's own stream. An acknowledgement

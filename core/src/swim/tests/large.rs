@@ -17,7 +17,7 @@ fn secs(secs: u64) -> Duration {
 /// A cluster whose nodes were linked by hand. Joining would take time cubic in their number.
 fn linked(count: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::joining(count, seed);
-    // Without datagrams no node learns of another and dials it, except its seed, the first.
+    // With all datagrams lost, no node learns of another, so each dials only its seed, the first node.
     cluster.loss = 1_000;
     for from in 1..count {
         (1..from).for_each(|to| cluster.connect(from, to));

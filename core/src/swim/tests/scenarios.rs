@@ -156,7 +156,7 @@ fn relay_bypasses_a_cut_link() {
         assert_eq!(route(&cluster, 1, 2), Route::Direct);
         let Route::Via(first) = route(&cluster, 1, 3) else { panic!("no relay") };
         let to = cluster.member(3);
-        // The failures must be real: a relay that is seen to reach the target is used again.
+        // Really cut each relay's link, because a relay that is seen to reach the target is used again.
         let index = |cluster: &Cluster, relay| (0..5).find(|index| cluster.member(*index) == relay).unwrap();
         cluster.cut(index(&cluster, first.clone()), 3);
         cluster.run(secs(5));

@@ -20,7 +20,7 @@ pub(in crate::machine) struct Call {
     deadline: Time,
     /// How many requests the child had sent to the store when the call arrived.
     pub(super) arrived: u64,
-    /// Whether a draft has had its effects. That draft's write may have landed, whatever its result was.
+    /// Whether the call has been applied to a draft. That draft's write may have landed, whatever the store reported.
     pub(super) has_run: bool,
 }
 
@@ -41,17 +41,17 @@ pub(super) struct Waiting {
     answer: Answer,
     /// The store must have this many of the draft's changes.
     changes: u64,
-    /// The request to the store that must have succeeded, or a later one.
+    /// The number of a request to the store. That request, or a later one, must have succeeded.
     trip: u64,
 }
 
-/// The condition on which an answer may leave.
+/// The condition under which an answer may be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needs {
     /// The answer is in the record, so it is true once the draft is stored (rules 1 and 4).
     Write,
-    /// The answer depends on the state but is not stored. The draft must also prove to be current, by a request that
-    /// was sent after the call arrived (rule 8).
+    /// The answer depends on the state but is not stored. A store request that was sent after the call arrived must
+    /// also confirm that the draft is current (rule 8).
     Proof,
 }
 
@@ -185,7 +185,7 @@ impl Child {
         self.waiting.push(Waiting { call, answer, changes, trip });
     }
 
-    /// Whether an answer waits for a request that has not been sent yet.
+    /// Whether an answer still waits for a store request to confirm that the draft is current.
     pub(super) fn needs_proof(&self) -> bool {
         self.waiting.iter().any(|waiting| waiting.trip > self.verified)
     }

@@ -30,10 +30,10 @@ pub(super) struct Draft {
 pub(super) struct Stored {
     /// `None` if the store has no record.
     pub(super) version: Option<Version>,
-    /// How many of the draft's changes it has.
+    /// How many of the draft's changes the stored record includes.
     pub(super) changes: u64,
     pub(super) state: Option<State>,
-    /// It has the messages with numbers below this.
+    /// The stored record includes the outgoing messages with numbers below this.
     pub(super) sent: u64,
     pub(super) due_ms: Option<u64>,
     pub(super) position: Position,
@@ -45,7 +45,7 @@ impl Stored {
         Self { version, changes, state, sent, due_ms: record.due_ms(), position: record.position() }
     }
 
-    /// Publishes the last events of this record. Without any, subscribers still learn whether they have missed some.
+    /// Publishes this record's last events. Even an empty list lets subscribers detect that they have missed events.
     pub(super) fn publish(&self, events: Vec<Bytes>, step: &mut Step<'_>) {
         if self.position.number > 0 {
             let before = Position { number: self.position.number.saturating_sub(events.len() as u64), ..self.position };
@@ -66,7 +66,7 @@ pub(super) struct Turn {
 pub(super) enum TooLarge {
     /// The turn itself is too large.
     Turn(String),
-    /// Keys and unsent messages take the room.
+    /// The record's keys and unsent messages leave too little room for the turn.
     Record(Refusal),
 }
 

@@ -29,13 +29,13 @@ use super::{Address, Config, Delivery, Effect, Job, Note, Now, Ran};
 use crate::store::{Loaded, Read, StoreError, Write, Written};
 use crate::wire::{Answer, Refusal};
 
-/// The memory of an awake child beside its record, in bytes, as the benchmark `scale` finds it.
+/// The memory of an awake child apart from its record, in bytes, as measured by the benchmark `scale`.
 const OVERHEAD: usize = 2_800;
 
 #[derive(Debug)]
 pub(super) enum Event {
     Call(Call),
-    /// The record is due, or a scan says so.
+    /// The record is due, or a scan has reported it as due.
     Wake,
     Ran(Ran),
     Loaded(Result<Loaded, StoreError>),
@@ -55,7 +55,7 @@ pub(super) struct Shared {
     pub(super) waiting_bytes: usize,
 }
 
-/// The surroundings of one step of a child.
+/// The context of one step of a child.
 pub(super) struct Step<'a> {
     pub(super) now: Now,
     pub(super) address: &'a Address,
@@ -114,12 +114,12 @@ pub(super) struct Child {
     has_new_due: bool,
 }
 
-/// The callback that runs.
+/// The callback that is currently running.
 #[derive(Debug)]
 struct Running {
     /// `None` for an alarm.
     call: Option<Call>,
-    /// The draft that it got its state from was discarded.
+    /// Whether the draft from which the callback got its state has been discarded.
     is_outdated: bool,
 }
 
@@ -184,7 +184,8 @@ impl Child {
         OVERHEAD + self.draft.as_ref().map_or(0, |draft| draft.bytes)
     }
 
-    /// The due time of the stored record, if it may have changed since the last call of this.
+    /// When the child must next wake, according to its stored record; `Some(None)` if nothing is scheduled. Returns
+    /// `None` if that time has not changed since it was last returned, or while a wake-up is in progress.
     pub(super) fn take_due(&mut self) -> Option<Option<u64>> {
         let is_new = self.wake.is_none() && std::mem::take(&mut self.has_new_due);
         is_new.then(|| self.draft.as_ref().and_then(|draft| draft.stored.due_ms))

@@ -24,7 +24,7 @@ pub(super) struct Trip {
     request: Request,
     failures: u32,
     failure: Option<StoreError>,
-    /// `None` while an attempt is under way.
+    /// When the failed request is repeated. `None` while an attempt is under way.
     repeats_at: Option<Time>,
 }
 
@@ -68,7 +68,7 @@ impl Child {
         let request = match &mut self.draft {
             None if has_work => read(None),
             Some(draft) if !draft.is_stored() => {
-                // A running callback has been given the number of the last event.
+                // Keep the numbering of events while a callback runs: it has been given the last event's number.
                 if self.running.is_none() {
                     draft.record.expire_published(step.now.wall_ms);
                 }
@@ -81,7 +81,7 @@ impl Child {
         self.trip.insert(Trip { request, failures: 0, failure: None, repeats_at: None }).send(step);
     }
 
-    /// Rule 6: a write that has failed may still land, so the child repeats that very write.
+    /// Repeats a failed request. Rule 6: a failed write may still land, so the child repeats exactly the same write.
     pub(super) fn repeat_trip(&mut self, step: &mut Step<'_>) {
         let is_awaited = self.calls() > 0;
         let Some(trip) = self.trip.as_mut().filter(|trip| trip.repeats_at.is_some_and(|at| at <= step.now.time)) else {
@@ -108,7 +108,7 @@ impl Child {
             Ok(Loaded::Absent) => (None, None),
             Ok(Loaded::Unchanged) => (self.draft.as_ref().and_then(|draft| draft.stored.version), None),
             Err(_) if step.breaks(10) => (None, None),
-            // Rule 10: only the store's "absent" gives the default state.
+            // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
         self.trip = None;

@@ -10,13 +10,13 @@ use crate::machine::{Delivery, Effect, Job, Note, Ran, Work};
 use crate::record::{Receiver, Schedule};
 use crate::wire::CallKey;
 
-/// To how many receivers a child delivers at a time.
+/// The most receivers to which a child delivers messages at the same time.
 const MAX_DELIVERIES: usize = 64;
 
 /// The stages of handling a record that is due. One wake fires at most one alarm, so that children take turns.
 #[derive(Debug)]
 pub(super) enum Wake {
-    /// The child has yet to find the work. It had sent this many requests to the store when it was woken.
+    /// The child has yet to find the due work. Holds the number of store requests that it had sent when it was woken.
     Asked(u64),
     /// The alarm has been postponed to this schedule, and fires once the store has that many changes.
     Claimed(SmolStr, Option<Schedule>, u64),
@@ -45,7 +45,8 @@ impl Deliveries {
 
 impl Child {
     pub(super) fn begin_wake(&mut self, step: &Step<'_>) {
-        // Rule 15: the draft may be stale and lack the alarm, so only a request that is sent from now on can refute it.
+        // Rule 15: the draft may be stale and lack the alarm. Only a store request that is sent from now on can show
+        // that nothing is due.
         self.wake.get_or_insert(Wake::Asked(if step.breaks(15) { 0 } else { self.trips }));
     }
 

@@ -20,7 +20,8 @@ const SILENCE: Duration = Duration::from_secs(5);
 
 /// The settings in a URL, and the server's name for messages.
 pub(super) fn parse(url: &str) -> Result<(Config, MakeRustlsConnect, String), StoreError> {
-    // The driver lacks `sslrootcert` and two values of `sslmode`. A password may have a `?`, so search after it.
+    // The driver lacks `sslrootcert` and two values of `sslmode`, so handle these options here. A password may contain
+    // a `?`, so look for the options only after the `@`.
     let host_at = url.find('@').unwrap_or(0);
     let (base, query) =
         url[host_at..].find('?').map_or((url, ""), |at| (&url[..host_at + at], &url[host_at + at + 1..]));

@@ -18,17 +18,20 @@ use super::identity::{Description, FORMAT, Known};
 use super::url::bad_url;
 use super::{Due, Listing, Loaded, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written};
 
-/// Two for writes and two for reads, as in the default profile, and some for scans, probes and other hubs.
+/// The pool's size: two for writes and two for reads, as in the default profile, and some for scans, probes and other
+/// hubs.
 const CONNECTIONS: usize = 8;
 
-/// The plans must stay right when a table that was empty has grown, so they may use indexes only.
+/// The settings of each connection. Query plans may use only indexes, so that a plan made for an empty table is still
+/// good after the table has grown.
 const SESSION: &str = "
     SET statement_timeout = '8s'; SET idle_in_transaction_session_timeout = '8s'; SET jit = off;
     SET default_transaction_isolation = 'read committed'; SET plan_cache_mode = force_generic_plan;
     SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;
     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
-/// The lock orders nodes that start together. The free space lets an update stay on its page.
+/// Creates the tables. The lock serializes nodes that start together. The `fillfactor` leaves free space, so that an
+/// updated row can stay on its page.
 const TABLES: &str = r#"
     SELECT pg_advisory_xact_lock(7401);
     CREATE TABLE IF NOT EXISTS process_hub_store (
@@ -86,7 +89,7 @@ pub struct Postgres {
 }
 
 struct Server {
-    /// For messages. It has no password.
+    /// The server's name in messages. It contains no password.
     name: String,
     known: Known,
 }
@@ -257,7 +260,7 @@ impl StateStore for Postgres {
         let identity = self.server.known.open(&self.server.name, cluster, found);
         match identity {
             Ok(_) => busy.release(),
-            // New connections check the identity, so none reads the other store.
+            // Drop the pooled connections. New ones check the identity, so none of them reads a different store.
             Err(_) => drop(self.pool.retain(|_, _| false)),
         }
         identity

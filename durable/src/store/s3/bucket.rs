@@ -12,14 +12,14 @@ use tokio_rustls::rustls;
 use crate::store::url::{bad_url, decoded};
 use crate::store::{StoreError, StoreTrouble};
 
-/// How often a conditional write is sent again at once.
+/// How many times a conditional write is resent immediately after an error such as a closed connection.
 const RESENDS: usize = 3;
 
-/// The server's name for one content of an object.
+/// An ETag: the server's identifier for one version of an object's content.
 pub(super) type Tag = String;
 
 pub(super) struct Bucket {
-    /// For messages. It has no secret.
+    /// The bucket's name in messages. It contains no secret.
     pub(super) name: String,
     client: AmazonS3,
     /// Empty, or ends with a slash.
@@ -53,7 +53,8 @@ impl Bucket {
             }
             builder = builder.with_config(key, value);
         }
-        // The HTTP client takes the process's provider. This fails if the program has chosen one, which then serves.
+        // The HTTP client uses the process's default TLS crypto provider. Installing one fails if the program has
+        // already chosen a provider, which is then used.
         #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
         let _ = rustls::crypto::ring::default_provider().install_default();
         let (name, prefix) = (format!("S3 at {place}"), if prefix.is_empty() { prefix } else { prefix + "/" });
@@ -77,8 +78,8 @@ impl Bucket {
         }
     }
 
-    /// Writes an object if it has the tag `expected`, or does not exist. Returns its new tag, or `None` on a conflict,
-    /// which may be one with the same write.
+    /// Writes an object if it has the tag `expected` or, with `None`, if it does not exist. Returns its new tag, or
+    /// `None` on a conflict. An earlier attempt of the same write may be the cause of that conflict.
     pub(super) async fn put_if(
         &self,
         name: &str,
@@ -90,7 +91,8 @@ impl Bucket {
         let path = self.path(name)?;
         let put = || self.client.put_opts(&path, bytes.clone().into(), mode.clone().into());
         let mut written = put().await;
-        // Some servers close a connection after a conflict, and the client repeats no conditional write on another.
+        // Some servers close the connection after a conflict, and the client does not retry a conditional write on a
+        // new connection. So retry here.
         for _ in 0..RESENDS {
             if matches!(written, Err(Error::Generic { .. })) {
                 written = put().await;

@@ -16,7 +16,8 @@ use process_hub::core::hashing::stable_hash;
 use crate::store::identity::Description;
 use crate::store::{Due, Key, Version};
 
-/// Some servers limit the parts of a name to 255 bytes, and a marker's last part also has two versions.
+/// The most hex digits of an id in one part of a name. Some servers limit each part to 255 bytes, and a marker's last
+/// part also holds two versions.
 const PART: usize = 160;
 const NONE: Version = Version([0; 16]);
 
@@ -92,7 +93,8 @@ pub(super) fn markers(space: &str) -> String {
     folder("due", space)
 }
 
-/// `.` sorts before `/`, and both before the digits, so a name that is followed by `.` sorts as its id does.
+/// An id in hexadecimal, split into parts by `/`. `.` sorts before `/`, and both sort before the digits, so a name that
+/// is followed by `.` sorts as its id does.
 fn hex(id: &ChildId) -> String {
     id.as_str().as_bytes().chunks(PART / 2).map(|part| HEXLOWER.encode(part)).collect::<Vec<_>>().join("/")
 }
@@ -130,7 +132,7 @@ pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
     Some((id, Marker { due_ms: due_ms.parse().ok()?, expected, version }))
 }
 
-/// A new version for an object that is written again only to defeat the write of `marker`.
+/// A new version for an object that is rewritten only so that the write which put `marker` cannot land.
 pub(super) fn version_against(marker: &Marker) -> Version {
     Version(marker.version.0.map(|byte| !byte))
 }

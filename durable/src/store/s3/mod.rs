@@ -32,7 +32,8 @@ use crate::driver::lock;
 use crate::record::MAX_RECORD;
 
 const DESCRIPTION: &str = "store";
-/// More than any valid record, so that a larger one is seen to be too large without being read.
+/// The most bytes read of a record's object. This exceeds any valid record, so an oversized one is detected without
+/// reading all of it.
 const WHOLE: usize = HEADER + 2 * MAX_RECORD + 1;
 /// How many objects a scan or a listing reads at once.
 const AT_ONCE: usize = 32;
@@ -65,7 +66,7 @@ impl S3 {
         found.map(|(_, bytes)| layout::parse_description(&bytes).ok_or_else(|| self.damaged(DESCRIPTION))).transpose()
     }
 
-    /// Some servers accept the conditions of a write and ignore them.
+    /// Checks that the server enforces conditional writes. Some servers accept the conditions and ignore them.
     async fn test_conditions(&self, fresh: StoreId) -> Result<(), StoreError> {
         let name = format!("test-{fresh}");
         let put = |expected, text: &'static str| self.bucket.put_if(&name, expected, text.into());
@@ -105,7 +106,7 @@ impl S3 {
 
     async fn load_one(&self, read: &Read) -> Result<Loaded, StoreError> {
         let Some((tag, header, body)) = self.get(&read.key, WHOLE).await? else {
-            // In a bucket that was emptied, every record would seem absent.
+            // Check the store's identity first: in a bucket that was emptied, every record would seem absent.
             return self.known.check(&self.bucket.name, self.describe().await?).map(|()| Loaded::Absent);
         };
         let loaded = match header.standing {

@@ -53,7 +53,7 @@ enum Token<'de> {
     Array(usize),
     Map(usize),
     ByteArray(&'de [u8]),
-    /// A map whose keys are these of the reader's names.
+    /// A map whose keys are this range of the reader's `names`.
     Named(Range<usize>),
 }
 
@@ -316,7 +316,7 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
     left: usize,
-    /// The keys that are yet to come, if they are among the reader's names.
+    /// The remaining keys, as a range of the reader's `names`, if the map takes its keys from there.
     keys: Range<usize>,
 }
 
@@ -366,7 +366,7 @@ struct ByteItems<'a, 'de> {
     reader: Reader<'de>,
 }
 
-/// Each byte as MessagePack.
+/// The MessagePack encoding of each byte value.
 static ENCODED: [[u8; 2]; 256] = {
     let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
     while byte > 0 {

@@ -32,7 +32,7 @@ pub(crate) fn write_dense<T: Serialize + ?Sized>(value: &T, out: Vec<u8>) -> Wri
 struct Writer {
     out: Vec<u8>,
     depth: usize,
-    /// `Some` in the dense form.
+    /// The table of names when writing the dense form, and otherwise `None`.
     names: Option<Names>,
 }
 

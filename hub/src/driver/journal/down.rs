@@ -1,5 +1,5 @@
-//! Finds the declared children that run nowhere. A child counts once two passes in a row have found it so, which leaves
-//! out those that merely start or move.
+//! Finds the declared children that run nowhere. A child counts only if it ran nowhere in two passes in a row, which
+//! leaves out children that are merely starting or moving.
 
 use std::time::Duration;
 
@@ -24,7 +24,7 @@ pub(super) struct Down {
 struct Part {
     /// The hashes of the children that ran nowhere, sorted.
     seen: Vec<u64>,
-    /// How many of them ran nowhere in the previous pass either, and the first by name.
+    /// How many of those children also ran nowhere in the previous pass, and the first of them by name.
     lasting: usize,
     first: Option<ChildId>,
 }

@@ -8,7 +8,7 @@ use process_hub_core::{Hub, StopReason};
 #[derive(Debug, Default)]
 pub(super) struct Duplicates {
     count: u64,
-    /// The last of them, and the node of the instance that stays.
+    /// The last duplicated child, and the node of its surviving instance.
     last: Option<(ChildId, NodeId)>,
 }
 
@@ -20,8 +20,8 @@ pub(super) fn rival(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -
         // Replicas serve side by side on purpose.
         _ if config.redundancy != Redundancy::Singularity => return None,
         StopReason::Superseded => u64::MAX,
-        // Hot swap ends a duplicate like a copy that has moved, but a successor would have a higher counter. Under
-        // leases a duplicate ends by a lock instead, and counters may begin again.
+        // Hot swap stops a duplicate with the reason `Moved` too, but a real successor would have a higher counter.
+        // Under leases a lock ends a duplicate instead, and counters may restart.
         StopReason::Moved if !config.partition.is_leased() => counter,
         _ => return None,
     };

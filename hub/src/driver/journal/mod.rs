@@ -126,7 +126,8 @@ impl Journal {
                 let children = hub.local_len();
                 // The same step may have unlocked the hub again.
                 let lock = hub.lock_cause();
-                // After a stall the core sees only silent peers, and its remedy would send the operator to them.
+                // After a stall, report the stall: the core sees only silent peers, so its remedy would wrongly point
+                // the operator to them.
                 let (cause, why) = match (stall, &lock) {
                     (Some(stall), _) => (Some("stalled"), format!(": this node has stalled for {} s", seconds(stall))),
                     (None, Some(lock)) => (Some(lock.code()), format!(": {lock}; {}", lock.remedy())),

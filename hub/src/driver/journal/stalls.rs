@@ -9,7 +9,8 @@ use crate::log_backoff::Trouble;
 
 /// The shortest delay that counts as a stall. It is the default `pause_bound`.
 const STALL: Duration = Duration::from_secs(1);
-/// For how long a stall explains a lock. Peers that have given up on this node need a moment to show it.
+/// For how long after a stall a lock is attributed to it. If peers have given up on this node, that takes a moment to
+/// show.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]
@@ -25,12 +26,12 @@ pub(in crate::driver) struct Stalls {
 }
 
 impl Stalls {
-    /// Records that the driver runs, after it has worked without a break.
+    /// Records that the driver is running, and has not slept since the last call.
     pub(in crate::driver) fn ran(&mut self, now: Time) {
         self.woke(now, Time::ZERO);
     }
 
-    /// Records that the driver runs, after it meant to sleep until `wake` at the latest.
+    /// Records that the driver has woken from a sleep that should have ended by `wake`.
     pub(in crate::driver) fn woke(&mut self, now: Time, wake: Time) {
         let Some(ran) = self.ran.replace(now) else { return };
         let late = now.since(ran.max(wake));

@@ -10,7 +10,7 @@ use crate::streams::wire::{Batch, Position, Topic};
 
 /// How long a follower waits for the last events of an instance, and then for its successor.
 const LINGER: Duration = Duration::from_secs(1);
-/// How long a datagram may be under way.
+/// The longest time that a datagram may be in transit, and so how long entries stay in `left`.
 const LATEST: Duration = Duration::from_secs(120);
 
 #[derive(Debug, Default)]
@@ -18,9 +18,11 @@ pub(in crate::streams) struct InstanceFollower {
     /// The instance that the registry shows.
     located: Option<Pid>,
     source: Option<Source>,
-    /// Where and when the follower has left instances. If it returns to one, a late batch must not take it back.
+    /// The position and time at which the follower left each earlier instance. If it returns to one of them, a late
+    /// batch must not move its position backwards.
     left: Vec<(Position, Time)>,
-    /// When to report that the child has no instance. Time zero at first, because a subscription needs none to begin.
+    /// When to report that the child has no instance. Initially time zero, so that a subscription to a child without an
+    /// instance begins at once.
     absent_at: Option<Time>,
 }
 
@@ -31,7 +33,7 @@ struct Source {
     /// `None` until the instance's node has answered.
     position: Option<Position>,
     fetch_at: Time,
-    /// When to leave this instance.
+    /// When to stop following this instance.
     leave_at: Option<Time>,
 }
 
@@ -61,7 +63,7 @@ impl Source {
         }
     }
 
-    /// The registry no longer shows this instance. Returns whether the wait for its last events is over.
+    /// Whether the wait for this instance's last events is over. Called once the registry no longer shows it.
     fn may_leave(&mut self, now: Time) -> bool {
         self.position.is_none() || *self.leave_at.get_or_insert(now + LINGER) <= now
     }

@@ -37,7 +37,7 @@ pub(super) enum Output {
     Check,
     /// The events after this position.
     Events(Position, Vec<Bytes>),
-    /// The follower has a new position, and may have skipped events. The first one begins the subscription.
+    /// The follower has a new position, and may have skipped events. The first gap marks the subscription's start.
     Gap,
 }
 
@@ -48,7 +48,8 @@ pub(super) trait Follower: Send + 'static {
     fn deadline(&self) -> Option<Time>;
 }
 
-/// Passes on the new events of a batch of the position's epoch. Returns whether the position has advanced.
+/// Outputs the events of a batch that come after `position`, which must have the batch's epoch. Returns whether the
+/// position has advanced.
 fn advance(position: &mut Position, Batch { before, mut events, .. }: Batch, outputs: &mut Vec<Output>) -> bool {
     let after = before.plus(events.len());
     if after.number <= position.number {

@@ -16,7 +16,8 @@ const CHECK_EVERY: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
 /// How long stored events may take to arrive: time for one repeated fetch.
 const GRACE: Duration = REPEAT.saturating_add(Duration::from_secs(1));
-/// An epoch stays in the store for at least twice as long, so none can come and go between checks this close.
+/// If two checks are less than this apart, no epoch can have come and gone between them: the store keeps each epoch for
+/// at least twice this time.
 const RECENT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -28,7 +29,7 @@ pub(in crate::streams) struct StoredFollower {
     position: Option<Position>,
     fetch_at: Time,
     check_at: Time,
-    /// When the check that is under way began, and the position then.
+    /// When the running check began, and the follower's position at that time.
     checking: Option<(Time, Option<Position>)>,
     /// When the last successful check began.
     checked_at: Time,

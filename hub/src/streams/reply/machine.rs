@@ -8,17 +8,17 @@ use crate::codec::CodecError;
 use crate::streams::follow::REPEAT;
 use crate::streams::wire::{Address, Body, Part};
 
-/// The child's end.
+/// The child's end of a streamed reply.
 #[derive(Debug)]
 pub(super) struct Sender {
-    /// The first port that has pulled.
+    /// The first port that sent a pull. Any other port is answered with `Gone`.
     pub(super) receiver: Option<Address>,
     /// The last part, until it is acknowledged.
     sent: Option<Part>,
     next: u64,
     /// Whether the receiver waits for part `next`.
     pub(super) is_wanted: bool,
-    /// When the sender gives up; `None` once it is cancelled.
+    /// When the sender gives up on a silent receiver; `None` once the receiver has cancelled.
     pub(super) deadline: Option<Time>,
 }
 
@@ -53,7 +53,7 @@ impl Sender {
     }
 }
 
-/// The caller's end.
+/// The caller's end of a streamed reply.
 #[derive(Debug)]
 pub(super) struct Receiver {
     next: u64,
@@ -69,12 +69,12 @@ impl Receiver {
         Self { next: 0, has_room: false, pull_at: now + REPEAT, heard_at: now, end: None }
     }
 
-    /// The caller has room for one more part.
+    /// Records that the caller has room for one more part.
     pub(super) fn make_room(&mut self, now: Time) {
         (self.has_room, self.pull_at) = (true, now);
     }
 
-    /// Handles a datagram, and returns the items if it is the awaited part. They take the caller's room.
+    /// Handles a datagram, and returns its items if it is the awaited part. The caller then has no room left.
     pub(super) fn receive(&mut self, now: Time, body: Body) -> Option<Vec<Bytes>> {
         self.heard_at = now;
         match body {

@@ -18,7 +18,7 @@ use crate::shared::Hub;
 use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body, MAX_EVENT};
 
-/// A part is full with this many items, or once it has this many bytes.
+/// The most items in a part. A part is also full once it has `PART_BYTES` bytes.
 const PART_ITEMS: usize = 256;
 const PART_BYTES: usize = 64 << 10;
 
@@ -80,7 +80,8 @@ impl Sending {
 }
 
 impl Drop for Sending {
-    /// Spares the caller the wait for its next pull. It ignores this if it already has the last part.
+    /// Sends `Gone` now, so that the caller need not wait for its next pull to learn of the end. A caller that already
+    /// has the last part ignores it.
     fn drop(&mut self) {
         if self.machine.deadline.is_some() {
             self.send(Body::Gone);

@@ -10,7 +10,7 @@ use super::super::payload::SimState;
 use super::*;
 
 impl Bench {
-    /// Healthy hosts under a majority of at least two. The first runs the child.
+    /// Creates healthy hosts under a majority quorum of at least two. The first host runs the child.
     fn healthy(hosts: usize) -> Self {
         let mut bench = Self::settled(hosts);
         let truth = &mut bench.watch.truth;
@@ -50,7 +50,7 @@ impl Bench {
         self
     }
 
-    /// Like `after_cut`, for long, and the child has handover.
+    /// Like `after_cut`, but the cut is long and the child has handover.
     fn after_long_cut(meanwhile: impl FnOnce(&mut Self)) -> Self {
         let mut bench = Self::healthy(3);
         bench.watch.truth.bounds.all_hand_over = true;
@@ -58,7 +58,7 @@ impl Bench {
         bench.cut_and_lock(20 * SECOND, meanwhile)
     }
 
-    /// The third host dies and the second restarts. Then the first stays locked for long.
+    /// The third host dies and the second restarts. Then the first stays locked for a long time.
     fn locked_after_restart(with_disk: bool) -> Self {
         let mut bench = Self::healthy(3);
         bench.end_by_lock();
@@ -72,7 +72,8 @@ impl Bench {
         bench
     }
 
-    /// The fourth host is gone, and is `forgotten` or not. Then the third dies, and the first stays locked for long.
+    /// The fourth host dies, and an operator forgets it if `forgotten`. Then the third dies, and the first stays locked
+    /// for a long time.
     fn locked_after_visit(forgotten: bool) -> Self {
         let mut bench = Self::healthy(4);
         bench.end_by_lock();
@@ -89,7 +90,7 @@ impl Bench {
         bench
     }
 
-    /// The second host restarts, its dials fail for these reasons, and it begins alone.
+    /// The second host restarts, its dials fail for these reasons, and it becomes ready alone.
     fn begins_alone_after(reasons: &[DialFailure]) -> Self {
         let mut bench = Self::settled(2);
         bench.see(&Seen::Died { host: 1 });

@@ -7,7 +7,7 @@ use process_hub_core::{Grant, Lane};
 
 use super::*;
 
-/// One child that was asked for at host 0, acknowledged, runs there and is shown by both hosts.
+/// Sets up one child whose start host 0 has acknowledged. The child runs on host 0, and both registries show it.
 fn one_child() -> Bench {
     let mut bench = Bench::settled(2);
     bench.ask_start(0, 1, 10, true);

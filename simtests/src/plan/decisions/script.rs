@@ -190,7 +190,7 @@ impl Script {
         self.act(Act::Save { host: host(node) })
     }
 
-    /// A node that leaves is killed.
+    /// Kills a node that is leaving.
     pub fn kill_leaver(&mut self, node: &str) -> &mut Self {
         self.act(Act::KillLeaver { host: host(node) })
     }

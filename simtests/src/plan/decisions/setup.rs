@@ -112,14 +112,14 @@ pub struct Setup {
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
-    /// The drill that the run ends with, in place of a new node and a trial.
+    /// The drill that the run ends with. It replaces the usual final checks: a new node's join and a trial.
     #[serde(default)]
     pub drill: Option<Drill>,
     /// The name of a deliberate defect in the core. It needs the `sabotage` feature.
     pub sabotage: Option<String>,
 }
 
-/// The longest span that a run can be set up with: a day.
+/// The longest duration that a setup may contain, in microseconds: one day.
 const LONGEST: u64 = 86_400_000_000;
 
 fn yes() -> bool {
@@ -215,7 +215,8 @@ impl Setup {
             bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
         }
         if self.relays && self.two_releases && bounds.lease > 0 {
-            // An older relay cannot forward the question about a kept state, so its node waits for the answer in vain.
+            // A relay on the older release cannot forward a query about a kept state, so the node that asks waits in
+            // vain for the answer.
             bounds.converge += 30 * crate::base::SECOND;
         }
         Ok((hub, bounds))

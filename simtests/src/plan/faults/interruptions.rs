@@ -31,7 +31,8 @@ impl Chaos {
         }
     }
 
-    /// Cuts the target of a handover off, or crashes it, before it has `Commit`. The source cannot know if it serves.
+    /// Cuts off or crashes the target of a handover before it receives `Commit`. The source cannot know whether the
+    /// target serves.
     pub(super) fn lose_successor(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("successor_lost");
         if self.random.coin() {

@@ -17,7 +17,7 @@ impl Chaos {
             runs && world.hub(*host).and_then(Hub::leased_until).is_some()
         };
         let serving: Vec<_> = (0..world.hosts.len()).filter(serves).collect();
-        // The slower its clock, the longer it serves.
+        // The host with the slowest clock serves the longest.
         let slowest = serving.iter().copied().min_by_key(|host| world.hosts[*host].clock.ppm);
         let any = self.random.pick(&serving);
         let Some(host) = (if self.random.chance(700_000) { slowest } else { any }) else { return };

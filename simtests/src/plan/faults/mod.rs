@@ -57,7 +57,7 @@ pub(crate) struct Chaos {
     aim: u32,
     target: Option<Moment>,
     sequels: u32,
-    /// Whether all hosts must be there after the faults.
+    /// Whether the run ends with a drill, which needs all hosts to be present after the faults.
     has_drill: bool,
     restarts: bool,
     heals: bool,
@@ -237,7 +237,7 @@ impl Chaos {
             }
             Family::Pause => {
                 world.count(if self.overlong { "pause_too_long" } else { "pause" });
-                // Two pauses may follow each other.
+                // Use at most a third of the bound, because two pauses may follow each other.
                 let span = match self.pause_bound {
                     Some(bound) => (until - now).min(bound / 3),
                     None if self.overlong => self.random.log_between(5_000_000, 30_000_000),
@@ -462,7 +462,7 @@ impl Chaos {
         } else {
             self.random.between(5_000_000, 12_000_000)
         };
-        // A process may leave only the hub, and then exit without notice. The cluster must find it gone, too.
+        // A process may leave only the hub, and then exit without notice. The cluster must also detect that exit.
         let hub_only = self.random.chance(300_000);
         let waits = !hub_only && self.random.chance(400_000);
         self.at(now, if waits { Act::TryLeave { host, deadline } } else { Act::Leave { host, deadline, hub_only } });

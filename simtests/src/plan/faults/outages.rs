@@ -8,7 +8,7 @@ use crate::base::{HostId, SECOND, custom, micros};
 use crate::world::World;
 use crate::world::act::Act;
 
-/// The longest outage, in microseconds. It keeps runs short where a state is kept for minutes.
+/// The longest outage, in microseconds. This cap keeps runs short even if states are kept for minutes.
 const LONGEST: u64 = 30 * SECOND;
 
 /// How long a cluster is left alone after an outage that it should ride out.
@@ -17,7 +17,7 @@ const REST: u64 = 5 * SECOND;
 /// A cut or a stall, to be turned into timed actions.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outage {
-    /// The host that is cut off or stalls, unless all are.
+    /// The host that is cut off or stalls, unless the outage affects all hosts.
     pub(crate) host: HostId,
     /// When the first link is cut, and (`until`) when the last one is back.
     pub(crate) from: u64,
@@ -73,7 +73,7 @@ impl Outage {
     }
 }
 
-/// All directions between two hosts.
+/// All ordered pairs of different hosts.
 fn pairs(world: &World) -> impl Iterator<Item = (HostId, HostId)> + use<> {
     let hosts = world.hosts.len();
     (0..hosts).flat_map(move |from| (0..hosts).map(move |to| (from, to))).filter(|(from, to)| from != to)
@@ -103,7 +103,8 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
     if random.coin() { timeout + off } else { timeout - off }
 }
 
-/// Draws a duration that a quorum must ride out, mostly close to the longest; `None` if the timings promise none.
+/// Draws an outage duration that a quorum must ride out, usually close to the limit. Returns `None` if the timeouts
+/// tolerate no outage.
 pub(crate) fn short_enough(world: &World, random: &mut Random) -> Option<u64> {
     let most = world.config.bounds.rides_out;
     (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))
@@ -114,7 +115,7 @@ impl Chaos {
     pub(super) fn timed_outage(&mut self, world: &mut World, now: u64, host: HostId) {
         let short = short_enough(world, &mut self.random).filter(|_| self.random.chance(400_000));
         let until = now + short.unwrap_or_else(|| around_a_timeout(world, &mut self.random));
-        // Another pause may follow this one.
+        // Use at most a third of the bound, because another pause may follow this one.
         let longest_stall = self.pause_bound.map_or(u64::MAX, |bound| bound / 3);
         let outage = Outage { host, from: now, until, longest_stall };
         for (at, act) in outage.any(world, &mut self.random) {

@@ -20,7 +20,8 @@ impl Chaos {
         self.busy = self.roll(now, &order, |host| Act::Boot { host, lower: false });
     }
 
-    /// Restarts a host whose look-ups fail until `until`. Mostly its peers cannot reach it either, as at a new address.
+    /// Restarts a host whose name look-ups fail until `until`. Usually its peers cannot reach it either, as if it had a
+    /// new address.
     pub(super) fn restart_without_names(&mut self, world: &World, now: u64, host: HostId, until: u64) {
         let until = until.max(now + self.random.between(1_000_000, 6_000_000));
         self.at(now, Act::Crash { host, silent: false });

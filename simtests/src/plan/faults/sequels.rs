@@ -1,5 +1,5 @@
-//! A second fault that follows the first. Many bugs leave a wrong state behind that shows only if the node which holds
-//! the right one is lost next, or if the cluster has to decide again.
+//! Sequels: a second fault soon after the first. Many bugs leave a wrong state that shows only if the node with the
+//! correct state is lost next, or if the cluster has to decide again.
 
 use super::{Chaos, Planned};
 use crate::base::HostId;
@@ -7,7 +7,7 @@ use crate::base::random::{Purpose, Random};
 use crate::plan::Family;
 use crate::world::World;
 
-/// The acts that may follow a fault. The last one needs disks.
+/// The fault families that may follow another fault. The last one needs disks.
 const SEQUELS: [Family; 7] = [
     Family::Crash,
     Family::Crash,

@@ -1,4 +1,4 @@
-//! Shared settings change: node by node, on one node alone, or at once for all.
+//! Changes of shared settings: node by node, on one node alone, or on all nodes at once.
 
 use std::time::Duration;
 

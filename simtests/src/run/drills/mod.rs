@@ -1,5 +1,5 @@
-//! Carries out a [`Drill`] on a converged cluster. The oracles judge each step; a drill adds only the checks that need
-//! to know what the operator meant.
+//! Carries out a [`Drill`] on a converged cluster. The oracles judge each step; a drill adds only the checks that
+//! depend on the operator's intent.
 
 mod names;
 mod outages;
@@ -22,7 +22,7 @@ use crate::oracles::seen::Seen;
 use crate::plan::drill::Drill;
 
 impl Run {
-    /// The run's drill, unless the faults have left a cluster that it does not fit.
+    /// The run's drill, unless it no longer fits the cluster after the faults.
     pub(super) fn fitting_drill(&self, core: &[HostId]) -> Option<Drill> {
         let is_whole = core.len() == self.world.hosts.len() && core.len() > 2 && self.world.can_rejoin(core);
         let serves = core.iter().all(|host| self.world.hub(*host).is_some_and(|hub| !hub.is_locked()));
@@ -33,7 +33,7 @@ impl Run {
     pub(super) fn drill(&mut self, drill: Drill, core: &[HostId]) {
         self.world.count(drill.counter());
         let random = &mut Random::new(self.setup.seed, Stream::DrillSteps);
-        // From here on a disk has its node's last state, as with the real driver on a healthy machine.
+        // From here on each disk holds its node's latest state, as with the real driver on a healthy machine.
         self.world.disks_lag = false;
         self.world.tell(&Seen::Healed { core });
         self.wait_until_idle(core);
@@ -41,7 +41,7 @@ impl Run {
         let mut hosts = core.to_vec();
         random.shuffle(&mut hosts);
         let declared = self.declared_at(core[0]);
-        // Each drill leaves in `hosts` those that must converge.
+        // Each drill updates `hosts` to the hosts that must converge afterwards.
         let done = match drill {
             Drill::ShortCuts => self.cut_shortly(&hosts, random),
             Drill::Outage => self.lose_network(&hosts, random),
@@ -141,7 +141,7 @@ impl Run {
         self.expect(host, "a leave", self.world.is_up(host).then(|| "the node is still there".to_owned()))
     }
 
-    /// Ends a node's process: in order, or by a crash.
+    /// Ends a node's process, by either a graceful leave or a crash.
     fn end(&mut self, host: HostId, random: &mut Random) -> Option<()> {
         if random.coin() {
             return self.leave(host, Duration::from_secs(5));
@@ -158,12 +158,12 @@ impl Run {
         self.await_ready(hosts, "a restart")
     }
 
-    /// Whether the quorum's size follows the number of names.
+    /// Whether the quorum's size depends on the number of known nodes.
     fn tracks_size(&self) -> bool {
         matches!(self.world.hub_in_effect().partition, Partition::MajorityQuorum { track_max_size: true, .. })
     }
 
-    /// How many nodes the hub needs to serve once it has `names` names, without a reset.
+    /// How many nodes the hub needs in order to serve once it knows `names` nodes, if its size is not reset.
     fn needed_of(&self, names: usize) -> usize {
         let size = u32::try_from(if self.tracks_size() { names } else { self.setup.nodes }).unwrap_or(u32::MAX);
         grants(&self.world.hub_in_effect().partition, size).map_or(1, |needed| needed as usize)

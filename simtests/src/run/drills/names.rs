@@ -1,4 +1,4 @@
-//! Drills that change which names the cluster has.
+//! Drills that change the set of node names in the cluster.
 
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::steering::Steer;
@@ -36,7 +36,7 @@ impl Run {
         self.restart_one(hosts, random)
     }
 
-    /// Retires nodes while three remain, or as many as a static quorum needs to survive a restart.
+    /// Retires up to three nodes, as long as enough remain for the quorum to survive a restart.
     pub(super) fn retire_nodes(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
         for _ in 0..random.between(1, 3) {
             if hosts.len() - 1 <= self.needed_of(hosts.len() - 1) {
@@ -57,7 +57,7 @@ impl Run {
         for host in &lost {
             self.world.crash(*host, random.coin());
         }
-        // The operator acts on seeing that the survivors are locked and have given the others up.
+        // The operator acts once the survivors are locked and no longer count the lost nodes as members.
         let has_noticed = |run: &Run| {
             let is_locked = |host: &HostId| run.world.hub(*host).is_some_and(|hub| hub.is_locked());
             hosts.iter().all(is_locked) && !run.world.counts_departed_member(hosts)
@@ -85,7 +85,7 @@ impl Run {
         self.await_ready(hosts, "a new node")
     }
 
-    /// Waits until the forgotten names have left the quorum, as an operator sees from `hubs`.
+    /// Waits until the forgotten nodes no longer count towards the cluster size, which an operator sees with `hubs`.
     fn await_size(&mut self, hosts: &[HostId]) -> Option<()> {
         let other_size = |run: &Run| {
             let mut sizes = hosts.iter().filter_map(|host| run.world.hub(*host)).map(|hub| hub.cluster_size() as usize);
@@ -94,7 +94,8 @@ impl Run {
         self.pass_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
         let lacks = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
         self.expect(hosts[0], "a forget", lacks)?;
-        // The last step must reach the disks, and a fixed number of places shows no change.
+        // Wait a little longer: the last step must reach the disks, and a fixed cluster size gives no sign that the
+        // forget is complete.
         self.pass(SECOND)
     }
 

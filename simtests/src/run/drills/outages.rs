@@ -12,7 +12,7 @@ impl Run {
         for _ in 0..3 {
             let Some(span) = short_enough(&self.world, random) else { break };
             self.rest(hosts, random)?;
-            // The lease outlasts such a stall, so it may exceed `pause_bound`.
+            // The stall may exceed `pause_bound`, because it is shorter than the lease.
             let outage = Outage { longest_stall: span, ..self.outage(random.pick(hosts)?, span) };
             let acts = outage.any(&mut self.world, random);
             self.play(acts)?;
@@ -32,14 +32,14 @@ impl Run {
         self.goes_on()
     }
 
-    /// Any cut or stall that lasts about as long as a timeout.
+    /// Causes a random cut or stall that lasts about as long as a timeout.
     pub(super) fn disturb(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let outage = self.outage(random.pick(hosts)?, around_a_timeout(&self.world, random));
         let acts = outage.any(&mut self.world, random);
         self.play(acts)
     }
 
-    /// Waits until the oracles take the cluster for healthy, and then for any point of a lease round.
+    /// Waits until the oracles consider the cluster healthy, and then until a random point in a lease round.
     fn rest(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         self.await_ready(hosts, "the end of an outage")?;
         self.pass(REST + PROBE + random.between(0, SECOND))
@@ -58,7 +58,7 @@ impl Run {
         for (at, act) in acts {
             self.pass(at.saturating_sub(self.world.now))?;
             match act {
-                // After the faults, `Act::Cut` stands for a link that never returns.
+                // Cut directly: after the faults, `Act::Cut` would cut the link for good.
                 Act::Cut { from, to } => self.world.cut(from, to),
                 _ => act.carry_out(&mut self.world),
             }

@@ -1,4 +1,4 @@
-//! Drills in which nodes end and return under their names.
+//! Drills in which nodes stop and restart under the same names.
 
 use process_hub_core::StopReason;
 use process_hub_core::steering::Steer;
@@ -14,7 +14,7 @@ use crate::run::trial::TRIAL_TIMEOUT;
 use crate::world::act::Act;
 
 impl Run {
-    /// Evicts one node more than the quorum can spare. That one must wait until another is back.
+    /// Evicts one node more than the quorum can spare. The last node must delay its leave until another is back.
     pub(super) fn evict(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let began = self.world.now;
         let (spared, needed) = hosts.split_at(hosts.len() - self.needed_of(hosts.len()));
@@ -53,12 +53,12 @@ impl Run {
         self.goes_on()
     }
 
-    /// The first node returns with another cookie. It must not become ready, so the roll stops there, and the operator
-    /// puts the old cookie back.
+    /// Restarts the first node with another cookie. The node must not become ready, so the rolling restart stops there,
+    /// and the operator restores the old cookie.
     pub(super) fn roll_with_other_cookie(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let (host, before) = (hosts[0], self.world.hosts[hosts[0]].encoding);
         self.leave(host, TRIAL_TIMEOUT)?;
-        // The handshake rejects another cookie as it does another encoding.
+        // Simulate the cookie with another encoding: the handshake rejects both in the same way.
         self.world.speak(host, before.wrapping_add(1));
         self.world.boot(host, false);
         let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
@@ -75,14 +75,15 @@ impl Run {
         changes.retain(|(field, value)| !before.contains(&(field.into(), value.into())));
         random.shuffle(&mut changes);
         let Some((field, value)) = changes.pop() else { return self.goes_on() };
-        // If settings have changed before, the nodes restart with new flags, and those end an order.
+        // If settings have changed before, the nodes restart with new command-line flags, which end the operator's
+        // override.
         let keeps_flags = !self.world.may_have_other_settings();
         self.world.set(hosts[0], &field, &value);
         self.agree(hosts);
         self.goes_on()?;
         self.world.tell(&Seen::Healed { core: hosts });
         let ordered = self.world.hub_in_effect().shared_fields();
-        // After a change to a rule that the other drills avoid, a restart may need a reset.
+        // Skip the restart if the new partition strategy does not fit this drill: the hub might then need a reset.
         if !Drill::Setting.fits(self.world.hub_in_effect(), &self.bounds(), self.setup.disks) {
             return Some(());
         }
@@ -98,7 +99,7 @@ impl Run {
             self.pass_until(within, |run| run.world.rollout.is_none())?;
         }
         self.await_ready(hosts, "restarts after a change of settings")?;
-        // The nodes' flags would outvote the order within a few round trips.
+        // If the nodes' flags wrongly replaced the operator's setting, that would show within a few round trips.
         self.pass(SECOND)?;
         let now = self.world.hub_in_effect().shared_fields();
         let lacks =
@@ -114,7 +115,7 @@ impl Run {
         let steering = self.world.hub(hosts[1]).map(process_hub_core::Hub::steering)?;
         let drains = steering.nodes.get(&node_name(host)).is_some_and(|node| node.draining);
         self.expect(host, "a reboot after a drain", (!drains).then(|| "the node no longer drains".to_owned()))?;
-        // The checks of convergence find out whether it takes children all the same.
+        // The convergence checks detect whether the drained node takes children anyway.
         self.world.steered = true;
         self.agree(hosts);
         self.goes_on()?;

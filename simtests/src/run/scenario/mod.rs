@@ -509,7 +509,7 @@ impl Cluster {
         self.world.hub(self.host(node)).map_or(0, |hub| hub.registry().lives())
     }
 
-    /// How large the whole state of a node's hub is when it is written out, in bytes.
+    /// The size of the `Debug` output of a node's hub, in bytes.
     #[must_use]
     pub fn state_size(&self, node: &str) -> usize {
         self.world.hub(self.host(node)).map_or(0, state_size)
