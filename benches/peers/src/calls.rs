@@ -53,7 +53,8 @@ pub async fn remote() -> Result<()> {
     report("remote-64", median(rounds));
 
     let (mut large, began) = (JoinSet::new(), Instant::now());
-    for child in ours.iter().skip(1).take(LARGE_CALLERS).cloned() {
+    for child in ours.iter().skip(1).take(LARGE_CALLERS) {
+        let child = child.clone();
         large.spawn(async move {
             let (payload, mut calls) = (Bytes::from(vec![7; LARGE]), 0_u32);
             while began.elapsed() < SPAN {
@@ -104,7 +105,8 @@ async fn children(hub: &Hub) -> Result<Vec<ChildRef<Echo>>> {
 /// Runs one round, and returns its rate in thousands of calls a second.
 async fn rate(actors: &[impl Address], callers: usize) -> f64 {
     let (began, mut tasks) = (Instant::now(), JoinSet::new());
-    for actor in actors.iter().cycle().take(callers).cloned() {
+    for actor in actors.iter().cycle().take(callers) {
+        let actor = actor.clone();
         tasks.spawn(async move {
             let mut calls = 0_u32;
             while !calls.is_multiple_of(16) || began.elapsed() < ROUND {
