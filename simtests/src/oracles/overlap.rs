@@ -6,7 +6,8 @@ use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
-use super::truth::{Instance, Key, Truth};
+use super::truth::{HostTruth, Instance, Key, Truth};
+use crate::base::HostId;
 
 /// The instances of a child that serve.
 fn serving<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
@@ -20,7 +21,15 @@ fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> 
     let settled = truth.settled_together(one.0.0, other.0.0)?;
     // If the old copy serves until the new one is up, a slow start does not count as overlap.
     let there = |copy: &Instance| copy.up.filter(|_| truth.bounds.overlaps).unwrap_or(copy.asked);
-    Some(settled.max(there(one.1)).max(there(other.1)))
+    Some(settled.max(there(one.1)).max(there(other.1)).max(fence_ends(truth, one.0.0).min(truth.now)))
+}
+
+/// The time until which the leases of a lost or restarted node may keep the view of `host` incomplete (rule V2 in
+/// `docs/placement.md`). No home can end a copy before then. Zero if copies never overlap on purpose.
+fn fence_ends(truth: &Truth, host: HostId) -> u64 {
+    let in_view = |other: &&HostTruth| other.member.as_ref().is_some_and(|it| truth.hosts[host].view.contains(it));
+    let last = truth.hosts.iter().filter(in_view).map(|other| other.shrank.max(other.restarted)).max();
+    last.filter(|last| *last > 0 && truth.bounds.overlaps).map_or(0, |last| last + truth.bounds.fence)
 }
 
 /// S2: no surplus copy comes up in a component that has been settled for longer than the overlap bound. Copies of a

@@ -150,6 +150,8 @@ impl Instance {
 pub(crate) struct HostTruth {
     /// How often the host has booted, which numbers its current incarnation.
     pub(crate) lives: u32,
+    /// When this incarnation booted, if the host had run before; otherwise zero.
+    pub(crate) restarted: u64,
     /// Digests of the shared settings that this incarnation has used, in order; empty while all hosts have the initial
     /// ones.
     pub(crate) settings: Vec<u64>,
@@ -361,6 +363,7 @@ impl Truth {
                 self.members.insert(member.clone(), (host, lives));
                 self.hosts[host] = HostTruth {
                     lives,
+                    restarted: if lives > 1 { now } else { 0 },
                     encoding,
                     member: Some(member.clone()),
                     disturbed: now,

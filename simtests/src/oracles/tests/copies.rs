@@ -73,6 +73,23 @@ fn s3_overlap_begins_when_successor_serves() {
 }
 
 #[test]
+fn s3_waits_out_the_fence_of_a_restarted_node_only_under_hot_swap() {
+    for overlaps in [false, true] {
+        let mut bench = Bench::settled(3);
+        (bench.watch.truth.bounds.fence, bench.watch.truth.bounds.overlaps) = (9 * SECOND, overlaps);
+        bench.run(0, 1, 10);
+        bench.run(1, 1, 10);
+        bench.see(&Seen::Died { host: 2 });
+        bench.see(&Seen::Booted { host: 2, member: &member(2) });
+        (0..3).for_each(|host| bench.view(host, &[0, 1, 2]));
+        bench.wait(9 * SECOND);
+        assert_eq!(bench.fired().contains(&"S3"), !overlaps);
+        bench.wait(2 * SECOND);
+        assert!(bench.fired().contains(&"S3"));
+    }
+}
+
+#[test]
 fn s12_allows_a_slow_starting_successor() {
     let mut bench = Bench::settled(2);
     bench.watch.truth.bounds.cold = false;
