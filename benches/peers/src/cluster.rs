@@ -47,7 +47,18 @@ impl Cluster {
     /// The seconds from `began` until all nodes see all children in their final places.
     fn placed(&mut self, began: f64) -> Result<f64> {
         let command = format!("placed {} {CHILDREN}", self.nodes.len());
-        Ok(ask(&mut self.nodes, &command)?.into_iter().fold(began, f64::max) - began)
+        let took = ask(&mut self.nodes, &command)?.into_iter().fold(began, f64::max) - began;
+        self.check()?;
+        Ok(took)
+    }
+
+    /// Fails unless all nodes see each child in the same place, and only the children that had to move have moved.
+    fn check(&mut self) -> Result<()> {
+        let digests = ask(&mut self.nodes, &format!("check {CHILDREN}"))?;
+        if digests.iter().any(|digest| *digest != digests[0]) {
+            return Err("the nodes disagree on where the children run".into());
+        }
+        Ok(())
     }
 }
 
@@ -64,6 +75,7 @@ pub fn starts_join_and_kill() -> Result<()> {
     report("starts", cluster.start_children(CHILDREN)?);
     let full = ask(&mut cluster.nodes, "memory")?;
     report("memory", (full.iter().sum::<f64>() - empty.iter().sum::<f64>()) / 3.0 / CHILDREN as f64);
+    cluster.check()?;
 
     let began = now();
     cluster.add()?;

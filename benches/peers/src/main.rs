@@ -9,8 +9,10 @@ mod calls;
 mod cluster;
 mod echo;
 mod floor;
+mod placement;
 mod plot;
 mod process;
+mod sweep;
 mod table;
 mod turns;
 
@@ -44,6 +46,7 @@ async fn measure(what: &[&str]) -> Result<()> {
         ["starts", count] => cluster::starts_only(count.parse()?),
         ["visible"] => cluster::visible().await,
         ["rest", nodes] => cluster::rest(nodes.parse()?),
+        ["sweep"] => sweep::seeds(),
         ["node", name, ref join @ ..] => process::serve(name, join).await,
         _ => Err(format!("there is no measurement `{}`", what.join(" ")).into()),
     }

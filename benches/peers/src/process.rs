@@ -10,6 +10,7 @@ use process_hub_tcp::Node;
 
 use crate::Result;
 use crate::echo::Echo;
+use crate::placement::Placement;
 
 /// Children are started in requests of this size, one after another.
 const BATCH: usize = 100;
@@ -82,11 +83,13 @@ pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
     let node = Node::builder(name).listen("127.0.0.1:0").join(join.iter().copied()).start().await?;
     println!("{}", node.listens_at());
     let hub = open(&node).await?;
+    let mut placement = Placement::default();
     for line in std::io::stdin().lines() {
         let answer = match line?.split(' ').collect::<Vec<_>>()[..] {
             ["members", count] => members(&hub, count.parse()?).await?,
             ["start", count] => tokio::spawn(start(hub.clone(), count.parse()?)).await??,
             ["placed", nodes, children] => placed(&hub, nodes.parse()?, children.parse()?)?,
+            ["check", children] => placement.check(&hub, children.parse()?)?,
             ["memory"] => memory_stats::memory_stats().ok_or("no memory figures")?.physical_mem as f64,
             ["processor"] => cpu_time::ProcessTime::now().as_duration().as_secs_f64(),
             ref other => return Err(format!("unknown command {other:?}").into()),

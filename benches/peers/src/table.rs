@@ -37,6 +37,8 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Before),
     ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Figure("rest-4", "4 nodes")),
     ("a core, at rest among 100 nodes", "rest-100", "%", Beside::Figure("rest-40", "40 nodes")),
+    ("a sweep of the simulator, in seeds", "sweep-seeds", "/s", Beside::Before),
+    ("a sweep of the simulator, in inputs of nodes", "sweep-inputs", "k/s", Beside::Before),
 ];
 
 pub struct Row {

@@ -16,6 +16,9 @@ pub enum Side {
 /// The values of each figure, one for each turn.
 pub type Figures = BTreeMap<(Side, String), Vec<f64>>;
 
+/// The benchmarks that `benches/run` starts with `cargo bench`. They print their own tables.
+const ALONE: &str = "handover subscribers topology durable";
+
 const BOTH: &[Side] = &[Side::Now, Side::Before];
 const NOW: &[Side] = &[Side::Now];
 
@@ -30,6 +33,7 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("remote", "remote", BOTH),
     ("rest", "rest 4", NOW),
     ("rest", "rest 40", BOTH),
+    ("sweep", "sweep", BOTH),
     ("hundred", "rest 100", NOW),
 ];
 
@@ -45,11 +49,9 @@ pub fn run(mut options: &[&str]) -> Result<()> {
             _ => return Err(usage().into()),
         };
     }
-    // Forming a cluster of a hundred takes minutes on a small machine.
-    let is_chosen = |name: &str| if chosen.is_empty() { name != "hundred" } else { chosen.contains(&name) };
     let (now, mut figures) = (std::env::current_exe()?, Figures::new());
     for turn in 0..pairs {
-        for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| is_chosen(name)) {
+        for (_, measurement, sides) in MEASUREMENTS.iter().filter(|(name, ..)| chosen.contains(name)) {
             // Alternate the order, so that neither build always runs on a machine that the other has warmed.
             for side in sides.iter().cycle().skip(turn).take(sides.len()) {
                 let program = if *side == Side::Now { Some(&*now) } else { before.map(|(_, program)| program) };
@@ -79,7 +81,7 @@ fn usage() -> String {
     let mut names: Vec<&str> = MEASUREMENTS.iter().map(|(name, ..)| *name).collect();
     names.dedup();
     format!(
-        "usage: benches/run [--before COMMIT] [--pairs N] [--plot FILE] [BENCHMARK...]\nbenchmarks: {}",
+        "usage: benches/run [--before COMMIT] [--pairs N] [--plot FILE] [BENCHMARK...]\nbenchmarks: {} {ALONE}",
         names.join(" ")
     )
 }

@@ -120,6 +120,8 @@ pub struct Network<M> {
     pub lose_all: bool,
     sites: Vec<Site>,
     links: Vec<Link>,
+    /// The machines that have had a link under each node name, so that a send need not search all links.
+    named: BTreeSet<(NodeId, usize)>,
     queue: BTreeMap<(Time, u64), (usize, Event)>,
     sequence: u64,
     pub(crate) rng: ChaCha8Rng,
@@ -140,6 +142,7 @@ impl<M: Machine> Network<M> {
             lose_all: false,
             sites: Vec::new(),
             links: Vec::new(),
+            named: BTreeSet::new(),
             queue: BTreeMap::new(),
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
@@ -284,6 +287,7 @@ impl<M: Machine> Network<M> {
             last: later,
         };
         self.links.push(Link([end(from), end(to)]));
+        self.named.extend([from, to].map(|at| (self.machines[at].member().node.clone(), at)));
         for (at, other, when) in [(to, from, self.now), (from, to, later)] {
             let (member, addr) = (self.machines[other].member().clone(), self.sites[other].addr.clone());
             let known = self.machines[other].known_boot(&self.machines[at].member().node);
@@ -368,7 +372,9 @@ impl<M: Machine> Network<M> {
     }
 
     fn link_to(&self, at: usize, member: &Member) -> Option<usize> {
-        self.sites[at].links.values().copied().find(|link| self.links[*link].other(at).member == *member)
+        let others = self.named.range((member.node.clone(), 0)..).take_while(|(node, _)| *node == member.node);
+        let mut links = others.filter_map(|(_, other)| self.sites[at].links.get(other).copied());
+        links.find(|link| self.links[*link].other(at).member == *member)
     }
 
     fn send(&mut self, from: usize, to: &Member, message: Packet) {
