@@ -1,5 +1,5 @@
-//! Fails the build if simulations are requested without `--cfg madsim`. The tests would be compiled out, and the run
-//! would pass.
+//! Fails the build if simulations are requested without `--cfg madsim`. Otherwise the tests would be compiled out, and
+//! the test run would pass without running them.
 
 fn main() {
     println!("cargo::rerun-if-env-changed=PROCESS_HUB_SIM");

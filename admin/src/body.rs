@@ -1,5 +1,5 @@
-//! Extracts JSON request bodies. Rejects oversized bodies before reading or parsing them, and integers that would be
-//! rounded.
+//! Extracts JSON request bodies. Rejects oversized bodies before reading or parsing them. Also rejects bodies with
+//! integers that parsing would round.
 
 use axum::Json;
 use axum::body::{Body, Bytes};
@@ -20,7 +20,8 @@ pub(crate) struct Sent<T, const BYTES: usize = { 1 << 20 }, const PARSED: usize 
 /// A body that lists children.
 pub(crate) type Batch<T> = Sent<T, LARGEST_BODY, LARGEST_PARSED>;
 
-/// A message to a child. As JSON it may be many times as long as when it is encoded.
+/// A request body with a message to a child. The size limit is a multiple of `limits::PAYLOAD`, because the JSON may be
+/// many times as long as the encoded message.
 pub(crate) type Message = Sent<serde_json::Value, { 16 * limits::PAYLOAD }, LARGEST_PARSED_VALUE>;
 
 fn too_large(code: &'static str, message: String) -> ApiError {

@@ -36,8 +36,8 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
 }
 
 fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
-    // Read the readiness here, so that `doctor` need not request `/v1/ready`. That would make the node assume a load
-    // balancer, and delay its leave.
+    // Include the readiness in this report, so that `doctor` need not request `/v1/ready`. After a request to that
+    // route, the node would assume that a load balancer polls it, and would delay leaving the cluster.
     let not_ready = hub.readiness().err().map(|why| NotReadyRow {
         code: why.code().to_owned(),
         message: why.to_string(),

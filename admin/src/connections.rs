@@ -84,7 +84,8 @@ async fn visit(stream: TcpStream, router: Router, visitor: Arc<Visitor>, shutdow
     let mut socket = TimeoutStream::new(socket);
     socket.set_write_timeout(Some(CLIENT_TIMEOUT));
     let mut http = http1::Builder::new();
-    // A client may close its side once it has sent its request, and still waits for the answer.
+    // Allow half-closed connections: a client may close its sending side after its request and still wait for the
+    // answer.
     http.timer(TokioTimer::new()).header_read_timeout(IDLE).half_close(true);
     let mut served = pin!(shutdown.watch(http.serve_connection(TokioIo::new(Box::pin(socket)), service)));
     let served = async {
@@ -130,7 +131,8 @@ async fn accept(listener: &TcpListener, lobby: &mut Lobby) -> (TcpStream, Arc<Vi
     loop {
         match listener.accept().await {
             Ok((stream, from)) => {
-                // Without `TCP_NODELAY`, responses wait for the client's ACK. A failure only adds latency.
+                // Without `TCP_NODELAY`, responses wait for the client's ACK. Ignore a failure to set the option, since
+                // that only adds latency.
                 let _ = stream.set_nodelay(true);
                 return (stream, lobby.enter(from).await);
             }
@@ -158,7 +160,8 @@ mod tests {
 
     const ASKS: &str = "GET /hi HTTP/1.1\r\nhost: here\r\n\r\n";
 
-    /// Serves `router`, `/hi` and `/v1/health`, with a limit of one place (see the module `places`).
+    /// Serves `router`, `/hi` and `/v1/health`. Apart from probes, only one connection is served at a time (see the
+    /// module `places`).
     async fn serving(router: Router) -> SocketAddr {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();

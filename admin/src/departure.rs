@@ -1,8 +1,9 @@
 //! Detects that a client has gone while its request waits.
 //!
-//! A client that has closed its socket looks like one that has only finished sending and still waits for the answer.
-//! They differ once the server writes: the first one's machine resets the connection. Every answer begins with the same
-//! bytes, so the server can send those early without changing the answer.
+//! A client that has closed its socket looks like a client that has only finished sending and still waits for the
+//! answer. The difference shows when the server writes: if the socket is closed, the client's machine resets the
+//! connection. Every answer begins with the same bytes, so the server can send those bytes early as a test, without
+//! changing the answer.
 
 use std::io::{self, ErrorKind, IoSlice};
 use std::pin::Pin;
@@ -41,7 +42,8 @@ struct Answer {
     sent: usize,
 }
 
-/// The client's socket, for hyper. It leaves out the bytes that were sent early.
+/// The client's socket, as hyper uses it. When it writes an answer, it skips the leading bytes that were already sent
+/// to test whether the client has gone.
 pub(crate) struct Socket {
     client: Arc<Client>,
     output: OwnedWriteHalf,
@@ -62,7 +64,8 @@ impl Client {
         answer
     }
 
-    /// Completes once, when the client's input ends. An answer that is under way should then write something.
+    /// Completes once, when the client's input ends. A streaming answer should then write something, because only a
+    /// write reveals whether the client has gone.
     pub(crate) async fn input_ended(&self) {
         self.input_ended.notified().await;
     }
@@ -73,7 +76,8 @@ impl Client {
             sleep(LOOK_EVERY).await;
         }
         self.input_ended.notify_one();
-        // Try more than once: the client may leave later, and a TCP proxy notices that it has left only on a write.
+        // Send one byte at a time, over several rounds: the client may disconnect later, and a TCP proxy notices a
+        // disconnected client only when it writes to that client.
         for round in 0..BEGINNING.len() {
             if timeout(GRACE * (1 << round), self.input.ready(Interest::ERROR)).await.is_ok() {
                 return;

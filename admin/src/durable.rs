@@ -28,9 +28,9 @@ const DEFAULT_PAGE: usize = 1_000;
 const LONGEST_PAGE: usize = 10_000;
 
 type Answer<T> = Result<Json<T>, ApiError>;
-/// The hub and the kind.
+/// The path parameters of a route: the hub's name and the kind of durable child.
 type KindPath = Result<Path<(String, String)>, PathRejection>;
-/// The hub, the kind and the id.
+/// The path parameters of a route: the hub's name, the kind of durable child and the child's id.
 type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
 
 pub(crate) fn routes() -> Router<NodeHandle> {
@@ -111,7 +111,8 @@ async fn list(
     Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
 }
 
-/// Up to `limit` children after `after` whose ids start with `prefix`, each with its shard.
+/// Lists up to `limit` durable children whose ids start with `prefix` and sort after `after`. Each id is paired with
+/// the id of its shard (the ordinary child that hosts it).
 pub(crate) async fn starting_with(
     node: &NodeHandle,
     hub: &str,
@@ -123,7 +124,7 @@ pub(crate) async fn starting_with(
     let durables = durables(node, hub)?;
     let prefix_id = (!prefix.is_empty()).then(|| child_id(prefix)).transpose()?;
     let mut ids = Vec::new();
-    // A listing begins after an id, so it would miss the child whose id is the prefix itself.
+    // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
     if prefix_id > after {
         let exists = match durables.info(kind, prefix).await {
             Ok(info) => info.is_some_and(|info| info.state_version.is_some()),
@@ -224,7 +225,8 @@ async fn query(
     durables(&node, &name)?.query_json(&kind, &id, &query.0, timeout).await.map(Json).map_err(failed)
 }
 
-/// The header's value. Clients send it with or without quotes, and both mean the same key.
+/// Returns the value of the `Idempotency-Key` header. Clients send it with or without quotes, and both forms mean the
+/// same key.
 fn idempotency_key(headers: &HeaderMap) -> Result<Option<&str>, ApiError> {
     let bad = || {
         ApiError::bad("bad_key", "the Idempotency-Key header is invalid", "send one, of 1 to 256 bytes of UTF-8")

@@ -11,7 +11,8 @@ use axum::response::{IntoResponse, Response};
 use crate::shared::api::{ErrorBody, ErrorRow};
 use crate::shared::text::shortened;
 
-/// The longest text in an error, in bytes. Parsers quote their input, however large it is.
+/// The maximum length of a text in an error, in bytes. A limit is needed because parsers quote their input, however
+/// large it is.
 const LONGEST: usize = 4 << 10;
 
 /// An error response: any status other than 2xx.
@@ -61,7 +62,7 @@ impl ApiError {
         Self { child: Some(id.to_owned()), ..self.about(format_args!("child `{id}`")) }
     }
 
-    /// Marks the error of a call with whether the child may have handled the message.
+    /// Records in a call's error whether the child may have handled the message.
     pub(crate) fn of_call(self, may_have_been_handled: bool) -> Self {
         Self { handled: Some(may_have_been_handled), ..self }
     }

@@ -22,7 +22,8 @@ use crate::routes::hub;
 use crate::shared::api::KEEP_ALIVE;
 use crate::{MAX_CONNECTIONS, encode, stopped};
 
-/// The maximum number of open event streams. Each holds a connection, and probes and commands need the rest.
+/// The maximum number of open event streams. Each stream holds a connection, and the remaining connections are needed
+/// for probes and commands.
 const STREAMS: usize = MAX_CONNECTIONS / 4;
 
 /// How long a new stream waits when `STREAMS` are open, since it takes a moment to notice that a client has gone.
@@ -53,11 +54,13 @@ impl Streams {
         let state = (Box::pin(values), self.stop, permit, client);
         let events = stream::unfold(state, |(mut values, stop, permit, client)| async move {
             let event = tokio::select! {
-                // The last events of a node that shuts down go out before the stream ends.
+                // Poll `values` first, so that the last events of a node that is shutting down are sent before the
+                // stream ends.
                 biased;
                 value = values.next() => Event::default().data(value?.to_string()),
                 () = stopped(stop.clone()) => return None,
-                // Only a write shows whether the client has gone.
+                // When the client stops sending, write an empty comment, because only a write shows whether the client
+                // has gone.
                 Some(()) = OptionFuture::from(client.as_ref().map(|client| client.input_ended())) => {
                     Event::default().comment("")
                 }

@@ -13,7 +13,8 @@ use subtle::ConstantTimeEq;
 use crate::error::ApiError;
 use crate::{page, probe};
 
-/// The shortest token that is accepted beyond loopback, in bytes. `openssl rand -hex 16` prints one of this length.
+/// The minimum length of the token, in bytes, if other machines can reach the API. `openssl rand -hex 16` prints a
+/// token of this length.
 pub const MIN_SECRET_BYTES: usize = 32;
 
 /// Returns the current token.
@@ -24,7 +25,8 @@ pub(crate) struct Guard {
     /// Accepted host names, in lower case. `localhost` and IP addresses are always accepted.
     hosts: Vec<String>,
     token: Option<String>,
-    /// Whether only the loopback address protects the API. A proxy on this machine would then open it to everyone.
+    /// Whether the API's only protection is that it listens on loopback. If so, proxied requests are rejected, because
+    /// a proxy on this machine would open the API to everyone.
     is_local_only: bool,
     /// Replaces `token`, if the token can change. The number is the length of the shortest token that is accepted.
     source: Option<(TokenSource, usize)>,
@@ -109,11 +111,11 @@ impl Guard {
     }
 }
 
-/// The part of a request that shows that it came through a proxy. Not every proxy leaves one.
+/// Returns the part of a request which shows that it came through a proxy, if any. Some proxies leave no sign.
 fn sign_of_a_proxy(request: &Request) -> Option<&str> {
     let is_added = |name: &&str| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(name);
-    // By default nginx adds no header, but sends HTTP/1.0 with `connection: close`. Other HTTP/1.0 clients do not need
-    // that header, since closing is their default.
+    // By default nginx adds no forwarding header, but it can be recognized by HTTP/1.0 with `connection: close`. Other
+    // HTTP/1.0 clients do not need `connection: close`, since closing is their default.
     let closes = request.headers().get(CONNECTION).is_some_and(|value| value == "close");
     let is_nginx = request.version() == Version::HTTP_10 && closes;
     let added = request.headers().keys().map(|name| name.as_str()).find(is_added);

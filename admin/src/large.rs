@@ -1,5 +1,5 @@
-//! Moves large requests off tokio's workers. Parsing and answering one takes seconds, and peers would close the node's
-//! links if they stalled for that long.
+//! Moves large requests off tokio's worker threads. Parsing and answering a large request takes seconds, and other
+//! nodes would close their connections to this node if those stalled for that long.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -10,7 +10,8 @@ use axum::middleware::Next;
 use axum::response::Response;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
-/// The largest body, in bytes, that is handled directly on a worker. It takes a few milliseconds.
+/// The largest body, in bytes, that is handled directly on a worker thread. Handling a body of this size takes a few
+/// milliseconds.
 const SMALL: u64 = 256 << 10;
 
 /// Middleware that runs a request through [`aside`] if its body is large or of unknown size.

@@ -120,7 +120,8 @@ impl Admin {
     }
 
     /// Like [`Admin::token`], for a token that can be replaced while the API is served. Each request calls `current`,
-    /// which must not block. While it returns an empty token, or a short one beyond loopback, all requests are refused.
+    /// which must not block. All requests are refused while `current` returns an empty token, or a token that is too
+    /// short for an API that other machines can reach.
     pub fn token_from(self, current: impl Fn() -> String + Send + Sync + 'static) -> Self {
         let first = current();
         Self { token_source: Some(Arc::new(current)), ..self.token(first) }
@@ -133,15 +134,15 @@ impl Admin {
         self
     }
 
-    /// Accepts these names in the `Host` header, beside `localhost` and IP addresses.
+    /// Accepts these names in the `Host` header, in addition to `localhost` and IP addresses.
     pub fn hosts(mut self, hosts: impl IntoIterator<Item = impl Into<String>>) -> Self {
         self.hosts.extend(hosts.into_iter().map(Into::into));
         self
     }
 
-    /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that
-    /// `render` returns. The recorder behind it must be built on [`process_hub::metrics`], and installed before the node
-    /// starts. The example `metrics` of `process-hub-tcp` is a whole program.
+    /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that `render`
+    /// returns. The metrics recorder that `render` reads must be built on [`process_hub::metrics`], and installed
+    /// before the node starts. For a complete program, see the `metrics` example of `process-hub-tcp`.
     pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {
         self.metrics = Some(Arc::new(render));
         self
@@ -218,6 +219,6 @@ impl AdminServer {
 
 /// Waits for [`AdminServer::stop`].
 async fn stopped(stop: watch::Sender<bool>) {
-    // The channel cannot close while this holds a sender.
+    // `wait_for` cannot fail: the channel stays open while this function holds the sender `stop`.
     let _ = stop.subscribe().wait_for(|stopped| *stopped).await;
 }

@@ -1,4 +1,5 @@
-//! Searches and counts children, a page at a time. Rows are brief, so a page is small whatever the specs hold.
+//! Searches and counts children, a page at a time. Each entry is only a summary, so a page stays small however large
+//! the children's arguments and metadata are.
 
 use axum::Json;
 use axum::extract::rejection::{PathRejection, QueryRejection};
@@ -24,12 +25,12 @@ const LONGEST_PAGE: usize = 1_000;
 pub(crate) struct Search {
     limit: Option<usize>,
     after: Option<String>,
-    /// A part of the id or kind, in any case of ASCII letters. For durable children, the beginning of the id.
+    /// Text to search for in the id or kind, ignoring ASCII case. For durable children, a prefix of the id.
     #[serde(default)]
     search: String,
     node: Option<String>,
     running: Option<bool>,
-    /// If true, lists only the shards of durable kinds. If false, excludes them.
+    /// If true, lists only shards (the ordinary children that host durable children). If false, excludes shards.
     shards: Option<bool>,
     /// Lists the children of this durable kind, from the store.
     durable: Option<String>,
@@ -38,7 +39,7 @@ pub(crate) struct Search {
 #[derive(Serialize)]
 pub(crate) struct Listing {
     children: Vec<Brief>,
-    /// The `after` of the next page.
+    /// The value to pass as `after` to get the next page.
     next: Option<ChildId>,
     /// The number of matches before this page. `total` counts all matches. Both are `None` in a listing from the store.
     before: Option<usize>,
@@ -50,7 +51,8 @@ struct Brief {
     id: ChildId,
     /// `None` if the child was stopped and is still shutting down.
     kind: Option<String>,
-    /// For a durable child, the copies of its shard.
+    /// The child's running instances. For a durable child, the instances of its shard (the ordinary child that hosts
+    /// it).
     copies: Vec<BriefCopy>,
     #[serde(skip_serializing_if = "Option::is_none")]
     shard: Option<ChildId>,

@@ -1,7 +1,8 @@
 //! Serves the live page, whose files are in `page/`.
 //!
-//! A browser cannot send a token when it navigates, so these files need none. They are the same on every node: the page
-//! gets all data from the API. Its URLs are relative, so it also works under a prefix.
+//! These files are served without a token, because a browser cannot send a token when it navigates. They are the same
+//! on every node, since the page gets all its data from the API. The page's URLs are relative, so it also works under a
+//! path prefix.
 
 use axum::Router;
 use axum::extract::Request;
@@ -16,8 +17,8 @@ use process_hub::NodeHandle;
 /// The page lies under `/v1`, where it cannot collide with the routes of a user's router.
 const FOLDER: &str = "/v1/page";
 
-/// The page runs only its own files, and reaches only its node. It cannot turn text into markup, submit a form or be
-/// framed.
+/// The content security policy. The page may load only its own files and connect only to its own node. It cannot turn
+/// text into markup, submit a form or be shown in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; trusted-types 'none'";
@@ -69,7 +70,7 @@ fn file(media_type: &'static str, content: &'static str) -> impl IntoResponse {
         (CONTENT_SECURITY_POLICY, POLICY),
         (X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (REFERRER_POLICY, "no-referrer"),
-        // After an upgrade, a browser must not mix the files of two releases.
+        // Make browsers revalidate every file, so that they do not mix the files of two releases after an upgrade.
         (CACHE_CONTROL, "no-cache"),
     ];
     (headers, content)

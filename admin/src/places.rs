@@ -1,9 +1,9 @@
-//! Limits the number of connections, in such a way that a probe always gets through.
+//! Limits the number of connections, in such a way that a health or readiness probe always gets through.
 //!
-//! There are two pools of connection slots: the seats of the *lobby*, and the *places*. A new connection takes a seat.
-//! There it can get one response (to a probe, with a file of the live page, or a refusal), and is then closed. Any
-//! other request that passes the guard moves the connection to a place. If the lobby is full, a connection that has
-//! made no such request is closed to make room for the new one.
+//! There are two pools of connection slots: *seats* in the *lobby*, and *places*. A new connection takes a seat. On a
+//! seat it can get one response (a probe's answer, a file of the live page, or a refusal), and is then closed. Any
+//! other request that passes the access checks moves the connection to a place, where it may stay open. If the lobby is
+//! full, a connection that has not asked for a place is closed to make room for the new connection.
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
@@ -29,27 +29,31 @@ use crate::{page, probe};
 pub const MAX_CONNECTIONS: usize = 256;
 /// The number of connections that may be open in addition to `MAX_CONNECTIONS`: new ones, probes and waiting ones.
 pub const LOBBY: usize = 256;
-/// The maximum number of places for one client network (see `Peer::network`). Loopback is exempt.
+/// The maximum number of connections from one client network (see `Peer::network`) that are served at a time. Loopback
+/// is exempt.
 const MAX_PER_NETWORK: usize = 32;
-/// How long a new connection has to send its request before it may be closed to free its seat.
+/// How long a new connection has to send its request before it may be closed to make room for another connection.
 const GRACE: Duration = Duration::from_millis(250);
 
-/// The connections that have no place.
+/// The connections that do not hold a place (one of the `MAX_CONNECTIONS` slots) yet. Each holds a temporary slot,
+/// called a seat.
 pub(crate) struct Lobby {
     seats: Arc<Semaphore>,
-    /// The connections that have not asked for a place and may be closed to free a seat, the oldest first.
+    /// The connections that have sent no authorized request yet, oldest first. They may be closed to make room for new
+    /// connections.
     strangers: Vec<Weak<Visitor>>,
     places: Arc<Places>,
 }
 
 struct Places {
     free: Arc<Semaphore>,
-    /// Limits the connections that wait for a place. They keep their seats, so the limit must leave some for probes.
+    /// Limits how many connections may wait for a permit of `free`. Waiting connections keep their lobby slots, so the
+    /// limit must leave some of those slots for probes.
     queue: Semaphore,
     remote: Mutex<RemoteClients>,
 }
 
-/// An open connection. Dropping it frees its seat or place.
+/// An open connection. Dropping it frees its connection slot (a seat in the lobby, or a place).
 pub(crate) struct Visitor {
     from: SocketAddr,
     since: Instant,
@@ -72,7 +76,8 @@ impl Lobby {
         Self { seats: Arc::new(Semaphore::new(seats)), strangers: Vec::new(), places: Arc::new(places) }
     }
 
-    /// Seats a new connection. Waits for at most about [`GRACE`].
+    /// Gives a new connection a slot in the lobby, closing another connection if the lobby is full. Waits for at most
+    /// about [`GRACE`].
     pub(crate) async fn enter(&mut self, from: SocketAddr) -> Arc<Visitor> {
         self.strangers.retain(|visitor| visitor.upgrade().is_some_and(|visitor| visitor.is_stranger()));
         let seat = loop {
@@ -90,8 +95,8 @@ impl Lobby {
         visitor
     }
 
-    /// Closes the oldest connection of the network with the most `strangers`. Connections younger than `GRACE` are
-    /// spared, unless their network is remote and has more than `MAX_PER_NETWORK` of them.
+    /// Closes the oldest connection of the network with the most entries in `strangers`. Connections younger than
+    /// `GRACE` are skipped, unless their network is remote and has more than `MAX_PER_NETWORK` entries.
     fn dismiss_one(&self) {
         let strangers = Vec::from_iter(self.strangers.iter().filter_map(Weak::upgrade).filter(|it| it.is_stranger()));
         let mut crowds = HashMap::<_, usize>::new();
@@ -115,7 +120,7 @@ impl Visitor {
         matches!(*locked(&self.standing), Standing::Placed { .. })
     }
 
-    /// Completes when the connection must close to free its seat.
+    /// Completes when the connection must close to make room for a new connection.
     pub(crate) async fn dismissed(&self) {
         self.dismissed.notified().await;
     }
@@ -124,7 +129,8 @@ impl Visitor {
         matches!(*locked(&self.standing), Standing::Stranger(_))
     }
 
-    /// Waits for a place, unless the connection has one. Returns `None` if too many wait, or its network has too many.
+    /// Waits until the connection holds a place (one of the `MAX_CONNECTIONS` slots). Returns `None` if too many
+    /// connections are already waiting, or if the client's network has too many connections.
     async fn take_place(&self) -> Option<()> {
         let (_queued, _network) = {
             let mut standing = locked(&self.standing);
@@ -143,8 +149,9 @@ impl Visitor {
     }
 }
 
-/// Middleware, behind the guard, that makes a request wait until its connection has a place. Requests that need no
-/// token get no place, because unauthenticated clients could otherwise take all places.
+/// Middleware that runs after the access checks and makes a request wait until its connection has a place (one of the
+/// `MAX_CONNECTIONS` slots). Requests that need no token get no place, because unauthenticated clients could otherwise
+/// take all places.
 pub(crate) async fn take_place(
     Extension(visitor): Extension<Arc<Visitor>>,
     request: Request,
@@ -163,11 +170,12 @@ fn locked<T>(shared: &Mutex<T>) -> MutexGuard<'_, T> {
     shared.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Counts the places of clients on other machines.
+/// Counts the connection slots that clients on other machines use.
 struct RemoteClients {
     /// One reference count per network. Each connection holds a clone of its network's `Arc`.
     from: HashMap<IpAddr, Arc<()>>,
-    /// The limit on the places of all remote clients together. It leaves room for an operator on this machine.
+    /// The maximum number of connections of all remote clients together. It leaves room for an operator on this
+    /// machine.
     most: usize,
 }
 
@@ -213,7 +221,7 @@ mod tests {
         assert_eq!(last.take_place().await, None, "the last seat is kept for probes");
     }
 
-    /// Without a limit on all remote clients together, a few addresses could take all places.
+    /// Without a limit on all remote clients together, a few addresses could take all connection slots.
     #[test]
     fn remote_clients_leave_room_for_loopback() {
         let mut guests = RemoteClients { from: HashMap::new(), most: 3 };
@@ -225,7 +233,7 @@ mod tests {
         assert!(admit("10.0.0.9").is_some());
     }
 
-    /// Without a limit per network, one address could take all places.
+    /// Without a limit per network, one address could take all connection slots.
     #[test]
     fn connections_per_network_are_limited() {
         let mut guests = RemoteClients { from: HashMap::new(), most: 100 };

@@ -64,8 +64,8 @@ pub(crate) fn is_probe(request: &Request) -> bool {
     matches!(*request.method(), Method::GET | Method::HEAD) && [HEALTH, READY].contains(&request.uri().path())
 }
 
-/// Admits a request that the guard rejected if it is a probe. Cross-origin requests and requests with a
-/// wrong token stay rejected.
+/// Lets a probe through even though the guard rejected it. Cross-origin requests and requests with a wrong token stay
+/// rejected.
 pub(crate) fn admit(request: &mut Request, refused: ApiError) -> Result<(), ApiError> {
     let is_harmless = match refused.code() {
         "unauthorized" => !request.headers().contains_key(AUTHORIZATION),

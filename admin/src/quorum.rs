@@ -1,4 +1,5 @@
-//! The margin of a hub's quorum and the cause of its lock, in responses and errors.
+//! Describes a hub's quorum in responses and errors: how many more nodes may fail, and why the hub is locked (has
+//! stopped serving for lack of a quorum).
 
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
@@ -27,14 +28,15 @@ pub(crate) fn lock_row(hub: &Hub) -> Option<LockRow> {
     Some(LockRow { cause: lock.code().to_owned(), message: lock.to_string(), hint: lock.remedy() })
 }
 
-/// The error for a hub that is locked, with the cause and the remedy. `None` if the lock has ended meanwhile.
+/// Builds the error for a hub that is locked (has no quorum), with the cause and the remedy. Returns `None` if the hub
+/// is no longer locked.
 fn locked(hub: &Hub) -> Option<ApiError> {
     let LockRow { message, hint, .. } = lock_row(hub)?;
     Some(ApiError::unavailable("locked", format!("hub `{}` is locked: {message}", hub.id()), hint))
 }
 
-/// The answer to a readiness probe if the quorum of one of the node's hubs is the obstacle. Only a caller that
-/// `is_trusted` gets the names of hubs and nodes.
+/// Returns the answer to a readiness probe if the node is not ready because of a hub's quorum. The answer names hubs
+/// and nodes only if `is_trusted` is set.
 pub(crate) fn not_ready(node: &NodeHandle, is_leaving: bool, is_trusted: bool) -> Option<ApiError> {
     node.hubs().iter().find_map(|hub| match hub.readiness().err()? {
         NotReady::Locked if is_trusted && !is_leaving => locked(hub),
@@ -47,11 +49,12 @@ pub(crate) fn not_ready(node: &NodeHandle, is_leaving: bool, is_trusted: bool) -
     })
 }
 
-/// Marks the response to a request that a locked hub has rejected.
+/// Marks the response to a request that was rejected because the hub is locked (has no quorum).
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Locked;
 
-/// Adds the cause and the remedy to such a response. The core's errors name only the hub.
+/// Middleware that adds the cause and the remedy to a response marked `Locked`. The errors from the core crate name
+/// only the hub.
 pub(crate) async fn explain_locks(
     State(node): State<NodeHandle>,
     path: Result<RawPathParams, RawPathParamsRejection>,

@@ -98,7 +98,8 @@ pub(crate) async fn registry(
     }
     let after = page.after.as_deref().map(child_id).transpose()?;
     let (limit, exact) = (page.limit.unwrap_or(usize::MAX), page.exact);
-    // Nodes declare the shards of durable children themselves, for their own store.
+    // An export omits shards (the ordinary children that host durable children), because nodes create the shards for
+    // their own store themselves.
     let filter = move |row: RegistryRow<'_>| !(exact && row.spec().is_some_and(process_hub_durable::is_shard));
     let page = listing::scan(hub.clone(), move |layer| layer.page(after.as_ref(), limit, filter)).await?;
     Ok(json_body(hub, page.children, exact))

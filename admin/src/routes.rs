@@ -1,8 +1,9 @@
-//! The routes of the admin API, and the hubs and children that their paths name.
+//! The routes of the admin API, and helpers that resolve the hub names and child ids in their paths.
 //!
 //! Malformed requests get 4xx. A request that was carried out gets 200, with its outcome in the body. An unknown hub or
-//! child gets 404, a locked hub 503, a timeout 504. Every error body is `{"error":{"code","message","hint"}}`, except
-//! for invalid HTTP and oversized request heads, which are rejected before they reach the router.
+//! child gets 404, a hub that is locked (has no quorum) 503, and a timeout 504. Every error body is
+//! `{"error":{"code","message","hint"}}`, except for invalid HTTP and oversized request heads, which are rejected
+//! before they reach the router.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -79,8 +80,8 @@ async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Me
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], without_forgotten(&render(), &node))
 }
 
-/// Removes the series that count the instances on forgotten nodes. A recorder offers no way to delete a series, so the
-/// node can only set it to zero.
+/// Removes from `metrics` the `process_hub_instances` series of nodes that this node no longer knows. The text must be
+/// filtered because a recorder cannot delete a series, so the node can only set it to zero.
 fn without_forgotten(metrics: &str, node: &NodeHandle) -> String {
     let members = node.members();
     let is_forgotten = |line: &str| {
@@ -133,7 +134,8 @@ async fn wrong_method(method: Method, uri: Uri) -> ApiError {
 pub(crate) fn hub(node: &NodeHandle, name: &str) -> Result<Hub, ApiError> {
     let id = HubId::new(name).map_err(|error| ApiError::worded(StatusCode::BAD_REQUEST, "bad_name", &error))?;
     let hub = node.get_hub(&id);
-    // A node that is ending has no hubs, but the client has named the right one and should ask another node.
+    // A node that is shutting down has no hubs. Answer that the node is closed rather than that the hub is unknown, so
+    // that the client asks another node.
     if !hub.as_ref().map_or(node.is_alive(), Hub::is_alive) {
         return Err(write::closed());
     }

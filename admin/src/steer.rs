@@ -33,8 +33,9 @@ const DEFAULT_DRAIN_TIMEOUT: Duration = Duration::from_secs(60);
 type Named = Result<Path<String>, PathRejection>;
 type Body<T> = Result<Sent<T>, ApiError>;
 
-/// Middleware that rejects a request whose `process-hub-boot` header names another incarnation. Behind a load balancer,
-/// a drain could otherwise reach another node than the one that the operator has confirmed.
+/// Middleware that rejects a request whose `process-hub-boot` header differs from this node's boot number, which
+/// identifies one run of the node. Behind a load balancer, a drain request could otherwise reach a different node from
+/// the one that the operator confirmed.
 pub(crate) async fn check_boot(
     State(node): State<NodeHandle>,
     request: Request,

@@ -1,4 +1,4 @@
-//! A child's own events, as server-sent events.
+//! Streams the events that a child publishes, as server-sent events.
 
 use std::sync::Arc;
 
@@ -32,7 +32,7 @@ async fn of_child(
 ) -> Result<Response, ApiError> {
     let Path((name, id)) = path?;
     let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
-    // A mistyped id would otherwise give a stream that stays empty.
+    // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
     streams.serve(client, as_json(subscription)).await
@@ -49,8 +49,8 @@ async fn of_durable(
     streams.serve(client, as_json(subscription)).await
 }
 
-/// Converts a subscription to JSON. The stream begins with a gap, because a browser reconnects by itself and would
-/// otherwise not learn that it has missed events.
+/// Converts a subscription to JSON. The stream begins with `Update::Gap`, which means that events may have been missed.
+/// A browser reconnects automatically, and would otherwise not learn that it has missed events.
 fn as_json(subscription: Subscription<Value>) -> impl Stream<Item = Value> {
     stream::iter([Update::Gap]).chain(subscription).map(|update| match update {
         Update::Event(number, event) => json!({"number": number, "event": *event}),

@@ -30,7 +30,7 @@ const LONGEST_WAIT: Duration = Duration::from_secs(3_600);
 /// How long to wait for a child that was just started through another node to appear in the local registry. This
 /// usually takes a millisecond.
 const REPLICATION_WAIT: Duration = Duration::from_millis(250);
-/// How often to poll the local registry for such a child.
+/// How often to poll the local registry while waiting for a child that was just started through another node.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Query parameters of the stop, call, drain and leave routes.
@@ -129,10 +129,10 @@ pub(crate) async fn call(
     })
 }
 
-/// The kind of a declared child.
+/// Returns the kind of the child `id`, or an error if the registry does not have that child.
 pub(crate) async fn kind_of(hub: &Hub, id: &ChildId, timeout: Duration) -> Result<Kind, ApiError> {
-    // Until this node has joined, its registry is incomplete, and it would reject a call to a child
-    // that runs elsewhere.
+    // Wait until this node has joined the hub. Before that, its registry is incomplete, and it would reject a call to a
+    // child that runs elsewhere.
     let _ = tokio::time::timeout(timeout, hub.joined()).await;
     known(hub, std::slice::from_ref(id)).await;
     let spec = hub.child(id).lookup().and_then(|lookup| lookup.spec);
@@ -169,7 +169,7 @@ pub fn specs(hub: &Hub, children: &[NewChild]) -> Result<Vec<ChildSpec>, ApiErro
     }
 }
 
-/// Parses the child-to-nodes mapping for a guided hub.
+/// Parses the mapping from children to nodes for a guided hub, in which the caller places the children.
 pub fn mapping(mapping: &Mapping) -> Result<Vec<(ChildId, Vec<NodeId>)>, ApiError> {
     let nodes = |(id, nodes): (&String, &Vec<String>)| {
         let named = nodes.iter().map(|node| node_id(node)).collect::<Result<Vec<_>, ApiError>>();
@@ -294,7 +294,7 @@ pub(crate) fn call_failed(error: &CallError) -> ApiError {
     };
     let (status, code) = match why {
         Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
-        // The route has found the hub, so the node has just left it.
+        // The route handler found the hub a moment ago, so this error means that the node has just left the hub.
         Why::UnknownHub(_) => return closed(),
         Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
         Why::Overloaded(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),

@@ -79,7 +79,8 @@ pub(crate) async fn bind(args: &NodeArgs) -> Outcome<Option<Bound>> {
     Ok(Some(Bound { listener, hosts: args.admin_host.clone(), token, recorder, addr }))
 }
 
-/// Rejects a weak token if the API is `open` beyond loopback, and otherwise warns of it.
+/// Checks whether the token is easy to guess. A weak token is rejected if `open` is set (other machines can reach the
+/// API), and otherwise only logged as a warning.
 fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
     match secret::token_weakness(path, token) {
         Some(weakness) if open => {
@@ -91,7 +92,8 @@ fn check_strength(path: &Path, token: &Secret, open: bool) -> Outcome {
     Ok(())
 }
 
-/// Replaces the token whenever its file changes, unless the node would not start with the new one.
+/// Replaces the token whenever its file changes. Keeps the previous token if the new token fails the checks that apply
+/// at startup.
 async fn follow_token(mut file: Watched, token: watch::Sender<Secret>, open: bool) {
     loop {
         let path = file.changed().await;

@@ -105,8 +105,8 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     }
     let key = KeyPair::generate()?;
     let mut params = CertificateParams::default();
-    // Give each authority a unique name, so that a peer that trusts another one reports an unknown issuer instead of a
-    // bad signature.
+    // Give each authority a unique name, so that a peer that trusts a different authority reports an unknown issuer
+    // instead of a bad signature.
     let number: String = params.key_identifier(&key).iter().take(8).map(|byte| format!("{byte:02x}")).collect();
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, format!("ProcessHub authority {number}"));
@@ -115,7 +115,7 @@ fn create(dir: &Path) -> Result<bool, Box<dyn Error>> {
     let certificate = params.self_signed(&key)?;
     put(&dir.join(KEY), &key.serialize_pem(), Access::Owner)?;
     if let Err(error) = put(&dir.join(CERTIFICATE), &certificate.pem(), Access::Everybody) {
-        // A key without its certificate would block the next attempt.
+        // Remove the key again: without its certificate, it would block the next attempt to create the authority.
         fs::remove_file(dir.join(KEY))?;
         return Err(error.into());
     }
@@ -132,7 +132,7 @@ fn key_pair(pem: &str) -> Option<KeyPair> {
     let forms = match PrivateKeyDer::from_pem_slice(pem.as_bytes()).ok()? {
         PrivateKeyDer::Pkcs8(key) => vec![key.secret_pkcs8_der().to_vec()],
         PrivateKeyDer::Pkcs1(key) => vec![pkcs8(RSA, None, key.secret_pkcs1_der())],
-        // The curve is encoded inside the key. Try both: only the matching one parses.
+        // The curve is encoded inside the key. Try both P-256 and P-384: the key parses only with the matching curve.
         PrivateKeyDer::Sec1(key) => [P256, P384].map(|curve| pkcs8(EC, Some(curve), key.secret_sec1_der())).to_vec(),
         _ => Vec::new(),
     };

@@ -15,7 +15,8 @@ use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::{line, warn};
 
-/// The paths of the TLS files that this command writes. It leaves cert-manager's files alone.
+/// The paths of the TLS files that this command writes in `dir`. The names differ from those that cert-manager uses, so
+/// its files are never overwritten.
 pub(crate) fn files(dir: &Path) -> TlsFiles {
     TlsFiles {
         certificate: dir.join("node.pem"),
@@ -59,7 +60,7 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         ));
     }
     create_dir(&out)?;
-    // A running node reloads these files once they match each other.
+    // The files can be replaced one by one: a running node reloads them only once they match each other.
     write(&files.authority, &trusted, Access::Everybody)?;
     write(&files.key, &key, Access::Owner)?;
     write(&files.certificate, &certificate, Access::Everybody)?;
@@ -72,9 +73,9 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
     Ok(())
 }
 
-/// The text of the file of trusted authorities at `path`, with `signer` added if it is missing. No authority is ever
-/// dropped, since other nodes may still have certificates from it. The flag is true if `signer` was added to a file
-/// that already had other authorities.
+/// Returns the text of the file of trusted authorities at `path`, with the certificate `signer` added if it is missing.
+/// No authority is ever dropped, since other nodes may still have certificates from it. The returned `bool` is true if
+/// `signer` was added to a file that already had other authorities.
 fn with_authority(path: &Path, signer: &str) -> Outcome<(String, bool)> {
     fn parse(text: &str) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
         CertificateDer::pem_slice_iter(text.as_bytes()).collect()

@@ -18,7 +18,8 @@ pub(crate) static INHERITED: LazyLock<Rlimit> = LazyLock::new(|| getrlimit(Resou
 /// cannot handle more.
 pub(crate) fn raise() {
     let limit = *INHERITED;
-    // If all fail, the old limit stays, and is logged below if it is too low.
+    // Try each higher limit until the system accepts one. If it accepts none, the old limit stays, and is logged below
+    // if it is too low.
     let _ = higher(limit).find(|current| setrlimit(Resource::Nofile, Rlimit { current: *current, ..limit }).is_ok());
     let needed = needed();
     if let Some(most) = getrlimit(Resource::Nofile).current.filter(|most| *most < needed) {
@@ -31,8 +32,8 @@ pub(crate) fn raise() {
     }
 }
 
-/// The soft limits to try, the highest first. `None` is unlimited. macOS reports an unlimited hard limit, but refuses a
-/// soft one above `kern.maxfilesperproc`, or above 10,240 in older releases.
+/// The soft limits to try, highest first; `None` means unlimited. The hard limit alone is not enough, because macOS
+/// reports it as unlimited but refuses a soft limit above `kern.maxfilesperproc` (10,240 in older releases).
 fn higher(limit: Rlimit) -> impl Iterator<Item = Option<u64>> {
     let [current, maximum] = [limit.current, limit.maximum].map(|limit| limit.unwrap_or(u64::MAX));
     let lower = [1 << 20, 1 << 16, 10_240, 4_096].into_iter().filter(move |lower| *lower < maximum).map(Some);

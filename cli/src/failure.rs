@@ -27,7 +27,8 @@ pub(crate) struct Failure {
     pub(crate) child: Option<String>,
     /// For a call that the node answered with an error: whether the child may have handled the message.
     handled: Option<bool>,
-    /// Whether the text came from a node. Any line break in it is then quoted input, and must not start a new line.
+    /// Whether the message and hint came from a node. If so, a line break in them can only be part of quoted input, so
+    /// it is printed escaped instead of starting a new line.
     is_answer: bool,
 }
 
@@ -92,8 +93,8 @@ impl Failure {
         self
     }
 
-    /// The lines to print. Further lines of a text, such as a quote from a file, are indented, so that none of them can
-    /// pass for another error.
+    /// The lines to print for this failure. If the message or hint has several lines (a quote from a file, for
+    /// example), all but the first are indented, so that none looks like a separate error.
     pub(crate) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
         for (label, text) in [("error: ", Some(&self.message)), ("  hint: ", self.hint.as_ref())] {

@@ -10,7 +10,8 @@ pub(crate) fn completions(args: &CompletionsArgs) -> Outcome {
     // Generate into a buffer, because the generator panics on write errors such as a closed pipe.
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut Cli::command(), "process-hub", &mut script);
-    // For bash, the generator spells a hyphenated program name in two ways, which breaks the completion of flags.
+    // Unify the program's name in the bash script: the generator spells a hyphenated name in two ways, which breaks the
+    // completion of flags.
     verbatim(String::from_utf8_lossy(&script).replace("process__subcmd__hub", "process__hub").trim_end());
     Ok(())
 }

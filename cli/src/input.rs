@@ -6,7 +6,8 @@ use std::path::Path;
 
 pub(crate) use process_hub_admin::shared::text::{decode, shortened};
 
-/// The largest input, in bytes. It is just below a power of two, so that the read buffer does not double once more.
+/// The largest accepted input, in bytes. It is just below a power of two (1 GiB), so that the read buffer, which grows
+/// by doubling, does not grow to 2 GiB.
 const LARGEST: u64 = 1_000 << 20;
 
 /// Reads a file as text, or standard input if the path is `-`.
@@ -34,7 +35,8 @@ pub(crate) fn name(path: &Path) -> String {
 /// Describes a TOML syntax error, and points out any look-alike Unicode character on its line.
 pub(crate) fn toml_problem(text: &str, error: &toml::de::Error) -> String {
     let line = error.span().map_or(0, |span| Lines::of(text).at(span.start));
-    // The error quotes its whole line, which in a file from Windows ends with a carriage return.
+    // Normalize line ends: the error quotes the whole offending line, which ends with a carriage return in a file from
+    // Windows.
     let problem = shortened(error.to_string().replace("\r\n", "\n").trim_end(), 2_000);
     format!("{problem}{}", look_alike(text, line))
 }
@@ -58,8 +60,8 @@ impl Lines {
     }
 }
 
-/// Describes the first look-alike character on the line, such as a typographic quote pasted from a web page or word
-/// processor. Empty if there is none.
+/// Describes the first character on the line that is easily mistaken for plain ASCII, such as a typographic quote
+/// pasted from a web page or word processor. Empty if there is none.
 fn look_alike(text: &str, line: usize) -> String {
     let line_text = line.checked_sub(1).and_then(|before| text.split('\n').nth(before)).unwrap_or_default();
     let found = line_text.chars().enumerate().find_map(|(at, c)| Some((at + 1, c, disguise(c)?)));

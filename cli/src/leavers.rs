@@ -1,9 +1,9 @@
 //! `--forget-leavers`: removes nodes that have left gracefully from a majority quorum, once the cluster has grown
 //! again.
 //!
-//! A hub drops a leaving node's name only at the moment of the leave, and only while the cluster is larger than its
-//! configured size. If a restart overlaps a scale-down, the hub may drop the restarting node's name instead. The node
-//! that never returns would then keep counting for the quorum.
+//! The flag is needed because a hub itself stops counting a leaving node only at the moment of the leave, and only
+//! while the cluster is larger than its configured size. If one node restarts while another is removed for good, the
+//! hub may drop the restarting node instead. The removed node would then keep counting towards the quorum.
 
 use std::time::Duration;
 
@@ -12,11 +12,12 @@ use process_hub_core::MemberState;
 use process_hub_core::config::Partition;
 use process_hub_core::id::NodeId;
 
-/// The interval between checks. A name is forgotten only after two checks with the same result, so that removals in
-/// progress can finish first.
+/// The interval between checks for a departed node to remove from the quorum. A node is removed only after two checks
+/// with the same result, so that removals in progress can finish first.
 const EVERY: Duration = Duration::from_secs(2);
 
-/// Forgets the surplus leavers of a hub, one at a time, until the node ends.
+/// Removes nodes that have left gracefully from the hub's quorum, one at a time, whenever the quorum counts more nodes
+/// than its configured size. Runs until the local node ends.
 pub(crate) async fn forget(node: NodeHandle, hub: Hub) {
     let mut before = None;
     while node.is_alive() {
@@ -33,7 +34,7 @@ pub(crate) async fn forget(node: NodeHandle, hub: Hub) {
                 Ok(()) => {
                     tracing::info!(hub = %hub.id(), node = %name, "forgot a node that has left: it no longer counts")
                 }
-                // The leaver has returned, or the local node has begun to leave.
+                // This fails if the departed node has returned, or if the local node has begun to leave.
                 Err(error) => tracing::debug!(hub = %hub.id(), node = %name, %error, "a leaver was not forgotten"),
             }
         }
@@ -41,8 +42,8 @@ pub(crate) async fn forget(node: NodeHandle, hub: Hub) {
     }
 }
 
-/// The N of the hub's effective `majority:N`, which may differ from this node's flags. `None` if the cluster cannot
-/// grow.
+/// The cluster size N of the `majority:N` strategy in effect, which may differ from this node's flags. `None` under any
+/// other strategy, or if the quorum does not grow with the cluster.
 fn configured_size(hub: &Hub) -> Option<usize> {
     let (settings, mut config) = (hub.operator().settings(), hub.config().clone());
     let (name, value) = settings.effective.iter().find(|(name, _)| name == "partition")?;
@@ -53,7 +54,8 @@ fn configured_size(hub: &Hub) -> Option<usize> {
     }
 }
 
-/// The name to forget. All nodes choose the last one, so that they do not remove several at once.
+/// Picks an absent node that has left gracefully, if the quorum counts more than `size` nodes. Every node picks the
+/// last candidate in `absent`, so that they do not remove different nodes at once.
 fn surplus<T>(counting: usize, absent: &[T], size: usize, has_left: impl Fn(&T) -> bool) -> Option<&T> {
     absent.iter().rfind(|name| has_left(name)).filter(|_| counting + absent.len() > size)
 }

@@ -1,4 +1,4 @@
-//! The node's log. An event takes one line, whatever text its fields hold.
+//! The node's log. Each event takes exactly one line, even if its fields contain line breaks.
 
 use std::fmt;
 use std::io::{self, IsTerminal};
@@ -20,7 +20,8 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
         Failure::usage(format!("--log {}: {error}", args.log))
             .hint("give a level, or a filter such as info,process_hub=debug")
     })?;
-    // The program exports no traces, so the spans of callbacks would only slow its calls down.
+    // Turn off the tracing spans of children's callbacks, unless `--log` names them: this program exports no traces, so
+    // the spans would only slow calls down.
     let filter = match "process_hub::callback=off".parse() {
         Ok(off) if !args.log.contains("process_hub::callback") => filter.add_directive(off),
         _ => filter,
@@ -37,7 +38,8 @@ pub(crate) fn start(args: &NodeArgs) -> Outcome<WorkerGuard> {
     Ok(flushed)
 }
 
-/// Escapes the message and fields of a line of text. The rest of the line may have colours.
+/// Escapes control characters in the message and fields of a text log line. The timestamp, level and other parts are
+/// left alone, so they can contain colour codes.
 struct EscapedFields;
 
 impl<'writer> FormatFields<'writer> for EscapedFields {
@@ -48,7 +50,8 @@ impl<'writer> FormatFields<'writer> for EscapedFields {
     }
 }
 
-/// Escapes the control characters that JSON allows. Each write is one event.
+/// A writer for the JSON log that escapes the control characters which JSON itself leaves unescaped. Each `write` call
+/// must hold exactly one log event.
 struct EscapedJson<W>(W);
 
 impl<W: io::Write> io::Write for EscapedJson<W> {

@@ -1,4 +1,4 @@
-//! `process-hub`: a node, its clients, and a demonstration.
+//! The `process-hub` program: it runs a node, client commands that call a node, or a demo.
 
 #![forbid(unsafe_code)]
 

@@ -8,7 +8,8 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use crate::failure::{Failure, Outcome};
 
-/// The upper bounds of the buckets of all durations, in seconds: from a call within the process to a slow move.
+/// The upper bounds of the histogram buckets for all duration metrics, in seconds. They range from the time of a call
+/// within the process to that of a slow migration.
 const BUCKETS: [f64; 16] =
     [1e-5, 2.5e-5, 5e-5, 1e-4, 2.5e-4, 5e-4, 1e-3, 2.5e-3, 5e-3, 0.01, 0.025, 0.1, 0.25, 1.0, 5.0, 30.0];
 /// The interval at which buffered duration samples are sorted into their histogram buckets.

@@ -30,10 +30,11 @@ const USUAL_HUB: &str = "demo";
 const BATCH: usize = 10_000;
 /// How long to wait for one batch to start before logging its remaining children as late.
 const BATCH_LIMIT: Duration = Duration::from_secs(60);
-/// How long a node that ends waits for the tasks that use its store.
+/// How long a node that is shutting down waits for the tasks that use its store of durable children.
 const CLOSE_LIMIT: Duration = Duration::from_secs(1);
 
-/// A manifest, and its file if that can be read again.
+/// A manifest, with a watcher for edits to its file. There is no watcher if the manifest came from a pipe or standard
+/// input.
 type Children = (Manifest, Option<Watched>);
 
 pub(crate) fn run(args: &NodeArgs) -> Outcome {
@@ -49,8 +50,8 @@ pub(crate) fn run(args: &NodeArgs) -> Outcome {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(Failure::failed)?;
     let store = runtime.block_on(async { store::of(args) })?;
     let outcome = runtime.block_on(live(args, store.as_ref(), children));
-    // Wait for the tasks only if there is a store, which closes when they are gone. Otherwise do not wait, because a
-    // read of standard input cannot be cancelled.
+    // Wait for the runtime's tasks only if there is a store, because the store closes only once they have ended.
+    // Otherwise do not wait: a pending read of standard input cannot be cancelled, and would delay the exit.
     runtime.shutdown_timeout(if store.is_some() { CLOSE_LIMIT } else { Duration::ZERO });
     outcome
 }
@@ -138,13 +139,13 @@ async fn start(args: &NodeArgs, membership: MembershipConfig) -> Outcome<NodeHan
     }
     if let Some(path) = &args.cookie_file {
         let cookies = secret::cookies(path)?;
-        // Reject a weak cookie if the node may listen beyond loopback, which it can only with TLS or
+        // Reject a weak cookie (the cluster's secret) if the node may listen beyond loopback, which requires TLS or
         // `--accept-plaintext`.
         let leaves = args.accept_plaintext || args.tls.is_some();
         if let Some(weakness) = cookies.exposed.as_ref().or(cookies.short.as_ref()).filter(|_| leaves) {
             return Err(Failure::usage(weakness).hint("beyond loopback, the cookie must be long and private"));
         }
-        // The library itself warns about a short cookie.
+        // Warn only about a cookie file that other users can access. The library itself warns about a short cookie.
         if let Some(exposed) = &cookies.exposed {
             tracing::warn!("{exposed}");
         }
@@ -204,7 +205,8 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
     };
     if let Some(limit) = limit
         && tokio::time::timeout(limit, find).await.is_err()
-        // A node that is not allowed to found a cluster keeps waiting here, beyond the limit.
+        // A node that must not start a new cluster alone (because a `--join` name does not resolve, for example) keeps
+        // waiting here, even after `limit`.
         && hub.joined().await.is_ok()
         && hub.members().len() <= 1
     {

@@ -1,4 +1,5 @@
-//! All printing. It tolerates a closed standard output, and keeps text from acting on the terminal or forging a line.
+//! All of the program's printing. It tolerates a closed standard output, and escapes control characters so that printed
+//! text cannot control the terminal or fake an extra line.
 
 use std::borrow::Cow;
 use std::fmt::{Display, Write as _};
@@ -39,12 +40,13 @@ pub(crate) fn line(text: impl Display) {
     verbatim(&escaped(&text.to_string()));
 }
 
-/// Prints a line, of which `painted` has the ANSI style `style`.
+/// Prints one line: `painted` in the ANSI style `style`, followed by `rest` without a style.
 pub(crate) fn painted_line(style: u8, painted: &str, rest: &str) {
     verbatim(&format!("\u{1b}[{style}m{}\u{1b}[0m{}", escaped(painted), escaped(rest)));
 }
 
-/// Prints `text` unescaped, and a newline. It must hold no text of a user or a node.
+/// Prints `text` without escaping, followed by a newline. `text` must not contain anything that came from a user or a
+/// node.
 pub(crate) fn verbatim(text: &str) {
     if let Err(error) = writeln!(io::stdout().lock(), "{text}") {
         let _ = FAILED.set(error);

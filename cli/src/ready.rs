@@ -11,8 +11,9 @@ pub(crate) use crate::systemd::{Word, notify};
 /// know the node dial it at least every two seconds.
 const DISCOVERY_TIME: Duration = Duration::from_secs(3);
 
-/// Announces the node once it is ready. A hub that lacks nodes for its quorum is reported as locked instead of awaited.
-/// Otherwise a script that starts each node after the previous one's `ready` line would wait forever.
+/// Prints the `ready` line once the node is ready. It does not wait for a hub that has too few nodes for its quorum,
+/// but lists that hub as `locked`. Otherwise a script that starts each node after the previous one's `ready` line would
+/// wait forever.
 pub(crate) async fn announce(node: NodeHandle, admin: String) {
     let began = Instant::now();
     let mut locked = Vec::new();
@@ -36,7 +37,7 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
     crate::systemd::follow(node, locked.is_empty()).await;
 }
 
-/// Waits until the node is ready in the hub, is locked for lack of other nodes, or is leaving.
+/// Waits until the node is ready in the hub, has too few peers for a quorum (`Locked`), or is leaving.
 async fn settled(hub: &Hub, began: Instant) -> Result<(), NotReady> {
     loop {
         let now = hub.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Locked | NotReady::Leaving))).await;

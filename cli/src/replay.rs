@@ -1,4 +1,5 @@
-//! `process-hub replay`: replays a node's flight record and shows the result.
+//! `process-hub replay`: replays a node's flight record (the log of its inputs, written with `--record`) and shows the
+//! result.
 
 use std::fs::OpenOptions;
 use std::io::Write as _;
@@ -22,7 +23,7 @@ struct Done {
     cut: Option<(PathBuf, RecordError)>,
     diverged: Option<ReplayError>,
     recorder: Option<Recorder>,
-    /// The time of the first step. `end` is the time of the last step shown, relative to it.
+    /// The time of the first step. The field `end` is the time of the last step shown, measured from this start.
     start: Option<Time>,
     end: u64,
     /// The number of steps that were read for the HTML page but not replayed.
@@ -55,7 +56,8 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
     }
 }
 
-/// Writes a file that, like the record, only its owner can read: it contains the children's messages and arguments.
+/// Writes a file that only its owner can read. Like the flight record, it contains the children's messages and
+/// arguments.
 fn write(path: &Path, text: &str) -> Outcome {
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
@@ -65,7 +67,7 @@ fn write(path: &Path, text: &str) -> Outcome {
     written.map_err(|error| Failure::failed(format!("{} cannot be written: {error}", path.display())))
 }
 
-/// Expands the paths into record files. For a directory, selects the files of the node's newest incarnation.
+/// Expands the paths into flight record files. For a directory, selects the files of the node's most recent run.
 fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
@@ -81,8 +83,8 @@ fn files(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
                 found.push(file);
             }
         }
-        // Files are named `NAME-BOOT-NUMBER`. The highest boot is the newest; boots have a fixed width, so compare as
-        // text.
+        // Files are named `NAME-BOOT-NUMBER`, where `BOOT` identifies one run of the node and is highest for the newest
+        // run. It has a fixed width, so it can be compared as text.
         let life = |file: &Path| file.to_string_lossy().rsplit_once('-').map(|(life, _)| life.to_owned());
         let boot = |file: &Path| life(file)?.rsplit_once('-').map(|(_, boot)| boot.to_owned());
         let newest = found.iter().max_by_key(|file| boot(file)).and_then(|file| life(file));
@@ -142,10 +144,12 @@ fn replay(files: &[PathBuf], args: &ReplayArgs) -> Outcome<Done> {
         };
         take_all(path, segment, replay, done);
         done.progress = replay.progress();
-        // The replay counted the steps after a divergence as missing. Count them as not replayed instead.
+        // The replay counted the steps after its first difference from the record as missing. Count them as read but
+        // not replayed (`beyond`) instead.
         done.progress.missing = done.progress.missing.saturating_sub(done.after_divergence);
         done.progress.beyond += done.after_divergence;
-        // After a failed write the record continues in the next file, following a gap, so a torn file is not the end.
+        // Keep going after a torn file (one that ends in the middle of a write): after a failed write, the record
+        // continues in the next file, following a gap.
         let is_torn = matches!(done.cut, Some((_, RecordError::Torn { .. })));
         if done.cut.is_some() && !is_torn {
             break;
@@ -175,7 +179,8 @@ fn take_all(path: &Path, segment: Segment<'_>, replay: &mut Replay, done: &mut D
                 recorder.happens(t, 0, What::Crash, "its state is unknown from here on", None);
                 recorder.happens(t, 0, What::Boot, "continues with the following inputs", None);
             }
-            // Limit steps that were not replayed to half the page, to leave room for the replayed ones.
+            // Steps that were not replayed may take at most half of the HTML page's step limit, to leave room for the
+            // replayed steps.
             done.beyond += usize::from(outcome.is_none());
             if done.beyond <= About::MOST_STEPS / 2 {
                 done.end = t;

@@ -1,4 +1,4 @@
-//! Secrets from files: the cluster's cookie and the admin API's token.
+//! Reads secrets from files: the cookie (the secret that a cluster's nodes share) and the admin API's token.
 
 use std::fmt;
 use std::path::Path;
@@ -30,13 +30,15 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// A cookie file: one line, or two while the cookie is being changed.
+/// The contents of a cookie file, which holds the cluster's shared secret: one line, or two while the secret is being
+/// changed.
 pub(crate) struct Cookies {
     pub(crate) current: Secret,
     pub(crate) previous: Option<Secret>,
-    /// A warning if other users can access the file. Tolerated only on loopback.
+    /// A warning if other users can access the file. A node accepts such a file only if it is restricted to loopback.
     pub(crate) exposed: Option<String>,
-    /// A warning if a cookie is short enough to be guessed. Tolerated only on loopback.
+    /// A warning if a cookie is short enough to be guessed. A node accepts such a cookie only if it is restricted to
+    /// loopback.
     pub(crate) short: Option<String>,
 }
 
@@ -100,7 +102,7 @@ pub(crate) fn exposed(path: &Path) -> Option<String> {
 #[cfg(unix)]
 fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     use std::os::unix::fs::MetadataExt;
-    // A mounted secret can be a link to a link.
+    // Resolve all symbolic links first, because a mounted secret can be a link to a link.
     let path = path.canonicalize().ok()?;
     let file = path.metadata().ok()?;
     let open = match file.mode() {
@@ -112,7 +114,8 @@ fn open_to_others(path: &Path, is_container: bool) -> Option<&'static str> {
     if path.ancestors().skip(1).any(is_closed) {
         return None;
     }
-    // Orchestrators mount secrets as world-readable inside a container, which does not expose them to the host's users.
+    // Accept a file that is mounted into a container: orchestrators make such secrets world-readable inside the
+    // container, which does not expose them to the host's users.
     let is_mounted = Path::new("/").metadata().is_ok_and(|root| root.dev() != file.dev());
     (!is_container || !is_mounted).then_some(open)
 }

@@ -109,7 +109,7 @@ fn file(path: &Path) -> Outcome<File> {
         Failure::usage(format!("--config: {name} is invalid: {}", input::toml_problem(&text, &error)))
             .hint("its tables are [hub], [hubs.NAME], [membership] and [programs.NAME]")
     })?;
-    // An empty file may come from a template that had no values to fill in.
+    // Warn about an empty file, because it may be a mistake, such as a template that had no values to fill in.
     if file.hub.is_empty() && file.hubs.is_empty() && file.membership.is_empty() && file.programs.is_empty() {
         tracing::warn!(file = name, "the configuration file sets no option: all keep their defaults");
     }

@@ -1,4 +1,5 @@
-//! The store of `process-hub node`, from its flags. The URL may have a password, so no message quotes it.
+//! Opens the store of durable children that the flags of `process-hub node` name. The store's URL may contain a
+//! password, so no message quotes it.
 
 use std::path::Path;
 
@@ -40,7 +41,7 @@ fn read(path: &Path) -> Outcome<String> {
     Ok(text)
 }
 
-/// Gives a hub the program's durable kind, if the node has a store.
+/// Adds the store and the built-in durable kind `tally` to a hub, if the node has a store.
 pub(crate) fn register(hub: HubBuilder, store: Option<&AnyStore>, args: &NodeArgs) -> HubBuilder {
     let Some(store) = store else { return hub };
     let mut budget = Budget::default();

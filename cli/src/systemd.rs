@@ -9,7 +9,7 @@ use process_hub::{NodeHandle, NotReady};
 use crate::output::escaped;
 
 const SOCKET: &str = "NOTIFY_SOCKET";
-/// How often the status is compared with the node's readiness.
+/// How often the node's readiness is checked, to keep the status text in systemd up to date.
 const EVERY: Duration = Duration::from_millis(250);
 
 /// A notification.
@@ -36,7 +36,8 @@ pub(crate) fn notify(word: Word<'_>) {
     }
 }
 
-/// Keeps the status text up to date, from the announcement that the node is ready or locked until it ends.
+/// Keeps systemd's status text in step with the node's readiness until the node ends. `is_ready` is the state that was
+/// first announced: ready, or else locked (without a quorum).
 pub(crate) async fn follow(node: NodeHandle, is_ready: bool) {
     let mut shown = if is_ready { Ok(()) } else { Err(NotReady::Locked) };
     while std::env::var_os(SOCKET).is_some() && node.is_alive() {
@@ -60,7 +61,7 @@ fn send(socket: &OsStr, text: &str) -> io::Result<()> {
         _ => SocketAddr::from_pathname(socket)?,
     };
     let sender = UnixDatagram::unbound()?;
-    // A full queue must not hold up the node for long.
+    // Use a write timeout, so that a full socket queue cannot block the node for long.
     sender.set_write_timeout(Some(Duration::from_secs(1)))?;
     sender.send_to_addr(text.as_bytes(), &addr).map(drop)
 }

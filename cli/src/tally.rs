@@ -1,4 +1,4 @@
-//! The program's durable kind: a number that survives anything, and publishes each new value.
+//! `tally`, the durable kind built into `process-hub`: a stored sum that survives crashes and publishes each new value.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct Tally {
     /// The current sum. It saturates at the bounds of an `i64`.
     value: i64,
-    /// The amounts that alarms will add, by their names.
+    /// The amounts that pending alarms will add, keyed by alarm name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later: BTreeMap<String, i64>,
 }
@@ -19,22 +19,23 @@ pub(crate) struct Tally {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub(crate) enum Change {
-    /// `{"add":3}`
+    /// Adds to the sum: `{"add":3}`.
     Add(i64),
-    /// `{"later":{"add":3,"after_ms":5000}}`
+    /// Sets an alarm that adds to the sum after a delay: `{"later":{"add":3,"after_ms":5000}}`.
     Later { add: i64, after_ms: u64 },
-    /// `{"get":null}`, as for a counter. Sent as a query instead, the same message costs no write.
+    /// Returns the sum: `{"get":null}`, as for the kind `counter`. Sending the same JSON as a query instead of a call
+    /// avoids a write to the store.
     Get,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Question {
-    /// `{"get":null}`
+    /// Returns the sum without changing anything: `{"get":null}`.
     Get,
 }
 
-/// `{"value":3}`
+/// The current sum, as sent in replies and events: `{"value":3}`.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct Count {
     value: i64,
@@ -43,7 +44,7 @@ pub(crate) struct Count {
 impl Tally {
     fn add(&mut self, amount: i64, ctx: &mut Turn<Self>) {
         self.value = self.value.saturating_add(amount);
-        // A number is never too large for an event.
+        // Ignore the result: publishing fails if an event is too large, and a single number never is.
         let _ = ctx.publish(&Count { value: self.value });
     }
 }

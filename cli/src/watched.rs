@@ -6,18 +6,19 @@ use std::time::{Duration, SystemTime};
 /// The interval between two checks.
 const EVERY: Duration = Duration::from_millis(500);
 
-/// A file's modification time and length. On Unix it also has the inode and ctime, which reveal a copy that preserves
-/// the modification time, and a change of permissions.
+/// The metadata by which a change to a file is detected: its modification time, its length and, on Unix, its inode and
+/// ctime. The last two reveal a change of permissions, or a replacement that keeps the modification time.
 type Stamp = (Option<SystemTime>, u64, (u64, i64, i64));
 
-/// A file, and its stamp when it was last read.
+/// A file that is watched for changes, with its metadata as of the last read.
 pub(crate) struct Watched {
     path: PathBuf,
     stamp: Option<Stamp>,
 }
 
 impl Watched {
-    /// Call this before reading the file. Returns `None` for a pipe or standard input, which can be read only once.
+    /// Starts watching a file; call this before reading it. Returns `None` for a pipe or standard input, which can be
+    /// read only once.
     pub(crate) fn new(path: &Path) -> Option<Self> {
         let stamp = stamp(path).filter(|_| path != Path::new("-"))?;
         Some(Self { path: path.to_owned(), stamp: Some(stamp) })

@@ -1,5 +1,6 @@
-//! Five nodes under `majority:5` with hot handover, TLS and default timeouts, each in a network namespace. The tests
-//! depend on real time, so `.ci/run hosts` runs them one at a time. With `OUTAGES=all` they cut more often and longer.
+//! Tests network outages on five nodes, each in a network namespace, with `majority:5`, hot handover, TLS and default
+//! timeouts. The tests depend on real time, so `.ci/run hosts` runs them one at a time. With `OUTAGES=all` they cut the
+//! network more often and for longer.
 
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
@@ -104,7 +105,8 @@ fn short_cuts_end_no_child() {
         for (turn, span) in spans.iter().enumerate() {
             for names in [&NAMES[turn % 5..][..1], &NAMES] {
                 hosts.cut(names, Duration::from_millis(*span));
-                // A lease from before the cut would have expired by the end of this wait.
+                // Wait until any lease from before the cut would have expired, so that a failure to renew it shows in
+                // the checks below.
                 sleep(Duration::from_millis(3_200 - span));
                 hosts.await_ready();
                 let after = format!("a cut of {names:?} for {span} ms");
@@ -127,7 +129,8 @@ fn outages_lose_no_state() {
     });
 }
 
-/// A restarted node reads its earlier leases from disk, so it need not wait nine seconds for unknown ones to expire.
+/// A restarted node reads its earlier leases (time-limited permissions to serve) from disk. So it can skip the nine
+/// seconds that it would otherwise wait for unknown leases to expire.
 #[test]
 fn roll_with_disks_waits_for_no_lease() {
     Hosts::run(|mut hosts| {

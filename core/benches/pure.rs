@@ -1,4 +1,4 @@
-//! Benchmarks of ring lookups, ring changes, message encoding and decoding, and the handshake.
+//! Benchmarks of lookups and changes in the consistent hash ring, message encoding and decoding, and the handshake.
 
 #![allow(clippy::unwrap_used, reason = "a benchmark")]
 #![allow(missing_docs, reason = "the macros make public functions")]

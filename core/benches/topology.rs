@@ -1,4 +1,5 @@
-//! Measures the cost of a view change on one node, with 100 nodes and 10k to 1M children: a member fails, then rejoins.
+//! Measures the work that a membership change causes on one node, with 100 nodes and 10k to 1M children: a member
+//! fails, then rejoins.
 //!
 //! For each size, prints the core's total processor time and its longest single step. Run it without arguments:
 //! `cargo bench -p process-hub-core --bench topology`. Criterion does not fit here, because a view change cannot be

@@ -1,7 +1,8 @@
 //! The core in a custom event loop: mio, TCP with the real handshake, and one thread for each node.
 //!
-//! [`Driver`] is all the code that an embedder has to write. A "child" is just a table row here. The rest is a demo:
-//! three nodes share twelve children, one node is killed, and the others take over its children.
+//! [`Driver`] is all the code that an embedder has to write. In this example a child is only an entry in a map, and
+//! does no work. The rest of the file is a demo: three nodes share twelve children, one node is killed, and the others
+//! take over its children.
 //!
 //! ```sh
 //! cargo run -p process-hub-core --example embed
@@ -78,7 +79,8 @@ impl Driver {
         }
 
         let (now, Driver { links, sockets, .. }) = (self.now(), &mut *self);
-        // A write would swallow the error of a refused connection, which `read` has to see.
+        // Write only to connected sockets. A write to any other would consume the error of a refused connection, which
+        // `read` needs to see.
         let connected = |link| sockets.get(&link).filter(|socket| socket.peer_addr().is_ok());
         links.write(now, |link, bytes| connected(link).and_then(|mut socket| socket.write(bytes).ok()).unwrap_or(0));
         while let Some(job) = self.links.socket() {
@@ -95,7 +97,8 @@ impl Driver {
     }
 
     fn register(&mut self, link: LinkId, mut socket: TcpStream) -> Outcome<()> {
-        // Some systems refuse this on a socket that has failed already; `read` reports that.
+        // Ignore the result: some systems reject `set_nodelay` on a socket that has already failed, and `read` reports
+        // that failure.
         let _ = socket.set_nodelay(true);
         self.poll.registry().register(
             &mut socket,
@@ -137,7 +140,8 @@ impl Driver {
 
 const CHILDREN: usize = 12;
 
-/// Runs a node until it is killed, and reports each change of its status. The `first` node declares the children.
+/// Runs a node until it is killed, and reports each change of its status. The `first` node also requests the start of
+/// the children.
 fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(NodeId, Status)>) -> Outcome<()> {
     let hub = HubId::new("jobs")?;
     let request = Request::open_hub(HubConfig::new(hub.clone()));
@@ -168,7 +172,8 @@ fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(
 struct Status {
     members: usize,
     running: Vec<ChildId>,
-    /// Whether the hub is settled and the node runs only children that it owns.
+    /// Whether the node has nothing left to move, start or stop, all members agree on the membership, and the node runs
+    /// only children that are assigned to it.
     settled: bool,
 }
 

@@ -51,15 +51,15 @@
 //! ```
 //!
 //! Any input is valid in any state, and each call does bounded work. Equal inputs give equal effects, so a log of
-//! inputs replays a node exactly. Each effect documents the answer that it expects. [`links::Links`] carries out those
-//! that concern the network, and `examples/embed.rs` drives three nodes over TCP with it.
+//! inputs replays a node exactly. Each effect documents the answer that it expects. [`links::Links`] carries out the
+//! network effects, and `examples/embed.rs` uses it to drive three nodes over TCP.
 
 #![no_std]
 #![forbid(unsafe_code)]
 
 extern crate alloc;
 
-// First, so that all modules have its macro.
+// Declared first, so that all later modules can use its macro.
 #[macro_use]
 mod rare;
 

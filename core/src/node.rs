@@ -30,11 +30,11 @@ use crate::wire::version;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberState {
-    /// It answers.
+    /// The member answers probes.
     Up,
     /// The member missed recent probes and has not yet refuted the suspicion.
     Suspect,
-    /// It is considered dead. The node keeps dialling it.
+    /// The member is considered dead. This node keeps trying to connect to it.
     Down,
     /// It left gracefully.
     Left,
@@ -56,9 +56,10 @@ pub struct MemberInfo {
 pub struct Node {
     membership: Membership,
     hubs: BTreeMap<HubId, Hub>,
-    /// The highest other boot that a peer has known for this node's name.
+    /// The highest boot (incarnation number) that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
-    /// The latest boots of this process. A peer that reports one of them is not reporting another incarnation.
+    /// The latest boots (incarnation numbers) that this process has used. A peer that reports one of them refers to
+    /// this process, and not to another incarnation.
     own_boots: [Boot; 3],
     /// The storage that the driver has announced for the hub that it opens next.
     disk: Option<(HubId, Disk)>,
@@ -66,15 +67,15 @@ pub struct Node {
     attributes: Attributes,
     /// Whether any join address is configured. If so, the node waits for peers before it assumes that it is the first.
     waits: bool,
-    /// Whether the join addresses include another node's, which this node dials.
+    /// Whether the join addresses include an address other than this node's own, so that this node has a peer to dial.
     seeks: bool,
     /// The search for the cluster. It is over once the node has joined or founded a hub.
     search: Option<Search>,
     leaving: Option<Leaving>,
     /// The requests to leave that wait for their turn.
     attempts: Vec<Attempt>,
-    /// The digest of the node names in the hubs when forgotten members were last hidden; `None` if membership has
-    /// changed since.
+    /// A digest of the node names that the hubs knew when `hide_forgotten` last ran, so that it can skip its work if
+    /// nothing has changed. `None` if membership has changed since.
     forgotten: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
     closing: BTreeMap<HubId, Leaving>,
@@ -89,8 +90,8 @@ pub struct Node {
 }
 
 impl Node {
-    /// Creates a node in the incarnation `boot`. The caller must choose a boot above that of any earlier incarnation of
-    /// this name, as best it can: wall-clock milliseconds and random bits will do. `seed` feeds the node's random
+    /// Creates a node. `boot` is its incarnation number, which should be higher than that of any earlier run under the
+    /// same name: wall-clock milliseconds combined with random bits are good enough. `seed` feeds the node's random
     /// decisions.
     ///
     /// # Errors
@@ -189,8 +190,9 @@ impl Node {
         }
     }
 
-    /// Passes the search's obstacle to the hubs. The search ends with the first hub that this node joins: the node is
-    /// then in its cluster, so a stale address must not hold up its other hubs.
+    /// Passes to the hubs any reason why this node must not found a new cluster. The search for the cluster ends as
+    /// soon as this node joins one hub: the node has then found its cluster, so a stale join address must not hold up
+    /// its other hubs.
     fn review_search(&mut self) {
         let Some(search) = &mut self.search else { return };
         search.expire(self.now);
@@ -248,9 +250,10 @@ impl Node {
             }
             Message::Hub { hub, body } => self.hub_message(hub, HubInput::Message { from, body }, effects),
             Message::Relay { to, hub, body } => self.relay(from, to, hub, body, effects),
-            // Accept only one hop, through a live member: longer paths are indistinguishable from forgeries. A leave is
-            // irreversible, so an origin with a direct link must announce it over that link. Other relayed messages are
-            // accepted: they may have been in flight when the link came up, and the hub waits for them.
+            // Accept a message only over one relay hop, through a live member: longer paths are indistinguishable from
+            // forgeries. A leave is irreversible, so if the original sender has a direct link, it must announce its
+            // leave over that link. Its other relayed messages are accepted: they may have been in flight when the link
+            // came up, and the hub waits for them.
             Message::Relayed { origin, hub, body }
                 if self.membership.is_up(&from)
                     && origin != *self.member()
@@ -358,7 +361,7 @@ impl Node {
         Ok(())
     }
 
-    /// Takes the members that the hubs have forgotten out of the list of members, and stops dialling them.
+    /// Removes from the member list the nodes that an operator has asked the hubs to forget, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
         let digest = forget::digest(self.hubs.values());
         if self.forgotten.replace(digest) != Some(digest)
@@ -440,8 +443,9 @@ impl Node {
         [self.membership.next_timeout(), hubs, leaving, closing, attempts, search].into_iter().flatten().min()
     }
 
-    /// A shortcut for drivers. If the last step only forwarded a call or its reply, returns the time at which calls
-    /// next need a tick. Such a step moves no other timeout earlier, and changes no hub's view, readiness or lease.
+    /// A cheaper alternative to `next_timeout` for drivers. If the last step only forwarded a call or its reply,
+    /// returns the time at which calls next need a tick. Such a step moves no other timeout earlier, and changes no
+    /// hub's view, readiness or lease.
     #[must_use]
     pub fn call_timeout(&self) -> Option<Time> {
         let earliest = || self.hubs.values().filter_map(Hub::next_call_timeout).min().unwrap_or(Time(u64::MAX));
@@ -454,13 +458,15 @@ impl Node {
         self.membership.me()
     }
 
-    /// Every member it knows of, itself included, sorted by name. Members that its hubs have forgotten are left out.
+    /// All members that this node knows of, itself included, sorted by name. Members that an operator has asked its
+    /// hubs to forget are left out.
     #[must_use]
     pub fn members(&self) -> Vec<MemberInfo> {
         self.membership.members()
     }
 
-    /// The highest boot that this node knows for a name. The handshake sends it in the hello to that node.
+    /// The highest boot (incarnation number) that this node knows for `node`. The handshake sends this number to `node`
+    /// in its hello.
     #[must_use]
     pub fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         self.membership.known_boot(node)
@@ -486,7 +492,7 @@ impl Node {
         self.membership.refused_datagrams()
     }
 
-    /// An open hub.
+    /// The hub with this id, if it is open on this node.
     #[must_use]
     pub fn hub(&self, id: &HubId) -> Option<&Hub> {
         self.hubs.get(id)

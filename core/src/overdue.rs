@@ -25,7 +25,8 @@ pub struct OverdueStop {
     pub sequence: u64,
 }
 
-/// The stops that the driver may not have answered yet. They never affect the protocol.
+/// The `Stop` effects that the driver may not have answered yet. They are tracked only for diagnostics, and never
+/// affect the protocol.
 #[derive(Debug, Default)]
 pub(crate) struct Stops {
     /// The stops to check, oldest first, each with the time at which it becomes overdue.

@@ -61,13 +61,15 @@ fn a_newer_message_travels_in_an_envelope() {
     assert!(matches!(envelope, Message::Swim(_)) && !envelope.is_urgent());
     check_frozen_form(&packet);
 
-    // A peer's datagram that looks like an envelope stays a datagram.
+    // A peer's datagram must stay a datagram, even if it looks like an envelope (the wrapper for newer messages in the
+    // deprecated interface).
     let Message::Swim(bytes) = envelope else { unreachable!() };
     check_frozen_form(&Packet(internals::Message::Swim(bytes)));
 }
 
-/// `tests/data/inputs.bin` has a recorded step for each input that the frozen interface lacks. Append a new input here,
-/// and write the file with `PROCESS_HUB_WRITE_GOLDEN=1`; the bytes of the others must not change.
+/// `tests/data/inputs.bin` has a recorded step for each input that the frozen (deprecated) interface lacks. To add an
+/// input, append it here and rewrite the file with `PROCESS_HUB_WRITE_GOLDEN=1`. The bytes of the existing inputs must
+/// not change.
 #[test]
 fn newer_inputs_keep_their_recorded_bytes() {
     let (hub, id, second) = (hub_id, RequestId(4), Duration::from_secs(1));
@@ -88,7 +90,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
         driver::Input::Unreadable { hub: hub(), id: spec("c").id, reason: "no such kind".into() },
         driver::Input::DeferMove { hub: hub(), sequence: 3, limit: second },
         driver::Input::Cancel { hub: hub(), id },
-        // Hub `h`, written by `n1` in boot 7, with the section `draining`.
+        // The bytes below are the saved state of hub `h`, written by `n1` in incarnation 7, with the section
+        // `draining`.
         driver::Input::Disk {
             hub: hub(),
             last: Some(DurableState::decode(b"\x01h\x02n1\x07\x01\x08draining\x01\x01").unwrap().into()),
@@ -138,7 +141,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
     for input in inputs {
         let (step, used) = RecordedStep::decode(rest).unwrap();
         assert_eq!((step.now, &step.input, step.effects), (Time::from_millis(5), &input, 9));
-        // The frozen interface decodes the input as an envelope, which converts back to the original input.
+        // The deprecated interface decodes the input as an envelope (a wrapper for newer inputs), which converts back
+        // to the original input.
         assert_eq!(driver::Input::from(Entry::decode(rest).unwrap().0.input), input);
         rest = &rest[used..];
     }

@@ -36,7 +36,7 @@ struct Document {
 
 #[derive(Serialize, Deserialize)]
 enum Change {
-    /// Sets a text of this size.
+    /// Counts an edit, and gives the document a text of this many bytes.
     Edit(usize),
     RingAt(SystemTime),
 }
@@ -102,7 +102,7 @@ impl Cluster {
         cluster
     }
 
-    /// Adds a node, and waits until it is ready and all shards are where they belong.
+    /// Adds a node, and waits until it is ready and every shard (a group of durable children) runs on its owner.
     async fn grow(&mut self, url: &str) {
         let join = self.0.first().map(|(node, _)| node.listens_at().clone());
         let mut config = HubConfig::new(HubId::new("bench").unwrap());
@@ -293,7 +293,8 @@ async fn scale() {
         let cluster = Cluster::start(&url, 1).await;
         cluster.document(0).call(Change::Edit(16)).await.unwrap();
         cluster.stop().await;
-        // Fill the table with copies of one real record. Their shard matters only to scans, and none of them is due.
+        // Fill the table with copies of one real record. Copying its `shard` column is harmless: only scans for due
+        // records use it, and none of these is due.
         let copy = format!(
             "INSERT INTO process_hub_children SELECT space, n, shard, version, due, deleted, body
              FROM process_hub_children, generate_series(1, {children} - 1) n WHERE id = '0'; CHECKPOINT"

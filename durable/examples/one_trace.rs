@@ -1,7 +1,7 @@
-//! One request as one OpenTelemetry trace across two processes. Each prints its spans.
+//! Follows one request across two processes as a single OpenTelemetry trace. Each process prints its spans.
 //!
-//! `cargo run --example one_trace` starts the node `back`, and prints the command that starts `front`. That one sends a
-//! request to an ordinary child on `back`, which calls a durable child.
+//! `cargo run --example one_trace` starts the node `back`, and prints the command that starts the node `front`. `front`
+//! sends a request to an ordinary child on `back`, which calls a durable child.
 //!
 //! A program needs the feature `opentelemetry` of `process-hub`, and the crates `opentelemetry_sdk`, `tracing`,
 //! `tracing-subscriber` and an exporter: here `opentelemetry-stdout`, in production `opentelemetry-otlp`.

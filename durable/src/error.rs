@@ -26,7 +26,7 @@ pub enum ErrorKind {
     Unreadable,
     /// A later release has written the child's record or state.
     Newer,
-    /// The keys and unsent messages of the child leave no room in its record.
+    /// The child's record is full: the keys of the calls that it remembers, and its unsent messages, leave no room.
     Full,
     /// Until the deadline, the child or its node had too many waiting calls to accept this one.
     Overloaded,
@@ -34,7 +34,7 @@ pub enum ErrorKind {
     Timeout,
     /// The store kept failing until the deadline.
     Store,
-    /// The hub keeps its children in another store than this node's.
+    /// The hub keeps its durable children in a different store from the one that this node uses.
     OtherStore,
     /// The node was shut down, or has left the hub.
     Closed,
@@ -67,8 +67,8 @@ impl DurableError {
         self.kind
     }
 
-    /// Whether the call may have taken effect, or may still do so. Only a repeat under the key of
-    /// [`DurableRef::call_once`](crate::DurableRef::call_once) is safe then.
+    /// Whether the call may have taken effect, or may still do so. If true, it is safe to repeat the call only if it
+    /// was made with [`DurableRef::call_once`](crate::DurableRef::call_once), and under the same key.
     #[must_use]
     pub fn may_have_taken_effect(&self) -> bool {
         self.perhaps

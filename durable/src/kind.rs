@@ -17,7 +17,8 @@ use crate::turn::Turn;
 ///
 /// Each callback gets a freshly decoded state. A field that serde skips does not last from one callback to the next.
 pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
-    /// The kind's name in the store: 1 to 64 letters, digits, `-`, `_` or `.`. Under another name, all states are new.
+    /// The kind's name in the store: 1 to 64 letters, digits, `-`, `_` or `.`. If you rename a kind, its children start
+    /// again from the default state.
     const KIND: &'static str;
     /// The messages that change the state.
     type Message: Serialize + DeserializeOwned + Send + 'static;
@@ -28,8 +29,9 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// The version that is stored with each state. A stored version is never lowered.
     const VERSION: u32 = 0;
-    /// The highest version that this release may read and write. It refuses later states, whose new fields it would
-    /// erase. To add a field, raise this in one release, then use the field and raise `VERSION` in the next.
+    /// The highest state version that this release of your program may read and write. It refuses states of later
+    /// versions, whose new fields it would erase. To add a field, raise `READS` in one release, then use the field and
+    /// raise `VERSION` in the next.
     const READS: u32 = Self::VERSION;
     /// How long a child stays in memory after its last call.
     const IDLE: Duration = Duration::from_secs(120);
@@ -50,7 +52,8 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Its changes to the state take effect once.
     ///
     /// # Errors
-    /// After an error the state is as it was. The alarm fires again after 5 s, doubling up to an hour, without end.
+    /// After an error the state is unchanged, and the alarm is retried indefinitely. The delay starts at 5 s and
+    /// doubles up to an hour.
     fn alarm(&mut self, name: &str, ctx: &mut Turn<Self>) -> impl Future<Output = Result<(), ChildError>> + Send {
         let _ = ctx;
         let error = ChildError::new(format!("kind `{}` has set the alarm `{name}`, but lacks `alarm`", Self::KIND));
@@ -61,7 +64,7 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// works if the new fields have defaults.
     ///
     /// # Errors
-    /// The child refuses its calls with this error, and its record stays as it is.
+    /// If the conversion fails, the child refuses its calls with the returned error, and its record stays unchanged.
     fn migrate_state(old: OldState<'_>) -> Result<Self, ChildError> {
         old.read()
     }
@@ -86,10 +89,10 @@ impl OldState<'_> {
         self.version
     }
 
-    /// Reads the state as the type of that version.
+    /// Decodes the state as `T`, which should be the type that it had in that older version.
     ///
     /// # Errors
-    /// When it is not of that type.
+    /// When the state cannot be decoded as `T`.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, ChildError> {
         Ok(layer::decode(self.bytes)?)
     }

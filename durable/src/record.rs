@@ -20,9 +20,10 @@ use crate::wire::{CallKey, Refusal, Why};
 const MAGIC: &[u8; 3] = b"PHD";
 const FORMAT: u8 = 2;
 
-/// The largest record that a turn may produce, in bytes as counted by [`Record::size`], which overestimates.
+/// The largest record that a callback may produce, in bytes as counted by [`Record::size`], which overestimates.
 pub(crate) const MAX_RECORD: usize = 1 << 20;
-/// An upper bound of the bytes that one entry takes beside its texts.
+/// An upper bound on the bytes that one entry of a record (such as an alarm, key or message) takes, not counting its
+/// names and payload.
 pub(crate) const ENTRY: usize = 48;
 /// The latest time that can be stored, because SQL integers are signed.
 const LATEST: u64 = i64::MAX as u64;
@@ -36,7 +37,7 @@ pub(crate) fn millis(span: Duration) -> u64 {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Record {
-    /// `None` in a tombstone.
+    /// `None` if the child has no state, as in the record that remains after a deletion (a tombstone).
     pub(crate) state: Option<State>,
     pub(crate) alarms: BTreeMap<SmolStr, Schedule>,
     pub(crate) keys: Keys,
@@ -51,7 +52,8 @@ pub(crate) struct Published {
     /// Random and never 0, so that subscribers can tell this record from an earlier one of the same child.
     epoch: u64,
     count: u64,
-    /// A tombstone stays until then, so that subscribers find the last events even if they came with the deletion.
+    /// A deleted child's record is kept until this time, so that subscribers can learn of its last events even if they
+    /// were published together with the deletion.
     expires_ms: u64,
 }
 
@@ -243,7 +245,7 @@ impl Record {
         2 * ENTRY + self.state_size() + self.alarms_size() + self.keys.size() + outbox + published
     }
 
-    /// The position after the child's last event.
+    /// The child's position in its sequence of events: the epoch, and how many events it has published.
     pub(crate) fn position(&self) -> Position {
         self.published.map_or_else(Position::default, |it| Position { epoch: it.epoch, number: it.count })
     }
@@ -253,7 +255,8 @@ impl Record {
         self.published.take_if(|published| self.state.is_none() && published.expires_ms <= wall_ms);
     }
 
-    /// Carries out an order. `random` draws the child's id as a caller, or the epoch of its events.
+    /// Applies a change that a callback has requested. `random` is called if the child needs a new sender id for its
+    /// messages, or a new epoch for its events.
     pub(crate) fn apply(&mut self, order: Order, wall_ms: u64, random: impl FnOnce() -> u128) {
         match order {
             Order::SetAlarm { name, at_ms } => drop(self.alarms.insert(name, Schedule { at_ms, attempts: 0 })),
@@ -279,7 +282,7 @@ impl Record {
         }
     }
 
-    /// When the child must wake next: for an alarm, to send a message again, or to remove its tombstone.
+    /// When the child must wake next: for an alarm, to send a message again, or to remove its record after a deletion.
     pub(crate) fn due_ms(&self) -> Option<u64> {
         let resend = (!self.outbox.messages.is_empty()).then_some(self.outbox.resend.at_ms);
         let work = self.alarms.values().map(|alarm| alarm.at_ms).chain(resend).min();
@@ -301,7 +304,7 @@ impl Record {
         let mut bytes = Vec::with_capacity(self.size());
         bytes.extend(MAGIC);
         bytes.push(if self.published.is_some() { 2 } else { 1 });
-        // These types always encode, and a vector takes any length.
+        // The results can be ignored: these types always encode, and writing to a `Vec` cannot fail.
         let _ = bincode::serde::encode_into_std_write(self, &mut bytes, bincode::config::standard());
         if let Some(published) = self.published {
             let _ = bincode::serde::encode_into_std_write(published, &mut bytes, bincode::config::standard());
@@ -326,7 +329,8 @@ impl Record {
         let intact =
             bytes.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
         let body = intact.and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..)).ok_or_else(|| damaged("is damaged"))?;
-        // Bincode's limit counts numbers by their size in memory.
+        // The limit is well above `MAX_RECORD`, because bincode counts numbers by their size in memory, not their
+        // encoded size.
         let config = bincode::config::standard().with_limit::<{ 32 * MAX_RECORD }>();
         let decoded = match format {
             2 => bincode::serde::decode_from_slice(body, config)
@@ -363,7 +367,7 @@ pub struct RecordInfo {
     pub state_version: Option<u32>,
     /// Its alarms, by name.
     pub alarms: Vec<AlarmInfo>,
-    /// How many callers and keys it remembers.
+    /// How many callers and `call_once` keys the record remembers, in order to recognise repeated calls.
     pub keys: usize,
     /// How many of its messages to other children are unanswered.
     pub unsent: usize,

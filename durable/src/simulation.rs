@@ -13,9 +13,9 @@ use crate::record::{Outcome, Record, RecordInfo};
 use crate::store::{AnyStore, Key, StateStore, Version};
 use crate::wire::CallKey;
 
-/// Sees the events from which a simulation judges durable children.
+/// Receives the events that a simulation needs to check that durable children behave correctly.
 pub trait Observer: Send + Sync {
-    /// A write with this version will hold the effects of these turns.
+    /// Reports that the write with this version will hold the effects of these callback runs (`turns`).
     fn writing(&self, version: Version, turns: Vec<Applied>);
     /// A query has run on this state.
     fn queried(&self, key: &Key, query: &Bytes, state: Option<&Bytes>, reply: &Bytes);
@@ -43,7 +43,7 @@ impl CallName {
     }
 }
 
-/// The reason for a turn.
+/// The trigger of a turn (one run of a child's callback).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// A call with its message, which is empty for a deletion.
@@ -54,16 +54,16 @@ pub enum Cause {
     Alarm(SmolStr),
 }
 
-/// A turn whose effects a child has taken into its record.
+/// One run of a callback (a turn) whose effects a child has applied to its record.
 #[derive(Clone, Debug)]
 pub struct Applied {
-    /// The reason for the turn.
+    /// The call, message or alarm that triggered the callback.
     pub cause: Cause,
     /// The state that the callback got.
     pub before: Option<Bytes>,
     /// The state after the turn.
     pub after: Option<Bytes>,
-    /// The orders of the callback.
+    /// The changes that the callback requested besides its state, such as alarms and messages.
     pub orders: Vec<Order>,
     /// The reply, or `None` after a failure.
     pub reply: Option<Bytes>,
@@ -98,12 +98,13 @@ impl Outcome {
     }
 }
 
-/// Sizes that a simulation lowers, so that a few children reach the limits. All nodes must have the same.
+/// Limits that a simulation lowers, so that a few children are enough to reach them. All nodes must use the same
+/// values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sizes {
     /// How many neighbouring shards one child of the hub hosts: a power of two.
     pub shards_together: u8,
-    /// The size of a page in a scan.
+    /// How many due records one page of a store scan holds.
     pub page: usize,
     /// How many children may handle an alarm at a time.
     pub alarms: usize,
@@ -156,13 +157,13 @@ pub fn inspect(body: &[u8]) -> Option<(RecordInfo, Option<Bytes>)> {
     Some((record.info(), record.state.map(|state| state.bytes)))
 }
 
-/// The epoch of the events of a stored record, if it can be read.
+/// The random number (epoch) that identifies a stored record's sequence of events, if the record can be read.
 #[must_use]
 pub fn epoch(body: &[u8]) -> Option<u64> {
     Some(Record::decode(body).ok()?.position().epoch)
 }
 
-/// Decodes `bytes` as a record, also with a valid frame around them.
+/// Decodes `bytes` as a record, both as they are and wrapped in a valid header and hash.
 ///
 /// # Panics
 /// When a record that was read does not survive being written and read again.

@@ -19,7 +19,7 @@ pub struct Turn<D> {
     id: ChildId,
     layer: Layer,
     kinds: Arc<[&'static str]>,
-    /// The number of the last event.
+    /// The sequence number of the last event that the child has published.
     published: u64,
     pub(crate) orders: Vec<Order>,
     kind: PhantomData<fn() -> D>,
@@ -51,7 +51,7 @@ impl<D: Durable> Turn<D> {
     /// The value of type `T` that was passed to [`HubBuilder::resource`](process_hub::HubBuilder::resource).
     ///
     /// # Errors
-    /// When there is none. That cannot happen for a type that [`Durable::needs`] lists.
+    /// When the hub has no resource of this type. That cannot happen for a type that [`Durable::needs`] lists.
     pub fn resource<T: Any + Send + Sync>(&self) -> Result<Arc<T>, MissingResource> {
         self.layer.resource(D::KIND)
     }
@@ -62,7 +62,7 @@ impl<D: Durable> Turn<D> {
         self.orders.push(Order::SetAlarm { name: name.as_ref().into(), at_ms });
     }
 
-    /// [`Turn::set_alarm`] for a time of the wall clock. An alarm in the past fires at once.
+    /// Like [`Turn::set_alarm`], but takes a wall-clock time. An alarm in the past fires at once.
     pub fn set_alarm_at(&mut self, name: impl AsRef<str>, at: SystemTime) {
         let at_ms = millis(at.duration_since(UNIX_EPOCH).unwrap_or_default());
         self.orders.push(Order::SetAlarm { name: name.as_ref().into(), at_ms });
@@ -89,8 +89,8 @@ impl<D: Durable> Turn<D> {
         Ok(())
     }
 
-    /// Publishes an event to the child's subscribers, once this turn is stored, and returns its number. The numbers
-    /// count from 1, and go on through moves, crashes and sleep.
+    /// Publishes an event to the child's subscribers once this turn is stored, and returns the event's number.
+    /// Numbering starts at 1, and continues across moves, crashes and sleep.
     ///
     /// # Errors
     /// When the event cannot be encoded, or is too large. Nothing is published then.

@@ -1,5 +1,5 @@
-//! The messages between a caller and a shard. They are encoded with their names, so a later release may add fields
-//! that have defaults.
+//! The messages between a caller and a shard (an ordinary child that hosts a group of durable children). They are
+//! encoded with their field names, so a later release may add fields that have defaults.
 
 use bytes::Bytes;
 use process_hub::ChildId;
@@ -9,9 +9,10 @@ use smol_str::SmolStr;
 
 use crate::record::Outcome;
 
-/// The largest encoded message, query or reply. The rest of a hub's payload is for the fields around it.
+/// The maximum size of an encoded message, query or reply, in bytes. It leaves 12 KiB of the hub's payload limit for
+/// the enclosing fields.
 pub(crate) const MAX_MESSAGE: usize = limits::PAYLOAD - (12 << 10);
-/// The longest key that a caller may choose, in bytes.
+/// The maximum length of an idempotency key that a caller chooses, in bytes.
 pub(crate) const MAX_KEY: usize = 256;
 
 /// One attempt of a call or query.
@@ -19,7 +20,8 @@ pub(crate) const MAX_KEY: usize = 256;
 pub(crate) struct Request {
     pub(crate) id: ChildId,
     pub(crate) op: Op,
-    /// How long the shard may keep the request. The caller waits a little longer, to learn the cause of a failure.
+    /// How long the receiving node may take to answer. The caller waits a little longer, so that it receives the cause
+    /// of a failure instead of timing out.
     pub(crate) wait_ms: u32,
 }
 
@@ -52,10 +54,11 @@ impl Op {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum CallKey {
     Numbered {
-        /// The random id of a hub on a node, or of a child that sends.
+        /// A random id for the caller, which is either a hub on one node or a durable child that sends a message.
         caller: u128,
         number: u64,
-        /// The lowest number that the caller still awaits from this child.
+        /// The lowest number among the caller's unanswered calls to this child. The child can forget the outcomes of
+        /// lower numbers.
         floor: u64,
         /// Whether the caller is a child, which drops the reply.
         is_send: bool,
@@ -68,7 +71,8 @@ pub(crate) enum Answer {
     Done(Outcome),
     Refused {
         refusal: Refusal,
-        /// Whether this attempt has run, so that a write with its effect may land.
+        /// Whether the call may take effect despite the refusal, because it may have run and its write may still reach
+        /// the store.
         perhaps: bool,
     },
 }
@@ -92,7 +96,7 @@ pub(crate) enum Why {
     Overloaded,
     Expired,
     Store,
-    /// The caller has stopped waiting for this number.
+    /// The caller has stopped waiting for this call.
     Abandoned,
     BadMessage,
     Unreadable,

@@ -1,4 +1,4 @@
-//! The API, on SQLite.
+//! Tests of the API of durable children, with an SQLite store.
 
 use process_hub::{ChildError, ChildId, HubConfig, HubId};
 use process_hub_durable::prelude::*;
@@ -35,7 +35,7 @@ async fn a_file_of_format_1_opens() {
     assert_eq!(hub.durables().info("tally", "b").await.unwrap().unwrap().alarms[0].name, "later-1");
 }
 
-/// The kind `tally` of the `process-hub` program, which wrote the fixture.
+/// Mirrors the kind `tally` of the `process-hub` program, which wrote the fixture `data/store-1.sqlite`.
 #[derive(Default, Serialize, Deserialize)]
 struct Tally {
     value: i64,
@@ -130,7 +130,8 @@ async fn an_export_moves_children_to_another_store() {
     );
 }
 
-/// A later form of the cart, which only counts. The const parameters distinguish its releases.
+/// A later version of the kind `cart`, whose state is only a count of items. The const parameters let tests model
+/// different releases of it.
 #[derive(Default, Serialize, Deserialize)]
 struct Count<const VERSION: u32, const READS: u32> {
     count: usize,

@@ -16,7 +16,7 @@ pub(crate) struct Cart {
     items: Vec<String>,
 }
 
-/// Some items have special effects: see [`Cart::add`].
+/// Adds an item to the cart. Some item names trigger special behaviour, such as a panic: see [`Cart::add`].
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Add(pub(crate) String);
 #[derive(Serialize, Deserialize)]
@@ -118,7 +118,7 @@ pub(crate) fn assert_error<T>(result: Result<T, DurableError>, kind: ErrorKind, 
     assert!(error.kind() == kind && error.to_string().contains(words), "{error:?} is not {kind:?} with {words:?}");
 }
 
-/// Waits until a call to a child that is asleep fails because of the store, with these words.
+/// Waits until a call to the sleeping child `id` fails with a store error whose text contains `words`.
 pub(crate) async fn assert_store_fails(hub: &Hub, id: &str, words: &str) {
     let cart = cart(hub, id).with_timeout(Duration::from_millis(500));
     until(words, async || {
@@ -128,7 +128,7 @@ pub(crate) async fn assert_store_fails(hub: &Hub, id: &str, words: &str) {
     .await;
 }
 
-/// States, keys, alarms and messages outlast the node that has made them.
+/// Checks that states, idempotency keys, alarms and sent messages survive a restart of the node.
 pub(crate) async fn survives_a_crash<S: StateStore>(connect: impl Fn() -> S) {
     let (node, hub) = start(connect()).await;
     assert_eq!(cart(&hub, "c1").ask_once("order-17", add("tea")).await, Ok(1));
@@ -142,7 +142,8 @@ pub(crate) async fn survives_a_crash<S: StateStore>(connect: impl Fn() -> S) {
     assert_eq!(hub.durables().list("cart", None, 9).await.unwrap(), ["bin", "c1"].map(|id| id.parse().unwrap()));
 }
 
-/// The address of a test server, from `.ci/servers`. Without one, reports that the test is left out.
+/// The URL of a test server, from the environment variable `variable` (see `.ci/servers`). If that is unset, prints
+/// that the test is skipped and returns `None`.
 pub(crate) fn server(variable: &str, store: &str) -> Option<String> {
     let url = std::env::var(variable).ok();
     if url.is_none() {

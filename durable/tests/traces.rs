@@ -1,4 +1,4 @@
-//! The example's request is one trace in the output of its two processes.
+//! Tests that a request in the example `one_trace` forms a single trace across the example's two processes.
 
 use std::io::{BufRead, BufReader, Read};
 use std::process::{Command, Stdio};
@@ -25,7 +25,8 @@ fn span<'a>(output: &'a str, name: &str, text: &str) -> &'a str {
     spans[0]
 }
 
-/// A field of the span itself. Those of its scope are indented further, and those of its events come later.
+/// Returns the value of one of the span's own fields. It takes the first match that is indented by one tab: the fields
+/// of the span's scope are indented further, and the fields of its events come later.
 fn field<'a>(span: &'a str, name: &str) -> &'a str {
     span.lines().find_map(|line| line.strip_prefix('\t')?.strip_prefix(name)?.trim_start().strip_prefix(": ")).unwrap()
 }

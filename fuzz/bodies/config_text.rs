@@ -17,7 +17,8 @@ pub(crate) fn run(bytes: &[u8]) {
     // Purely local settings are not in `fields()`, so they have no printed form to check.
     let Some((_, printed)) = config.fields().into_iter().find(|(name, _)| name == field) else { return };
     let mut again = before;
-    // Durations may print with fractions or microseconds, which do not parse. Strategies and numbers round-trip.
+    // Compare only if the printed value parses: a duration may be printed with a fraction or in microseconds, which
+    // `set` rejects. Strategies and numbers always round-trip.
     if again.set(field, &printed).is_ok() {
         assert_eq!(again, config, "{field} = {printed}");
     }

@@ -1,8 +1,8 @@
-//! Decodes the input into a cluster simulation: its setup, and a timed sequence of faults, requests and operator
-//! commands. All oracles check the run, until the cluster has converged after the last fault.
+//! Decodes the fuzz input into a cluster simulation: its setup, and its decisions (a timed sequence of faults, requests
+//! and operator commands). All of the simulator's checks apply until the cluster has converged after the last fault.
 //!
-//! The decisions obey the same rules as seeded runs, because the oracles rely on them: under a quorum with leases, no
-//! pause exceeds `pause_bound`, and all nodes come back at the end.
+//! The decisions obey the same rules as in runs generated from a seed, because the checks rely on those rules: under a
+//! quorum with leases, no pause exceeds `pause_bound`, and all nodes come back at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,7 +20,7 @@ const SECOND: u64 = 1_000_000;
 /// The maximum number of decisions in one run.
 const MOST: usize = 40;
 const CHILDREN: usize = 5;
-/// The longest pause of a node under leases, in microseconds.
+/// The longest that a node is paused when the hub's quorum uses leases, in microseconds.
 const PAUSE: u64 = SECOND / 3;
 
 /// Simulates one fuzz input, and panics on a violation.
@@ -151,7 +151,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
     }
 }
 
-/// Draws the same strategies as seeded runs do, with short timeouts.
+/// Draws a hub configuration with short timeouts, choosing among the same strategies as runs generated from a seed.
 fn strategies(draw: &mut Draw<'_>) -> HubConfig {
     let span = Duration::from_millis;
     let mut hub = HubConfig::new(HubId::new("hub").expect("a name"));
@@ -189,7 +189,8 @@ struct Acts<'d, 'a> {
     draw: &'d mut Draw<'a>,
     nodes: usize,
     leased: bool,
-    /// How many nodes a start names for each child under guided distribution; 0 under any other distribution.
+    /// Under guided distribution (where the caller chooses the nodes), how many nodes a start request names for each
+    /// child. 0 under any other distribution.
     mapped: usize,
     at: u64,
     last: u64,

@@ -1,5 +1,6 @@
-//! Parses arbitrary text as a run's decisions, in the shrinker's format. Parsing must not panic, and errors must have a
-//! message. Parsed decisions must survive a round trip, also as a regression file, and have a prose description.
+//! Parses arbitrary text as the decisions of a simulation run (its faults and requests), in the JSON format that the
+//! shrinker writes. Parsing must not panic, and errors must have a message. Parsed decisions must survive a round trip,
+//! also as a regression file, and have a prose description.
 
 use process_hub_simtests::decisions::Decisions;
 

@@ -1,5 +1,6 @@
 //! Runs several handshakes through an adversary that delivers, drops, swaps, repeats, reflects, splices and changes
-//! messages. A side may accept only if its transcript matches that of a partner with the same cookie.
+//! messages. A side may accept only if the messages that it exchanged match those of a partner with the same cookie
+//! (the cluster's secret).
 
 use process_hub_core::id::{Boot, Member, NodeId};
 use process_hub_core::wire::{Cookie, Handshake, HandshakeConfig, Peer, Step};
@@ -62,7 +63,8 @@ fn check(side: &Side, sides: &[Side]) {
     let matches_transcript = |other: &Side| match side.initiator {
         // The initiator receives the last message, so both transcripts are complete.
         true => other.received == side.sent && other.sent == side.received,
-        // The responder's proof may still be in transit.
+        // The responder's last message (its proof that it knows the cookie) may still be in transit, so compare only
+        // the first message that it sent.
         false => other.sent == side.received && other.received[..] == side.sent[..1],
     };
     let partner =

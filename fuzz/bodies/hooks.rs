@@ -1,6 +1,7 @@
 //! Registers and cancels groups of hook handlers, starts children, and compares the hub with a reference model: which
-//! handlers run and in which order, the spec that each alter handler receives, and which registrations are rejected.
-//! The declared spec must not change. Some handlers hang, panic or return a wrong spec.
+//! handlers run and in which order, which spec is passed to each alter handler (a handler that may modify a child's
+//! spec), and which registrations are rejected. The declared spec must not change. Some handlers hang, panic or return
+//! a wrong spec.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,11 +19,11 @@ const KINDS: [HookKind; 4] =
 /// A handler's behaviour after it has recorded its call.
 #[derive(Clone, Copy, Debug)]
 enum Behavior {
-    /// Returns normally. An alter handler appends its id to the spec's `by` metadata.
+    /// Returns normally. A handler that alters specs also appends its id to the spec's `by` metadata.
     Ends,
     Hangs,
     Panics,
-    /// An alter handler returns another child's spec.
+    /// A handler that alters specs returns the spec of a different child.
     Swaps,
 }
 

@@ -1,11 +1,11 @@
 //! One member of a cluster is hostile. It sends forged and contradictory messages, replays messages that it received,
-//! impersonates others in datagrams and relayed messages, and lies in its hello. The honest nodes must keep all
-//! invariants that [`Host`] checks. Once the hostile member is gone they must converge: they agree on the view and the
-//! declared children, and run exactly the copies of those children.
+//! impersonates others in datagrams and relayed messages, and lies in its hello message. The honest nodes must keep all
+//! invariants that [`Host`] checks. Once the hostile member is gone they must converge: they agree on the members and
+//! the declared children, and run exactly the instances that those children need.
 //!
 //! Convergence is not checked under a quorum: a member that inflates the cluster size locks the hub until an operator
-//! resets it. Claims of the highest possible boot are left to `core_sequence`, which checks less, because a node cannot
-//! raise its boot above such a claim.
+//! resets the size. The hostile member never claims the highest possible boot (incarnation number), because an honest
+//! node could not raise its own boot above that. The target `core_sequence`, which has weaker checks, covers that case.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -20,7 +20,8 @@ use process_hub_core::{Hub, Time};
 const HONEST: [&str; 3] = ["n1", "n2", "n3"];
 /// The maximum number of actions in one run.
 const MOST: usize = 60;
-/// How long the honest nodes may take to converge. Covers a redial, a barrier, anti-entropy and aborted moves.
+/// How long the honest nodes may take to converge. It leaves time to reconnect, to wait for all members after a
+/// membership change, to repair the registries, and to abort moves.
 const AGREE: Duration = Duration::from_secs(90);
 
 /// Runs one fuzz input.
@@ -221,7 +222,8 @@ impl Cluster {
         (0..self.hostile).for_each(|at| self.host(at, |host| host.newest.distrust(message)));
     }
 
-    /// In the handshake the liar claims any boot, for itself and for the other end.
+    /// Connects the liar to node `to`, unless they are linked already. In the handshake the liar claims arbitrary boots
+    /// (incarnation numbers) for itself and for that node.
     fn link(&mut self, draw: &mut Draw<'_>, to: usize) {
         if self.network.peer(to, self.hostile).is_none() {
             self.liar(|liar| (liar.member.boot, liar.known) = (draw.boot(), draw.coin().then(|| draw.boot())));

@@ -1,8 +1,8 @@
-//! Moves a child between two nodes. After any step the link may break, an instance may fail or refuse, or one node's
-//! clock may run ahead. Checks that
+//! Moves a child between two nodes. After any step the link may break, an instance may fail or reject a request, or one
+//! node's clock may run ahead. Checks that
 //!
-//! - while the nodes are linked, cold swap never has two serving copies, and hot swap always has a serving or frozen
-//!   one;
+//! - while the nodes are linked, cold swap (stop, then start) never has two serving copies, and hot swap (start, then
+//!   stop) always has a copy that is serving or frozen for handover;
 //! - a copy receives at most one state, which is its predecessor's;
 //! - once faults stop, the child runs exactly once, on its owner, and nothing is left of the move.
 
@@ -27,7 +27,8 @@ const MOST: usize = 200;
 /// One step of a run. The `usize` is the index of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// Delivers the oldest message to this node, or else the oldest pending answer of its instances.
+    /// Delivers the oldest message in transit to this node. If there is none, delivers the oldest pending answer from
+    /// the node's child instances.
     Step(usize),
     /// Breaks the link and drops the messages in transit. `Link` restores it.
     Cut,
@@ -128,7 +129,8 @@ impl Pair {
             }
             Next::Link if !self.linked => {
                 self.linked = true;
-                // The boot that each side's hello reports for the other, read before either side handles the new link.
+                // For each node, the boot (incarnation number) under which its peer knows it. Read both values before
+                // either node handles the new link.
                 let known = [0, 1].map(|at: usize| self.hosts[1 - at].node.known_boot(&name(NAMES[at])));
                 for (at, known) in known.into_iter().enumerate() {
                     let member = self.hosts[1 - at].node.member().clone();
@@ -148,7 +150,8 @@ impl Pair {
         self.collect();
     }
 
-    /// Delivers the oldest message to node `at`, or else its oldest pending answer. A non-zero `how` fails that answer.
+    /// Delivers to node `at` the oldest message in transit, or else the oldest pending answer from its instances. A
+    /// non-zero `how` skips the messages, and turns that answer into a failure.
     fn step(&mut self, at: usize, how: u8) {
         if how == 0
             && let Some(message) = self.ways[at].pop_front()

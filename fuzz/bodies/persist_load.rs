@@ -1,5 +1,5 @@
-//! Reads arbitrary bytes as a flight record and replays it. Both steps may return an error, but must not panic or
-//! allocate memory based on an unchecked length field.
+//! Reads arbitrary bytes as a flight record (the log of a node's inputs) and replays it. Both steps may return an
+//! error, but must not panic or allocate memory based on an unchecked length field.
 
 use process_hub::core::config::NodeConfig;
 use process_hub::core::id::{Boot, NodeId};

@@ -1,6 +1,6 @@
-//! Fuzzes quorum rules with arbitrary member counts. The verdict matches a reference implementation, and one more
-//! member never loses a quorum. If the rule is safe for the cluster's size, two sides of a partition never both serve,
-//! and any two leases have a granter in common.
+//! Fuzzes quorum rules with arbitrary member counts. The verdict must match a reference implementation, and connecting
+//! one more member must never lose a quorum. If the rule is safe for the cluster's size, two sides of a partition never
+//! both serve, and any two leases were granted by at least one common member.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! Fuzzes registry merging. Starts, stops and assignments from three authors reach replicas in any order, repeated, in
-//! arbitrary batches or only in part. The declared set must then match a simple reference model. So merging is
-//! commutative, associative and idempotent, a stop is never undone, and anti-entropy repairs missed changes. The set
-//! must also stay the same after the authors are forgotten and their history is compacted, even if a peer then replays
-//! all changes.
+//! Fuzzes registry merging. Three nodes (the authors) make starts, stops and assignments, which reach the registry's
+//! replicas in any order, repeated, in arbitrary batches or only in part. The set of declared children must then match
+//! a simple reference model. This shows that merging is commutative, associative and idempotent, that a stop is never
+//! undone, and that anti-entropy repairs missed changes. The set must also stay the same after an operator has the
+//! cluster forget the authors and their history is compacted, even if a peer then replays all changes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -135,7 +135,7 @@ impl History {
         (!self.changes.is_empty()).then(|| draw.one(&self.changes))
     }
 
-    /// The starts of `id` that no stop has removed. The first of them wins.
+    /// The starts of `id` that no stop has removed, in order. The first of them determines the child's spec.
     fn declared(&self, id: &ChildId) -> impl Iterator<Item = (&Name, u8)> {
         let of = self.starts.iter().filter(move |(name, (of, _))| of == id && !self.stopped.contains(*name));
         of.map(|(name, (_, args))| (name, *args))
@@ -266,8 +266,8 @@ fn meet(replicas: &mut [&mut Replica]) {
     talk(replicas, &mut |_| {});
 }
 
-/// Reports all authors as down, and has an operator forget them. Returns the authors whose history was compacted: the
-/// replicas now record only that they have seen all of their starts (`upto == u64::MAX`).
+/// Reports the nodes in `PEERS` as down, and has an operator forget them. Returns the nodes whose history was
+/// compacted: for each of these, the replicas now record only that all of its starts were seen (`upto == u64::MAX`).
 fn retire(replicas: &mut [&mut Replica]) -> BTreeSet<NodeId> {
     for at in 0..PEERS.len() {
         replicas.iter_mut().for_each(|replica| replica.input(HubInput::MemberDown(peer(at))));

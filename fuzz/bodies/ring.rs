@@ -1,5 +1,6 @@
-//! Fuzzes the ring with arbitrary weighted nodes. The ring depends only on the node set, and each hash has as many
-//! distinct owners as possible. A join or leave moves only that node's ranges, and shares follow the weights.
+//! Fuzzes the consistent-hashing ring with arbitrary weighted nodes. The ring depends only on the set of nodes, and
+//! each hash has as many distinct owners as possible. A join or leave moves only the hash ranges of the node that joins
+//! or leaves, and each node's share is proportional to its weight.
 
 use std::collections::BTreeSet;
 

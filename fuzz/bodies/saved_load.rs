@@ -1,5 +1,6 @@
-//! Reads arbitrary bytes as a hub's saved children, and as its durable state. Reading must not panic, and the result
-//! must survive a round trip. A node that restores it must pass the checks of [`Host`] and settle.
+//! Reads arbitrary bytes as a hub's saved children, and as its `DurableState` (the decisions of operators). Reading
+//! must not panic, and the result must survive a round trip. A node that restores the result must pass the checks of
+//! [`Host`] and settle.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -10,8 +11,8 @@ use process_hub::core::driver::{Input, Request};
 use process_hub::core::id::ChildId;
 use process_hub::saved::{DurableState, SavedFile, SavedPart, SavedWriter, StateFile};
 
-/// Checks one fuzz input. If the first byte is odd, the rest is decoded as one part or state, which needs no checksum.
-/// Otherwise the input is a whole file.
+/// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
+/// `DurableState`, so they need no valid checksum. Otherwise the input is read as a whole file.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     let state = match sort % 2 {

@@ -1,5 +1,6 @@
-//! Checks messages that each encoding version wrote. This build must decode them with the same meaning, or reject their
-//! version. Spliced messages never cause a panic, and round-trip if they decode.
+//! Checks recorded messages from every version of the wire encoding. This build must either decode a message with its
+//! original meaning, or reject its version. Messages spliced from two recorded ones must never cause a panic, and must
+//! round-trip if they decode.
 //!
 //! Add a fixture for each new encoding, and never change an old one. Each line of `fixtures/encoding-N.txt` holds a
 //! message's name and its bytes in hex.

@@ -1,5 +1,5 @@
-//! Reads arbitrary bytes as a child's value, in any encoding. Reading must not panic, loop or overflow the stack, and a
-//! value that was read must survive each encoding that accepts it.
+//! Reads arbitrary bytes as an encoded value of a child, such as its state, in any encoding. Reading must not panic,
+//! loop or overflow the stack. A value that was read must round-trip through each encoding that can write it.
 
 use std::collections::BTreeMap;
 
@@ -23,7 +23,7 @@ pub(crate) fn run(bytes: &[u8]) {
     let Ok(state) = State::from_bytes(bytes.to_vec()) else { return };
     let _ = state.read::<serde_json::Value>();
     let Ok(tree) = state.read::<Tree>() else { return };
-    // Compare the bytes, since a float may be unequal to itself.
+    // Compare values by their encoded bytes, because a NaN is not equal to itself.
     let plain = |tree: &Tree| State::encoded(tree, Encoding::Bincode).expect("bincode writes any tree");
     for state in [State::of(&tree).ok(), Some(plain(&tree))].into_iter().flatten() {
         match state.read::<Tree>() {

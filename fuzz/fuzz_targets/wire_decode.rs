@@ -13,8 +13,8 @@ mod body;
 #[global_allocator]
 static ALLOCATOR: PeakAlloc = PeakAlloc;
 
-/// Bytes that decoding may allocate per input byte. Pairs of empty strings need the most: 48 bytes for 2, and three
-/// times that while their list grows.
+/// How many bytes decoding may allocate per input byte. The worst case is a list of pairs of empty strings: each pair
+/// takes 2 input bytes and 48 bytes of memory, and three times as much memory while the list grows.
 const EACH: usize = 96;
 /// Bytes that decoding may allocate for any input, such as an error message or a list's initial capacity.
 const FIXED: usize = 4 << 10;

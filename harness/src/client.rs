@@ -31,15 +31,15 @@ impl Cluster {
     /// Runs `count` operations concurrently, at random times in the window set by
     /// [`Faults::between`](crate::Faults::between). Returns their results in order.
     ///
-    /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so derive what you
-    /// expect from the results, not from `count`.
+    /// Each operation gets a number that is unique in the run. Shrinking leaves operations out, so base your assertions
+    /// on the results, not on `count`.
     pub async fn workload<T>(&self, count: u64, operation: impl AsyncFn(u64) -> T) -> Vec<T> {
         let first = lock(&self.world.log).operations;
         lock(&self.world.log).operations += count;
         let mut rng = stream(self.world.seed, &format!("workload {first}"));
         let mut times: Vec<_> = (0..count).map(|_| self.plan.operation_time(&mut rng)).collect();
         times.sort();
-        // Shift the time window for a workload that begins late.
+        // If the time window for operations has already opened, shift it so that it opens now.
         let origin = self.began().max(self.world.now().saturating_sub(self.plan.window.start));
         let kept = (first..).zip(times).filter(|(number, _)| self.plan.keeps(Drawn::Operation(*number)));
         let operation = &operation;
@@ -66,11 +66,12 @@ impl Cluster {
         self.call_until_answered::<C>(id, None, message).await
     }
 
-    /// Like [`Cluster::call`] for a child on demand: each attempt begins with a get-or-start on its node. So the child
-    /// may end by itself, or be lost with all nodes.
+    /// Like [`Cluster::call`], but each attempt first starts the child if it does not exist. So the call also works if
+    /// the child has stopped itself, or was lost when all nodes crashed.
     ///
     /// # Panics
-    /// As that method, and when `args` cannot be encoded or a child of another kind has the name.
+    /// In the same cases as `Cluster::call`, and when `args` cannot be encoded or a child of another kind has this
+    /// name.
     pub async fn call_or_start<C: Child<Message: Clone>>(
         &self,
         child: &str,
@@ -156,8 +157,9 @@ impl Cluster {
         }
     }
 
-    /// Checks that each acknowledged call took effect exactly once. `applied` lists the calls that your children's
-    /// state or database shows, by the same ids. A call that was not acknowledged may be among them, once.
+    /// Checks that each acknowledged call took effect exactly once. `applied` lists the calls whose effects your
+    /// children's state or database shows, by the same ids as in `acknowledged`. It may also list an unacknowledged
+    /// call, but only once.
     ///
     /// # Panics
     /// When a call was lost or applied twice.

@@ -1,4 +1,4 @@
-//! The cluster that a scenario drives.
+//! The simulated cluster that a scenario (the body of a simulation test) controls.
 
 use std::any::Any;
 use std::panic::{RefUnwindSafe, UnwindSafe};
@@ -17,7 +17,7 @@ use crate::machine::{Machine, Running, Software};
 use crate::platform::{Platform, name};
 use crate::world::{World, lock};
 
-/// How long a scenario waits for anything, in simulated time.
+/// How long a test may wait for a reply or a condition before it fails, in simulated time.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A running cluster. Machine `i` runs the node `n{i+1}` with one hub.
@@ -35,12 +35,13 @@ pub struct Cluster {
     pub(crate) replies: Gate,
 }
 
-// All mutable state is behind locks.
+// `Cluster` is unwind-safe because all of its mutable state is behind locks.
 impl UnwindSafe for Cluster {}
 impl RefUnwindSafe for Cluster {}
 
 impl Cluster {
-    /// Starts `size` nodes without a [`Simulation`](crate::Simulation), and waits until all are in each other's view.
+    /// Starts `size` nodes without a [`Simulation`](crate::Simulation), and waits until each node sees all the others
+    /// as members.
     pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let cluster =
             Self::boot(World::new(platform, seed, size, Arc::default()), &Software::of(kinds), Plan::default());
@@ -72,13 +73,13 @@ impl Cluster {
         self.machines.len()
     }
 
-    /// The latest incarnation of the node on a machine.
+    /// The node on a machine, in its latest incarnation (each restart begins a new one).
     #[must_use]
     pub fn node(&self, index: usize) -> NodeHandle {
         self.latest(index).node
     }
 
-    /// The hub of the latest incarnation on a machine.
+    /// The hub of the node that was most recently started on a machine.
     #[must_use]
     pub fn hub(&self, index: usize) -> Hub {
         self.latest(index).hub
@@ -90,7 +91,7 @@ impl Cluster {
         Database { world: self.world.clone(), machine: None }
     }
 
-    /// The run's one value of type `T`: see [`Machine::shared`].
+    /// Returns the value of type `T` that the whole run shares, such as a fake service: see [`Machine::shared`].
     #[must_use]
     pub fn shared<T: Any + Default + Send + Sync>(&self) -> Arc<T> {
         self.world.shared()
@@ -152,11 +153,12 @@ impl Cluster {
     /// Waits until `done` returns true.
     ///
     /// # Panics
-    /// When that takes more than two simulated minutes. The message names `what`.
+    /// When `done` is still false after two simulated minutes. The panic message includes `what`.
     pub async fn until(&self, what: &str, mut done: impl FnMut() -> bool) {
         let deadline = self.world.now() + TIMEOUT;
         while !done() {
-            // Fail early: `done` may never become true, for example if a node could not start.
+            // If the run has already failed, stop now: `done` may never become true, for example if a node could not
+            // start.
             let failed = lock(&self.world.log).violation.clone();
             if let Some(violation) = failed {
                 self.world.fail(violation.promise, violation.text);
@@ -168,7 +170,7 @@ impl Cluster {
         }
     }
 
-    /// Waits until every machine that is not down runs its hub and has `members` nodes in its view.
+    /// Waits until every machine that is not down runs its hub and sees exactly `members` members.
     ///
     /// # Panics
     /// When that takes more than two simulated minutes.

@@ -1,4 +1,5 @@
-//! The disk on which a node saves the declared children and the durable state.
+//! The simulated disk on which a node saves each hub's declared children and its `DurableState` (the decisions of
+//! operators).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

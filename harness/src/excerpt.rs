@@ -1,14 +1,15 @@
-//! Chooses the lines of a long story that a report prints.
+//! Chooses which lines of a long story (the list of a failed run's events) the failure report prints.
 
 use std::collections::BTreeSet;
 
 /// How many lines a report prints. `Failure::story` and the HTML page have all of them.
 const LINES: usize = 60;
-// How many of those lines are reserved for each purpose. Lines near the subject fill the rest.
+// How many of the `LINES` are reserved for the failure's subject (the names in its message), for the end of the run,
+// and for each sort of line. The remaining space goes to the lines nearest to the subject's lines.
 const SUBJECT_LINES: usize = 16;
 const LAST_LINES: usize = 4;
 const RESERVED: [(Sort, usize); 4] = [(Sort::Fault, 24), (Sort::Scenario, 8), (Sort::Fake, 4), (Sort::Failure, 4)];
-/// A run of at least this many routine lines is printed only if there is room to spare.
+/// When at least this many `Sort::Routine` lines follow each other, they are printed only if there is room to spare.
 const FLOOD: usize = 3;
 /// The maximum length of a line, in characters.
 const WIDTH: usize = 500;
@@ -19,9 +20,9 @@ pub(crate) enum Sort {
     Fault,
     /// A child fails, or fails to start.
     Failure,
-    /// A note of the scenario, or of the harness about the story.
+    /// A note that the test scenario added, or a remark by the harness, such as that some steps are not shown.
     Scenario,
-    /// A note from a node's task.
+    /// A note that code on a node added, such as a child or a fake service.
     Fake,
     /// A message, a reply, a write or a handover.
     Step,
@@ -29,8 +30,9 @@ pub(crate) enum Sort {
     Routine,
 }
 
-/// The numbers of the lines to leave out. The report keeps the lines about the subject of the failure's `message`, the
-/// faults, the test's own lines and the end, and then the lines nearest to the subject.
+/// Returns the indexes of the lines that the report leaves out. The report keeps the lines that mention a name from the
+/// failure's `message`, the faults, the test's own notes and the last lines. It fills the remaining space with the
+/// lines nearest to those mentions.
 pub(crate) fn omitted(lines: &[(Sort, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
     let subject = subject(lines, message, children);
     let distance = |at: usize| subject.iter().map(|line| line.abs_diff(at)).min().unwrap_or(lines.len() - at);
@@ -47,8 +49,9 @@ pub(crate) fn omitted(lines: &[(Sort, &str)], message: &str, children: &BTreeSet
     rest.into_iter().skip(room).collect()
 }
 
-/// The lines that mention a name from `message`: a word with a digit, a quoted word, or a child. The rarest name counts
-/// first, and further names count while all their lines fit.
+/// Returns the indexes of the lines that mention a name from `message`: a word with a digit, a quoted word, or a
+/// child's id. Names are taken rarest first. After the first, a name is included only if all its lines fit in
+/// `SUBJECT_LINES`.
 fn subject(lines: &[(Sort, &str)], message: &str, children: &BTreeSet<&str>) -> BTreeSet<usize> {
     let quoted: BTreeSet<&str> = message.split(['"', '`']).skip(1).step_by(2).collect();
     let numbered = message.split(|c| !is_in_word(c)).filter(|word| word.contains(|c: char| c.is_ascii_digit()));
@@ -62,7 +65,8 @@ fn subject(lines: &[(Sort, &str)], message: &str, children: &BTreeSet<&str>) -> 
         if subject.len() + lines.len() <= SUBJECT_LINES {
             subject.extend(lines);
         } else if subject.is_empty() {
-            // The first mentions show where a value came from, and the last ones where it went.
+            // Even the rarest name has too many lines. Keep its first mentions, which show where a value came from, and
+            // its last mentions, which show where the value went.
             subject.extend(lines.iter().take(SUBJECT_LINES / 2).chain(lines.iter().rev().take(SUBJECT_LINES / 2)));
         }
     }

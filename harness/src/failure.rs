@@ -14,9 +14,9 @@ pub enum Promise {
     NoPanic,
     /// After the faults, the nodes form one cluster and answer calls.
     Progress,
-    /// At rest, each child runs once, or as often as its redundancy setting requires.
+    /// Once the cluster has settled, each child runs once, or as many times as its redundancy setting requires.
     EachChildOnce,
-    /// At rest, all registries are equal and list the instances that really run.
+    /// Once the cluster has settled, all registries are equal and list the instances that really run.
     RegistriesAgree,
     /// Children answer each attempt of a call at most once.
     AnsweredOnce,
@@ -29,9 +29,10 @@ pub enum Promise {
     Deterministic,
     /// A query of a durable child reflects every call that was acknowledged before it.
     NoStaleQuery,
-    /// No alarm of a durable child is lost, and none is overdue at rest.
+    /// No alarm of a durable child is lost, and none is overdue once the cluster has settled.
     AlarmsFire,
-    /// A subscriber gets only events that were published and stored, each once and in order, and a gap for any other.
+    /// A subscriber receives only events that were published and stored, each once and in order. If it misses an event,
+    /// it is notified of the gap.
     EventsOrGap,
 }
 
@@ -81,18 +82,20 @@ pub struct Failure {
     pub message: String,
     /// The file and line of the assertion or panic, if there is one.
     pub place: Option<String>,
-    /// How many faults and operations the seed drew.
+    /// How many faults and operations were generated from the seed, before shrinking.
     pub drawn: usize,
     /// How many faults and operations are left after shrinking.
     pub events: usize,
-    /// The events of the run, as sentences that begin with their time. The report prints an excerpt of a long story.
+    /// The events of the run, as sentences that begin with their time. If there are many, the report prints only an
+    /// excerpt.
     pub story: Vec<String>,
-    /// Repeats the run, as the value of `SIM_CASE` or through [`Simulation::case`](crate::Simulation::case).
+    /// The text that identifies this run. To repeat the run, set `SIM_CASE` to it or pass it to
+    /// [`Simulation::case`](crate::Simulation::case).
     pub case: String,
     /// The path of the run's HTML page, or why it could not be written. `None` without
     /// [`Simulation::record`](crate::Simulation::record).
     pub page: Option<Result<PathBuf, String>>,
-    /// The numbers of the story's lines that the report leaves out.
+    /// The indexes of the lines in `story` that the report leaves out.
     pub(crate) omitted: BTreeSet<usize>,
     /// Whether the time limit has ended the shrinking.
     pub(crate) is_out_of_time: bool,

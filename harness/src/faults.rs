@@ -1,4 +1,4 @@
-//! The families of faults, and the plan that a seed draws from them.
+//! The families (types) of faults, and the plan of faults that is generated from a seed.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::world::stream;
 
-/// A family of faults. A fault lasts between 20 ms and 6 s.
+/// A family (type) of faults that a simulation can inject. A fault lasts between 20 ms and 6 s.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Fault {
@@ -29,7 +29,7 @@ pub enum Fault {
     Pause,
     /// A node runs for only a tenth of the time.
     Slow,
-    /// A node's connections break with the messages in flight, and its new ones lose packets.
+    /// A node's connections break, which loses the messages in flight, and its new connections lose packets.
     Loss,
     /// Replies do not reach the callers of [`Cluster::call`](crate::Cluster::call), which send their messages again.
     LostReplies,
@@ -40,7 +40,7 @@ pub enum Fault {
     Clock,
     /// An operator drains a node.
     Drain,
-    /// An operator cordons a node.
+    /// An operator cordons a node, so that no new children are placed on it.
     Cordon,
     /// An operator moves a child.
     Migration,
@@ -54,7 +54,7 @@ pub enum Fault {
     StoreCut,
     /// The store takes up to a second for each request and each answer.
     StoreSlow,
-    /// The store loses answers, reports false conflicts, and lands writes late or twice.
+    /// The store loses answers, reports false conflicts, and applies writes late or receives them twice.
     StoreLoss,
 }
 
@@ -101,11 +101,11 @@ impl Fault {
     }
 }
 
-/// The faults that a simulation draws.
+/// Specifies which faults a simulation may inject, how many, and when.
 ///
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
-/// nodes that know a child. The faults of the store happen only if the hub has durable children. They come on top of
-/// the others, up to half as many.
+/// nodes that know a child. Store faults happen only if the hub has durable children. They are additional to the other
+/// faults, and their limit is half as high.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -148,8 +148,8 @@ impl Faults {
         self
     }
 
-    /// When faults and operations begin, counted from the start of the scenario. The default, 0.5 s to 5 s, leaves the
-    /// scenario half a second to start its children.
+    /// Sets the time window in which faults and operations begin, counted from the start of the scenario. The default,
+    /// 0.5 s to 5 s, leaves the scenario half a second to start its children.
     ///
     /// # Panics
     /// When the range is empty.
@@ -184,7 +184,8 @@ impl Faults {
         }
         for _ in 0..rng.random_range(most.div_ceil(3)..=most) {
             let family = possible[rng.random_range(0..possible.len())];
-            // Bugs hide where faults overlap, so half of them begin soon after another one.
+            // Overlapping faults are the most likely to reveal bugs, so half of the faults begin soon after the
+            // previous one.
             let at = match faults.last() {
                 Some(last) if rng.random_bool(0.5) => (last.at + millis(rng.random_range(0..300))).min(self.window.end),
                 _ => plan.any_time(rng),
@@ -192,7 +193,7 @@ impl Faults {
             let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
             let machine = if family.ends_one_node() { other_than(plan.spared, rng) } else { rng.random_range(0..size) };
             let peer = other_than(machine, rng);
-            // The fault is shorter than failure detection, about as long, or longer.
+            // Choose a duration that is shorter than the time needed to detect a failed node, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
             let span = millis(rng.random_range(span));
             faults.push(Planned { family, at, span, machine, peer, choice: rng.random() });
@@ -253,7 +254,7 @@ impl Default for Plan {
 }
 
 impl Plan {
-    /// The faults with their events, including those that shrinking has removed.
+    /// Each planned fault with its `Drawn` identifier, including the faults that shrinking has removed.
     pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (Drawn, Planned)> {
         let of_store = self.store_faults.iter().enumerate().filter(move |_| uses_store);
         let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (Drawn::Fault(number), *fault));

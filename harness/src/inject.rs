@@ -18,11 +18,11 @@ use crate::world::lock;
 /// How long a node may take to hand its children over before it restarts.
 const LEAVE: Duration = Duration::from_secs(10);
 
-/// How often an operator tries to end a drain or a cordon, half a second apart.
+/// How many times the simulated operator tries to undo a drain or a cordon. The attempts are half a second apart.
 const UNDO_ATTEMPTS: u32 = 120;
 
-/// Begins and ends every planned fault. If a fault gave some nodes a new version or new settings, then gives them to
-/// the other nodes too.
+/// Begins and ends every planned fault. Afterwards, if a fault gave some nodes a new version or new settings, rolls
+/// that change out to the other nodes.
 pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
@@ -46,7 +46,7 @@ async fn complete_rollout(cluster: &Cluster) {
             reconfigured: reconfigured && !has.reconfigured && machine.software.next_settings.is_some(),
         };
         if lacks != Release::default() {
-            // Like an operator, give the last node time to rejoin before restarting the next one.
+            // As an operator would, give the previously restarted node time to rejoin before restarting the next one.
             cluster.sleep(Duration::from_secs(3)).await;
             redeploy(cluster, machine, lacks).await;
         }
@@ -219,7 +219,8 @@ impl Injection<'_> {
         lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
     }
 
-    /// Ends a drain or a cordon. With a disk these outlast a restart, so the operator waits for the node to be back.
+    /// Undoes a drain or a cordon. On a node with a disk both survive a restart, so this retries until the node is
+    /// running again.
     async fn undo_steering(&self) {
         for _ in 0..UNDO_ATTEMPTS {
             let undone = match self.machine().running().map(|running| running.hub) {
@@ -234,7 +235,8 @@ impl Injection<'_> {
         }
     }
 
-    /// Acts as an operator. The hub may reject a request because of other faults; nothing changes then.
+    /// Injects a fault that is an operator's command, such as a drain. The hub may reject the command because of other
+    /// faults; nothing changes then.
     async fn steer(&self) {
         let Some(hub) = self.machine().running().map(|running| running.hub) else { return };
         let (node, span) = (&hub.member().node, self.fault.span);

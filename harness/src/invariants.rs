@@ -1,4 +1,4 @@
-//! The invariants of a cluster at rest.
+//! The invariants that a cluster must satisfy once it has settled after the faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
@@ -17,17 +17,18 @@ use crate::world::lock;
 const STEP: Duration = Duration::from_millis(100);
 /// For how many checks in a row, `STEP` apart, the registry must stay the same before the cluster counts as at rest.
 const STABLE: u32 = 3;
-/// After this long, a single successful check counts as rest. The registry may never stop changing, because children
-/// may keep starting and ending by themselves.
+/// After waiting this long, one successful check is enough to treat the cluster as settled. The registry may never stop
+/// changing, because children may keep starting and ending by themselves.
 const BUSY: Duration = Duration::from_secs(20);
 
 type Registry = BTreeMap<ChildId, ChildLookup>;
 pub(crate) type Verdict<T = ()> = Result<T, (Promise, String)>;
 
 impl Cluster {
-    /// Waits until the drawn faults are over and the cluster is at rest: the nodes share one view and one registry, the
-    /// registry lists the instances that really run, and each child has the configured number of them. Durable children
-    /// have no overdue alarm and no undelivered message. Nodes that the scenario ended stay down and are left out.
+    /// Waits until the injected faults are over and the cluster is at rest: the nodes agree on the members and the
+    /// registry, the registry lists the instances that really run, and each child has the configured number of
+    /// instances. Durable children have no overdue alarm and no undelivered message. Nodes that the scenario itself
+    /// stopped stay down and are not checked.
     ///
     /// # Panics
     /// When the cluster is not at rest two simulated minutes after the last fault. The message names the problem.
@@ -100,8 +101,8 @@ impl Cluster {
         }
         let mut names: Vec<_> = nodes.iter().map(|node| node.hub.member().node.clone()).collect();
         names.sort();
-        // The harness learns which instances really run only from flight records, so it can compare the registry with
-        // them only in a recorded run.
+        // The harness learns which instances really run only from flight records (the logs of the nodes' inputs). So it
+        // compares the registry with those instances only in a recorded run.
         let recorded = self.machines[0].software.recorded;
         let registry = first.hub.children().lookups();
         for Running { hub, process, .. } in &nodes {
@@ -119,14 +120,16 @@ impl Cluster {
                 accurate(&registry, node, instances)?;
             }
         }
-        // A child that keeps failing spends most of its time waiting for a restart.
+        // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
+        // its time waiting for a restart.
         let recent = |node: &Running| lock(&node.process.last_failure).is_some_and(|at| at + BUSY > self.world.now());
         let failing = late && (!recorded || nodes.iter().any(recent));
         let most = first.hub.config().redundancy.copies(nodes.len()).min(nodes.len());
         for (id, lookup) in &registry {
             let mut least = if failing { 0 } else { most };
             if lookup.placements.len() < least {
-                // Labels, drains and mappings can leave a child with fewer owners.
+                // Expect no more instances than the child has owner nodes. Required labels, drains and explicit node
+                // mappings can reduce that number.
                 least = first.hub.operator().explain(id).await.map_or(least, |explained| {
                     explained.owners.iter().filter(|owner| names.contains(owner)).count().min(least)
                 });

@@ -14,7 +14,7 @@ use crate::failure::Violation;
 
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A piece of the node's flight record.
+    /// A piece of the node's flight record (the log of its inputs, from which its run can be replayed).
     Tape(Piece),
     /// The process booted, ended, was paused or was resumed.
     Process(What, &'static str),
@@ -38,9 +38,10 @@ pub(crate) struct Log {
     pub(crate) events: Vec<(Duration, usize, Event)>,
     pub(crate) end: Duration,
     pub(crate) violation: Option<Violation>,
-    /// How many operations the workloads have numbered.
+    /// How many operations all calls of `Cluster::workload` have generated so far. This is also the next operation's
+    /// number.
     pub(crate) operations: u64,
-    /// How many keys the callers of durable children have used.
+    /// How many idempotency keys have been generated for calls to durable children.
     pub(crate) keys: u64,
     /// Whether the hub has durable children. Faults of the store happen only then.
     pub(crate) uses_store: bool,
@@ -53,7 +54,8 @@ pub(crate) struct Log {
 impl Log {
     pub(crate) fn push(&mut self, now: Duration, machine: usize, event: Event) {
         if self.detailed && self.violation.is_none() {
-            // Machines take turns within a tick of the simulator, so their clocks can be one tick apart.
+            // Keep the logged times from going backwards. Machines take turns within a tick of the simulator, so their
+            // clocks can be one tick apart.
             self.end = self.end.max(now);
             self.events.push((self.end, machine, event));
         }

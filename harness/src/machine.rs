@@ -33,7 +33,7 @@ pub(crate) struct Software {
     pub(crate) next_settings: Option<fn(&mut HubConfig)>,
     pub(crate) resources: Vec<Resources>,
     pub(crate) disks: bool,
-    /// Whether nodes write flight records.
+    /// Whether nodes write flight records: logs of their inputs, from which a failed run is replayed.
     pub(crate) recorded: bool,
 }
 
@@ -62,7 +62,7 @@ pub(crate) struct Release {
     pub(crate) reconfigured: bool,
 }
 
-/// A simulated machine, as [`Simulation::resources`](crate::Simulation::resources) sees it.
+/// A simulated machine. It is passed to the callback of [`Simulation::resources`](crate::Simulation::resources).
 pub struct Machine {
     world: Arc<World>,
     index: usize,
@@ -77,7 +77,7 @@ pub struct Machine {
 struct State {
     incarnations: u64,
     process: Option<Process>,
-    /// The latest incarnation that has started its hub. It stays after a crash.
+    /// The latest incarnation of the node that has started its hub. It is kept even after that incarnation crashes.
     latest: Option<Running>,
     /// The number of panics in the incarnations before `latest`.
     panics: u64,
@@ -188,7 +188,8 @@ impl Machine {
         options.store = software.disks.then(|| Store::new(self.disk.clone()));
         let mut config = HubConfig::new(HubId::new("sim").expect("a name"));
         (software.settings)(&mut config);
-        // An operator sets `first_start` only for the first boot, so clear it when a node with a disk restarts.
+        // `first_start` declares that the node was never a member. An operator sets it only for the first boot, so
+        // clear it when a node with a disk restarts.
         config.first_start &= !software.disks || lock(&self.state).incarnations == 1;
         match software.next_settings {
             Some(change) if release.reconfigured => change(&mut config),

@@ -25,7 +25,7 @@ const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The share of packets that a lossy link loses.
 const LOSSY: f64 = 0.3;
 
-/// One direction between two machines.
+/// The network link from one machine to another, in one direction only.
 #[derive(Debug)]
 pub(crate) struct Link {
     /// Closed while the harness cuts the link: nothing arrives and no connection opens.

@@ -14,7 +14,8 @@ pub(crate) type Payload = Box<dyn Any + Send>;
 
 thread_local! {
     static SILENT: Cell<bool> = const { Cell::new(false) };
-    /// Whether [`poll`] is running, whose caller deals with panics.
+    /// Whether [`poll`] is running. It catches panics and returns them to its caller, so they are not counted in
+    /// `STRAYS`.
     static POLLING: Cell<bool> = const { Cell::new(false) };
     static STRAYS: Cell<u64> = const { Cell::new(0) };
     /// The message and the source location of this thread's last panic.
@@ -29,7 +30,7 @@ pub(crate) fn watch(silent: bool) {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
             let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
-            // `try_with` fails only while the thread is exiting.
+            // Ignore the result: `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
             STRAYS.set(STRAYS.get() + u64::from(!POLLING.get()));
             if !SILENT.get() {

@@ -29,16 +29,16 @@ pub struct Setup {
     pub seed: u64,
     /// The number of machines. See [`name`] and [`ip`].
     pub machines: usize,
-    /// The one-way delay of a packet. Never empty.
+    /// The range of a packet's one-way delay. The range is never empty.
     pub latency: Range<Duration>,
 }
 
 /// A deterministic simulator.
 pub trait Simulator {
-    /// Runs `main` to its end on the current thread, which is new.
+    /// Runs `main` to completion on the current thread. The harness creates a new thread for each run.
     ///
     /// # Panics
-    /// When that takes more than [`LONGEST`].
+    /// When `main` takes more simulated time than [`LONGEST`].
     fn run(setup: Setup, main: Main);
 }
 
@@ -71,12 +71,14 @@ pub trait Platform: Send + Sync {
     /// Pauses or resumes the tasks that children spawned directly on the simulator. The harness pauses all others.
     fn pause(&self, _machine: usize, _paused: bool) {}
 
-    /// Cuts or heals one direction of a link for a scenario. Returns false to leave that to the harness.
+    /// Cuts or heals one direction of a link at the scenario's request. Returns false if the simulator does not do this
+    /// itself, in which case the harness does.
     fn cut(&self, _from: usize, _to: usize, _cut: bool) -> bool {
         false
     }
 
-    /// Drops a share of all packets from now on. Returns false to leave that to the harness.
+    /// Drops a share of all packets from now on. Returns false if the simulator does not do this itself, in which case
+    /// the harness does.
     fn lose_packets(&self, _share: f64) -> bool {
         false
     }

@@ -1,4 +1,5 @@
-//! One incarnation of a node: its runtime, which faults can pause and skew, and the sink for its flight record.
+//! The process of a simulated node, from boot to exit. It provides the node's runtime, which faults can pause and whose
+//! clocks they can skew, and receives the node's flight record (the log of its inputs).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -73,7 +74,7 @@ pub(crate) struct State {
     pub(crate) world: Arc<World>,
     pub(crate) machine: usize,
     pub(crate) paused: Gate,
-    /// The instances whose tasks have reported their start and not their end.
+    /// The child instances that have reported their start, but not yet their end.
     pub(crate) instances: Mutex<BTreeSet<(HubId, u64)>>,
     /// When an instance last failed, or failed to start.
     pub(crate) last_failure: Mutex<Option<Duration>>,
@@ -85,7 +86,7 @@ pub(crate) struct State {
     rng: Mutex<ChaCha8Rng>,
 }
 
-/// A process that the world can hold without a reference cycle.
+/// A weak reference to a `Process`, which `World` can hold without creating a reference cycle.
 pub(crate) struct WeakProcess(Weak<State>);
 
 impl WeakProcess {
@@ -188,8 +189,8 @@ impl Future for Spawned {
 }
 
 impl Drop for Spawned {
-    /// After a crash, the first wrapper to be dropped drops all tasks in spawn order. tokio's drop order depends on
-    /// earlier runs, and would decide which socket closes first.
+    /// After a crash, the first wrapper to be dropped drops all of the process's tasks, in spawn order. This keeps runs
+    /// deterministic: tokio's own drop order depends on earlier runs, and would decide which socket closes first.
     fn drop(&mut self) {
         let mut tasks = lock(&self.process.tasks);
         let all = self.process.is_killed().then(|| std::mem::take(&mut tasks.waiting));
@@ -220,7 +221,7 @@ impl Runtime for Process {
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
         let process = self.clone();
         async move {
-            // The clock may slow down during the sleep.
+            // Sleep again if needed, because a fault may slow the clock down during the sleep.
             loop {
                 let due = lock(&process.clock).reaches(at.0.saturating_add(process.origin));
                 process.world.platform.sleep_until(due).await;
@@ -241,7 +242,7 @@ impl Runtime for Process {
     }
 }
 
-/// The steps in a piece of a flight record, with their numbers.
+/// Decodes the steps (the inputs that the node handled) in a piece of a flight record, each with its sequence number.
 pub(crate) fn steps(piece: &Piece) -> impl Iterator<Item = (u64, RecordedStep)> {
     let (first, mut bytes) = match piece {
         Piece::Steps { first, bytes, .. } => (*first, bytes.as_slice()),
@@ -265,7 +266,7 @@ impl RecordSink for Process {
                 _ => None,
             })
             .collect();
-        // Log the piece before checking it, because a violation closes the log.
+        // Log the piece before checking its contents, because the log accepts no more events after a violation.
         self.world.log(self.machine, Event::Tape(piece));
         reports.into_iter().for_each(|(hub, sequence, event)| self.observe(hub, sequence, event));
         Ok(())

@@ -42,7 +42,7 @@ impl Progress {
         !self.is_over
     }
 
-    /// Whether the limit has prevented a run.
+    /// Whether a run was skipped because the time limit had passed.
     pub(crate) fn is_over(&self) -> bool {
         self.is_over
     }
@@ -56,6 +56,6 @@ pub(crate) fn test_name() -> String {
 /// Writes directly to standard error. The test runner holds back the output of `eprintln!` until the test ends, and
 /// loses it if the test is killed.
 fn print(line: fmt::Arguments<'_>) {
-    // A closed standard error must not hide the failure.
+    // Ignore write errors: a panic over a closed standard error would hide the real failure.
     let _ = stderr().write_all(format!("{}: {line}\n", test_name()).as_bytes());
 }

@@ -1,4 +1,5 @@
-//! Builds the story and the HTML page of a failed run by replaying the nodes' flight records.
+//! Builds the story (the list of events) and the HTML page of a failed run, by replaying the nodes' flight records (the
+//! logs of their inputs).
 
 use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
@@ -24,7 +25,7 @@ use crate::progress::test_name;
 use crate::run::Runner;
 use crate::world::micros;
 
-/// Adds the story to a failure, and writes its page into `dir`.
+/// Fills in `failure.story`, and writes the run's HTML page into `dir` if one is given.
 pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir: Option<&Path>) {
     let test = test_name();
     let recorder = Recorder::new(About {
@@ -81,10 +82,10 @@ struct Replay<'a> {
     log: &'a Log,
     recorder: Recorder,
     story: Story,
-    /// The sort of each line of the story.
+    /// The category of each line in `story`. It decides which lines a shortened report keeps.
     sorts: Vec<Sort>,
-    /// The replayed core of each node, by its lane (its row in the page's timeline). It is removed at the first gap in
-    /// the node's flight record.
+    /// The replayed state machine of each node, by the node's row in the page's timeline. An entry is removed at the
+    /// first gap in that node's flight record.
     nodes: BTreeMap<u32, Node>,
     instances: BTreeMap<(u32, HubId, u64), Instance>,
     /// The text of each message that awaits a reply.
@@ -132,8 +133,8 @@ impl Replay<'_> {
     }
 
     fn step(&mut self, RecordedStep { now, input, .. }: RecordedStep) {
-        // The driver synthesizes keep-alives for members from which it received data. Like a tick, a keep-alive is
-        // shown only if it has an effect.
+        // The node's runtime generates a keep-alive input for each member from which it received data. Like a timer
+        // tick, a keep-alive is shown only if it has an effect.
         let keepalive = matches!(&input, Input::Message { message, .. } if *message == Packet::KEEPALIVE);
         if let (Input::Message { from, message }, false) = (&input, keepalive) {
             self.arrive(&from.node, message);
@@ -232,8 +233,9 @@ impl Replay<'_> {
         self.recorder.describe(&text);
     }
 
-    /// Returns a sentence about a child and adds it to the story. If callers addressed any children, the story covers
-    /// only those. The shards that host durable children appear only if they fail.
+    /// Returns a sentence about a child, and adds it to the story unless it is filtered out. If callers addressed any
+    /// children, the story covers only those. Shards (the children that host durable children) appear only if they
+    /// fail.
     fn about(&mut self, spec: &ChildSpec, does: &str, sort: Sort) -> String {
         let text = format!("{} on {} {does}.", spec.id, name(self.lane as usize));
         let is_shown = if self.log.uses_store && is_shard(spec) {

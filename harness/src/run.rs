@@ -97,7 +97,8 @@ impl Runner {
         let latency = if self.latency.is_empty() {
             fixed(self.latency.start)
         } else if case.timing > 0 || !plan.faults.is_empty() && rng.random_bool(0.5) {
-            // With one delay for all packets, removing an event leaves the timing of the others as it is.
+            // Use the same delay for all packets, so that removing an event during shrinking does not change the timing
+            // of the other events.
             fixed(rng.random_range(self.latency.clone()))
         } else {
             self.latency.clone()
@@ -141,7 +142,7 @@ impl Runner {
             if self.invariants {
                 cluster.check_invariants().await;
             }
-            // Drawn faults and spawned tasks can outlast the scenario.
+            // Check for panics again, because injected faults and spawned tasks can outlast the scenario.
             if has_faults || panics::strays() > 0 {
                 self.check_panics(cluster);
             }

@@ -38,9 +38,9 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) seed: u64,
-    /// Varies the delays and the order of tasks, but not the events.
+    /// A second seed that varies the delays and the order of tasks, but not which faults and operations occur.
     pub(crate) timing: u64,
-    /// The sorted events that take place, or `None` for all.
+    /// The faults and operations that take place, sorted, or `None` for all of them.
     pub(crate) kept: Option<Vec<Drawn>>,
 }
 
@@ -49,8 +49,8 @@ impl Case {
         Self { seed, timing: 0, kept: None }
     }
 
-    /// Whether nodes write flight records. Recording changes a node's code paths, so one seed in four runs without it,
-    /// as production does.
+    /// Whether nodes write flight records (logs of their inputs). Recording changes a node's code paths, so one seed in
+    /// four runs without recording, as production does.
     pub(crate) fn is_recorded(&self) -> bool {
         self.timing > 0 || self.seed % 4 != 3
     }

@@ -7,8 +7,9 @@ use crate::seeds::Case;
 /// shifts delays, so under a single timing a race may be missed by chance.
 const TIMINGS: u64 = 3;
 
-/// The smallest case found within `budget` runs that still `fails`. The run of `seed` with all of `events` must fail.
-/// Before each run, `goes_on` gets the smallest case so far, and may end the search.
+/// Returns the smallest case for which `fails` is true, using at most `budget` runs. The run of `seed` with all of
+/// `events` must fail. Before each run, `goes_on` receives the smallest case so far, and can end the search by
+/// returning false.
 pub(crate) fn shrink(
     seed: u64,
     mut events: Vec<Drawn>,

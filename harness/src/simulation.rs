@@ -1,4 +1,4 @@
-//! A scenario under many seeds: the builder, and the search for a failing seed.
+//! Runs a test scenario under many seeds. Contains the `Simulation` builder and the search for a failing seed.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -58,8 +58,8 @@ pub struct Ran {
 }
 
 impl<S: Simulator> Simulation<S> {
-    /// Three nodes, each with the hub `sim` and the kinds that `kinds` registers, under seeds 0 to 15 and without
-    /// faults.
+    /// Creates a simulation with the defaults: three nodes, seeds 0 to 15, and no faults. Each node runs the hub `sim`
+    /// with the child kinds that `kinds` registers.
     pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
         let runner = Runner {
             simulator: S::run,
@@ -121,8 +121,9 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// The change that [`Fault::Settings`](crate::Fault::Settings) makes. Once one node has it, the others follow after
-    /// the last fault. Default: the node restarts with weight 2 and moves one child at a time.
+    /// Sets the configuration change that [`Fault::Settings`](crate::Fault::Settings) applies to a node. If one node
+    /// gets the change, the others get it after the last fault. Default: the node restarts with weight 2 and moves one
+    /// child at a time.
     pub fn reconfigure(mut self, change: fn(&mut HubConfig)) -> Self {
         self.search.runner.software.next_settings = Some(change);
         self
@@ -180,13 +181,16 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Runs `scenario` once for each seed, on a cluster whose nodes are in each other's view. Every eighth seed runs
-    /// twice, and both runs must be the same, so the scenario must take time and randomness from the simulation.
+    /// Runs `scenario` once for each seed, on a cluster whose nodes all see each other as members. Every eighth seed
+    /// runs twice, and both runs must be the same, so the scenario must get its time and randomness only from the
+    /// simulation.
     ///
-    /// A failing seed and the progress of shrinking go straight to standard error, past the test runner's capture.
+    /// A failing seed and the progress of shrinking are written directly to standard error, bypassing the test runner's
+    /// output capture.
     ///
     /// # Panics
-    /// At the first seed that breaks a [`Promise`], after printing the report; and as [`Simulation::try_run`].
+    /// At the first seed that breaks a [`Promise`], after printing the report. Also panics in the same cases as
+    /// [`Simulation::try_run`].
     pub fn run<F>(self, scenario: impl Fn(Arc<Cluster>) -> F + Send + Sync + 'static) -> Ran
     where
         F: Future<Output = ()> + 'static,
@@ -224,7 +228,8 @@ impl<S> fmt::Debug for Simulation<S> {
 const READABLE: usize = 8;
 /// How many further seeds are searched for a smaller failure.
 const FURTHER_SEEDS: usize = 50;
-/// How many timings are tried for a report with flight records, even when the time for shrinking is over.
+/// If a failed run has no flight records (logs of the nodes' inputs), other timings are tried to repeat the failure
+/// with them. This many are tried even when the time for shrinking is over.
 const TIMINGS_IN_ANY_CASE: u64 = 2;
 
 impl Search {
@@ -265,8 +270,9 @@ impl Search {
         Ok(ran)
     }
 
-    /// The next seed that fails in the same way, if it shrinks to fewer events. A narrow race can resist shrinking,
-    /// because removing any event hides it.
+    /// Finds the next seed that fails in the same way, and returns its failure if that shrinks to fewer events than
+    /// `first`. This helps when a race with a narrow time window resists shrinking, because removing any event hides
+    /// the race.
     fn smaller(
         &self,
         scenario: &Scenario,
@@ -315,7 +321,8 @@ impl Search {
                 };
                 case = shrink(case.seed, events.clone(), self.shrink_runs, &mut goes_on, fails);
                 if !case.is_recorded() {
-                    // Look for a timing that also fails with flight records, which give a better report.
+                    // This case runs without flight records (logs of the nodes' inputs). Look for a timing that also
+                    // fails with them, because they give a better report.
                     let kept = Some(case.kept.clone().unwrap_or(events));
                     let others = (1..=16).map(|timing| Case { seed: case.seed, timing, kept: kept.clone() });
                     let others = others.take_while(|other| other.timing <= TIMINGS_IN_ANY_CASE || goes_on(&case));

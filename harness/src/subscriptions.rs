@@ -1,5 +1,5 @@
-//! The checks on subscriptions. They compare everything that subscribers get with the events that instances have
-//! published, and with those in the writes that have landed in the store.
+//! The checks on subscriptions. They compare everything that subscribers receive with the events that ordinary children
+//! have published, and with the events that durable children have written to the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,18 +18,20 @@ use crate::platform::name;
 use crate::process::{Process, WeakProcess};
 use crate::world::lock;
 
-/// An event counts as overdue only after this time. Without this slack, a cluster with a child that keeps publishing
-/// would never count as at rest.
+/// An undelivered event counts as overdue only after this time. Without this slack, a cluster with a child that keeps
+/// publishing would never count as settled.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// The kind of a durable child, or `None` for an ordinary one, and the child's id.
+/// Identifies a publisher: its kind if it is a durable child (otherwise `None`), and its id.
 type Source = (Option<String>, ChildId);
 
 #[derive(Default)]
 pub(crate) struct Oracle {
-    /// A counter of observations. It orders those that happen at the same simulated time.
+    /// A logical clock that advances with each observation. It orders observations that happen at the same simulated
+    /// time.
     clock: u64,
-    /// The events of each child, by epoch and number.
+    /// The events of each child, by epoch and number. An epoch identifies one numbering of events: that of an instance,
+    /// or of a durable child's record.
     published: BTreeMap<Source, BTreeMap<(u64, u64), Published>>,
     subscribers: Vec<Subscriber>,
 }
@@ -44,11 +46,13 @@ struct Subscriber {
     source: Source,
     machine: usize,
     process: WeakProcess,
-    /// When the subscriber subscribed, or received its last gap. It must receive every later event.
+    /// The value of `Oracle::clock` when the subscriber subscribed, or was last notified of a gap. It must receive
+    /// every later event.
     since: u64,
-    /// The epoch of the events that the subscriber has received since then.
+    /// The epoch (which numbering of the child's events) of the events that the subscriber has received after `since`.
     epoch: Option<u64>,
-    /// For each epoch, the number of the last event that the subscriber has received.
+    /// The number of the last event that the subscriber has received in each epoch (each numbering of the child's
+    /// events).
     seen: BTreeMap<u64, u64>,
     is_waiting: bool,
 }
@@ -64,7 +68,8 @@ impl Oracle {
         self.published.entry(source).or_default().insert((position.epoch, position.number), published);
     }
 
-    /// A write with this event has landed. The oracle numbers the event itself.
+    /// Records a durable child's event once the store has applied the write that contains it. The event's number is
+    /// computed here, independently of the child.
     pub(crate) fn stored(&mut self, at: Duration, kind: &str, id: &ChildId, epoch: u64, event: &Bytes) {
         let source = (Some(kind.to_owned()), id.clone());
         let last = self.published.get(&source).and_then(|all| all.range((epoch, 0)..=(epoch, u64::MAX)).next_back());
@@ -109,7 +114,7 @@ impl Subscriber {
         Some(format!("but neither event {missed} nor a gap"))
     }
 
-    /// The events of an epoch that the subscriber has yet to get, with their times.
+    /// The numbers and publication times of the events in `epoch` that the subscriber has yet to receive.
     fn owed(&self, all: &BTreeMap<(u64, u64), Published>, epoch: u64) -> impl Iterator<Item = (u64, Duration)> {
         let unseen = all.range((epoch, self.seen.get(&epoch).map_or(0, |seen| seen + 1))..=(epoch, u64::MAX));
         unseen.filter(|(_, it)| it.clock > self.since).map(|((_, number), it)| (*number, it.at))
@@ -126,12 +131,13 @@ impl Subscriber {
 }
 
 impl Cluster {
-    /// Checks that no subscriber of a cluster at rest waits for an event that was published.
+    /// Checks, once the cluster has settled, that no subscriber is still waiting for an event that was published.
     pub(crate) fn check_subscriptions(&self, hub: &Hub) -> Verdict {
         let Oracle { published, subscribers, .. } = &*lock(&self.world.subscriptions);
         for subscriber in subscribers.iter().filter(|it| it.is_waiting && it.process.is_alive()) {
             let Some(published) = published.get(&subscriber.source) else { continue };
-            // Replicas and duplicates of an ordinary child may publish too, but a subscriber follows one instance.
+            // Choose the epochs (event numberings) whose events the subscriber must receive. Replicas and duplicates of
+            // an ordinary child may publish too, but a subscriber follows only one instance.
             let epochs: Vec<_> = match &subscriber.source {
                 (Some(_), _) => published.keys().map(|(epoch, _)| *epoch).collect(),
                 (None, id) => {
@@ -148,7 +154,7 @@ impl Cluster {
     }
 }
 
-/// Lets the oracle see a hub's publishers and subscribers.
+/// Registers an observer that reports the hub's publishers and subscribers to the checks in `Oracle`.
 pub(crate) fn attach(hub: HubBuilder, process: &Process) -> HubBuilder {
     hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher(process.clone())))
 }

@@ -17,7 +17,7 @@ use crate::log::{Event, Log};
 use crate::network::Link;
 use crate::platform::{Platform, Task};
 
-/// Locks a mutex even after a panic, which is how a scenario fails.
+/// Locks a mutex even if it is poisoned. Poisoning is expected, because a scenario fails by panicking.
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,5 @@
-//! Files as a sequence of blocks: the length of a body, its checksum, and the body. A partial block is rejected.
+//! A file format made of blocks. Each block holds the length of its body, the body's checksum, and the body. A partial
+//! block is rejected.
 
 use std::io::{self, Write};
 
@@ -6,8 +7,8 @@ use xxhash_rust::xxh3::xxh3_64;
 
 /// The size of a block's header in bytes: the length and the checksum.
 const FRAME: usize = 12;
-/// The maximum length of a block's body, so that a damaged length is detected early. It is large because one recorded
-/// input may be a whole batch of starts.
+/// The maximum length of a block's body, so that a damaged length is detected early. It is large because a block may
+/// hold a recorded input of a node, and one input may start a whole batch of children.
 const MAX_BODY_LEN: usize = 256 << 20;
 
 /// Why a block cannot be read.

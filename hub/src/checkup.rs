@@ -5,24 +5,26 @@ use std::time::{Duration, SystemTime};
 
 use process_hub_core::id::{ChildId, HubId};
 
-/// The condition of a node. Returned by [`NodeHandle::checkup`](crate::NodeHandle::checkup). Counts begin with the
-/// node's start.
+/// The condition of a node. Returned by [`NodeHandle::checkup`](crate::NodeHandle::checkup). All counts are totals
+/// since the node started.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Checkup {
     /// The node's wall clock.
     pub clock: SystemTime,
-    /// When peers accept the node's certificate. `None` if its transport has none.
+    /// The period in which peers accept the node's certificate. `None` if the node's transport has no certificate.
     pub certificate: Option<Range<SystemTime>>,
-    /// Whether the node has an address to join.
+    /// Whether the node is configured with at least one address at which to join a cluster.
     pub joins: bool,
-    /// Whether the node accepts a previous cookie too.
+    /// Whether the node also accepts the previous cookie (the cluster's secret), as it does while the secret is being
+    /// rotated.
     pub has_previous_cookie: bool,
-    /// Whether the node saves its hubs.
+    /// Whether the node has storage, such as a data directory, in which it saves its hubs.
     pub has_data_dir: bool,
-    /// How often the node has stood still for a second or more.
+    /// How many times the node has stalled for a second or more, for example because its process was suspended or its
+    /// thread was blocked.
     pub stalls: u64,
-    /// The longest of these stalls.
+    /// The duration of the node's longest stall.
     pub longest_stall: Duration,
     /// The node's hubs, sorted by name.
     pub hubs: Vec<HubCheckup>,
@@ -34,18 +36,20 @@ pub struct Checkup {
 pub struct HubCheckup {
     /// The hub's name.
     pub id: HubId,
-    /// How often the hub has lost its quorum here.
+    /// How many times the hub has lost its quorum on this node.
     pub locks: u64,
-    /// How many states of children with handover this node has dropped.
+    /// How many times this node has had to drop a child's state that should have been handed over.
     pub lost_states: u64,
-    /// The instances that this node has ended because their child served on another node too. Replicas do not count.
+    /// How many instances this node has stopped because the same child was also serving on another node. Configured
+    /// replicas do not count.
     pub duplicates: u64,
-    /// The declared children of the whole hub that have run nowhere for about ten seconds. Zero while the hub is locked.
+    /// How many children of the whole hub should be running, but have run nowhere for about ten seconds. Zero while the
+    /// hub is locked (has no quorum).
     pub down_children: usize,
-    /// One of these children.
+    /// One of the children counted in `down_children`, as an example.
     pub down_child: Option<ChildId>,
-    /// For how long a change has waited to be saved.
+    /// How long the hub's oldest unsaved change has been waiting to be saved.
     pub unsaved: Duration,
-    /// A warning with its remedy, if the hub remembers so many nodes that it nears a limit.
+    /// A warning that includes a remedy, if the number of nodes that the hub remembers is close to a limit.
     pub crowded: Option<String>,
 }

@@ -52,7 +52,8 @@ use crate::state::State;
 /// }
 /// ```
 pub trait Child: Sized + Send + 'static {
-    /// The name that specs use for this kind; the same on every node, 1 to 128 bytes.
+    /// The name of this kind in a child's spec (the description from which it is started). It must be the same on every
+    /// node, and 1 to 128 bytes long.
     const KIND: &'static str;
     /// The arguments of [`Child::start`].
     type Args: Serialize + DeserializeOwned + Send + 'static;
@@ -63,17 +64,18 @@ pub trait Child: Sized + Send + 'static {
     /// The encoding of the child's arguments, messages and replies. The default lets these types change between
     /// releases.
     const ENCODING: Encoding = Encoding::MessagePack;
-    /// The restart rule of children that are started without one: by [`SpecExt::of`](crate::SpecExt::of),
-    /// [`Hub::get_or_start`](crate::Hub::get_or_start), the admin API or a manifest. The rule is stored in the spec, so
-    /// a change does not affect children that exist.
+    /// The default restart rule, for children that are started without an explicit rule by
+    /// [`SpecExt::of`](crate::SpecExt::of), [`Hub::get_or_start`](crate::Hub::get_or_start), the admin API or a
+    /// manifest. The rule is stored in each child's spec, so changing this constant does not affect existing children.
     const RESTART: Restart = Restart::Permanent;
 
-    /// Converts stored arguments that `Args` cannot read, usually by [`OldArgs::read`] with an earlier type. The stored
-    /// arguments stay as they are, so an earlier release can still start the child. With `None`, the default, the start
-    /// fails on this node.
+    /// Converts stored arguments that cannot be decoded as `Args`, usually by calling [`OldArgs::read`] with an earlier
+    /// type. The stored arguments stay as they are, so an earlier release can still start the child. If this returns
+    /// `None`, as it does by default, the start fails on this node.
     ///
-    /// `Args` might misread arguments that an earlier release stored as bincode. So unless the kind still writes bincode,
-    /// this is asked first about those, and `Args` reads them only after a `None`.
+    /// Arguments that an earlier release stored as bincode might decode as `Args` with wrong values. So unless the kind
+    /// still writes bincode, this function is called first for such arguments, and they are decoded as `Args` only if
+    /// it returns `None`.
     #[must_use]
     fn migrate_args(old: OldArgs<'_>) -> Option<Self::Args> {
         let _ = old;
@@ -83,10 +85,11 @@ pub trait Child: Sized + Send + 'static {
     /// Starts an instance. It serves, and lookups find it, as soon as this returns.
     ///
     /// # Errors
-    /// Any error fails the start, and goes to the caller that awaits it.
+    /// Any error fails the start, and is returned to the caller that awaits the start.
     fn start(args: Self::Args, ctx: &mut Context<Self>) -> impl Future<Output = Result<Self, ChildError>> + Send;
 
-    /// Handles one message. The reply to a cast, or to a message from one of the child's timers, is dropped.
+    /// Handles one message. The reply is dropped if the message is a cast (sent without waiting for a reply) or comes
+    /// from one of the child's timers.
     fn handle(&mut self, message: Self::Message, ctx: &mut Context<Self>) -> impl Future<Output = Self::Reply> + Send;
 
     /// The resources that this kind gets from [`Context::resource`]. A hub that lacks one of them does not start.
@@ -95,27 +98,29 @@ pub trait Child: Sized + Send + 'static {
         Needs::default()
     }
 
-    /// Called when the instance's role changes, and at its start if the redundancy's `signal` selects it. `ctx.role()`
-    /// already returns the new role. After a promotion, `ctx.token()` is new too.
+    /// Called when the instance's role (active or passive) changes. Also called at its start, if the `signal` option of
+    /// the hub's redundancy selects its role. `ctx.role()` already returns the new role. After a promotion to active,
+    /// `ctx.token()` returns a new fencing token too.
     fn role_changed(&mut self, role: Role, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
         let _ = (role, ctx);
         async {}
     }
 
-    /// While this returns a limit, the instance defers a move to another node and keeps serving: until it returns
-    /// `None`, or the limit has passed since the move was first due. The node asks after each callback, so keep it
+    /// Return a time limit to defer a move to another node. The instance then keeps serving until this returns `None`,
+    /// or until the limit has passed since the move was first due. The node calls this after each callback, so keep it
     /// cheap. Default: `None`.
     ///
-    /// A deferral holds back rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and a leave up to
-    /// the leave's deadline. It does not hold back a stop, a lost quorum, or a move that has begun. It has no effect
-    /// where the successor does not wait for this instance: under hot swap without handover, and under autonomous
-    /// migration.
+    /// A deferral delays rebalancing, [`Operator::migrate`](crate::Operator::migrate), a drain, and the node's leaving
+    /// the cluster (until the deadline for leaving). It does not delay a stop, the reaction to a lost quorum, or a move
+    /// that has begun. It has no effect where the successor does not wait for this instance: under hot swap without
+    /// handover, and under autonomous migration.
     fn defer_move(&self) -> Option<Duration> {
         None
     }
 
-    /// How long a handover waits for the replies of [`Context::reply_later`], up to half of the migration's query
-    /// timeout. Timers and the results of tasks are handled meanwhile; new messages wait for the successor.
+    /// How long a handover waits for replies that were deferred with [`Context::reply_later`]. The wait is at most half
+    /// of the migration's `state_query_timeout`. Timers and the results of tasks are handled meanwhile; new messages
+    /// wait for the successor.
     const REPLY_GRACE: Duration = Duration::from_secs(1);
 
     /// Returns the state for the instance that is about to replace this one. After this call the instance handles no
@@ -166,7 +171,7 @@ pub trait Child: Sized + Send + 'static {
     }
 }
 
-/// Why an instance starts, as far as its node has seen the child's history.
+/// Why an instance starts, judging by the part of the child's history that this node has seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StartCause {
@@ -195,7 +200,7 @@ pub enum StopCause {
     Failed(ChildError),
 }
 
-/// A child's failure, as text. Any error converts into one with `?`.
+/// A child's failure, as text. The `?` operator converts any error into a `ChildError`.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ChildError(SmolStr);
 

@@ -67,8 +67,8 @@ impl<C: Child> Context<C> {
         Pid { node: member.node.clone(), boot: member.boot, sequence: self.sequence }
     }
 
-    /// This instance's fencing token, for a resource that must reject a replaced owner. It is unique; [`Token`] says
-    /// when it is also greater than those of all earlier owners.
+    /// This instance's fencing token: a value that lets an external resource reject requests from an instance that has
+    /// been replaced. It is unique. [`Token`] documents when it is also greater than the tokens of all earlier owners.
     #[must_use]
     pub fn token(&self) -> &Token {
         &self.token
@@ -96,7 +96,7 @@ impl<C: Child> Context<C> {
     /// The value of type `T` that was passed to [`HubBuilder::resource`](crate::HubBuilder::resource) on this node.
     ///
     /// # Errors
-    /// When there is none. That cannot happen for a type that [`Child::needs`] lists.
+    /// When no value of the type `T` was passed. That cannot happen for a type that [`Child::needs`] lists.
     pub fn resource<T: Any + Send + Sync>(&self) -> Result<Arc<T>, MissingResource> {
         self.hub.shared().resources.get(C::KIND)
     }
@@ -132,14 +132,14 @@ impl<C: Child> Context<C> {
         self.every(period, move || Event::Message(make()))
     }
 
-    /// [`Context::send_after`] with a closure on the child in place of a message. Nothing is encoded, and other
-    /// children cannot send it.
+    /// Like [`Context::send_after`], but runs a closure on the child instead of sending a message. Nothing is encoded,
+    /// and unlike a message, the closure cannot be sent by other children.
     pub fn run_after(&mut self, span: Duration, run: impl FnOnce(&mut C, &mut Self) + Send + 'static) -> TimerKey {
         let at = self.now() + span;
         self.background.get_or_insert_default().timers.once(at, Event::Run(Box::new(run)))
     }
 
-    /// [`Context::interval`] with a closure on the child in place of a message.
+    /// Like [`Context::interval`], but runs a closure on the child instead of sending a message.
     pub fn run_every(
         &mut self,
         period: Duration,
@@ -164,7 +164,8 @@ impl<C: Child> Context<C> {
     /// Runs `work` as a task of the hub's runtime, then runs `then` on the child with its result, between two messages.
     /// Results arrive in the order in which their tasks finish.
     ///
-    /// The task is dropped when the instance ends, before the hub learns of that end. A panic in it fails the instance.
+    /// The task is dropped when the instance ends, before the hub learns that the instance has ended. A panic in the
+    /// task fails the instance.
     pub fn spawn<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
@@ -186,7 +187,8 @@ impl<C: Child> Context<C> {
         self.hub.runtime().spawn(task);
     }
 
-    /// A sender of closures to this instance, for a task with many results, such as the reader of a socket.
+    /// Returns a handle through which a task can send closures to run on this instance. Use it for a task with many
+    /// results, such as the reader of a socket.
     pub fn self_sender(&mut self) -> SelfSender<C> {
         self.tasks().sender()
     }
@@ -225,8 +227,9 @@ impl<C: Child> Context<C> {
         }
     }
 
-    /// Reports that this instance will exit by itself. Call this before its last reply, so that the caller's next
-    /// `get_or_start` does not find it. A permanent child needs no report: its messages wait for the next instance.
+    /// Reports that this instance will exit by itself. Call this before the instance's last reply, so that the caller's
+    /// next `get_or_start` does not return the exiting instance. A permanent child needs no report: its messages wait
+    /// for the next instance.
     pub(crate) fn report_ending(&self, reason: ExitReason) {
         if self.spec.restart != Restart::Permanent {
             let hub = self.hub.shared();

@@ -25,10 +25,10 @@ pub enum StartNodeError {
     /// A field of the configuration is out of its range.
     #[error(transparent)]
     Config(#[from] ConfigError),
-    /// No cookie was given.
+    /// No cookie (the cluster's shared secret) was given.
     #[error("no cookie was given: without one, no node can prove to another that it belongs to the cluster")]
     NoCookie,
-    /// A cookie is invalid.
+    /// A cookie (the cluster's shared secret) is invalid.
     #[error(transparent)]
     Cookie(#[from] CookieError),
     /// The listen address cannot be bound.
@@ -61,7 +61,7 @@ pub enum NodeFailure {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum OpenHubError {
-    /// A field of its configuration is out of its range, or the node runs a hub of that name already.
+    /// A field of the hub's configuration is out of range, or the node already runs a hub of that name.
     #[error(transparent)]
     Config(#[from] ConfigError),
     /// A kind's name is invalid.
@@ -87,7 +87,8 @@ pub enum OpenHubError {
     Closed(#[from] Closed),
 }
 
-/// A start failed as a whole. Nothing changed, unless the start was initiated and timed out, or was not saved.
+/// A request to start children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
+/// start took effect but was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
@@ -97,12 +98,14 @@ pub enum StartError {
     /// The node was shut down. If that happened while the start was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// A durable start is not known to be on the disk. Unless the node has no store at all, the start is in effect.
+    /// The start was requested with `durable`, but is not confirmed to be on disk. The start is in effect all the same,
+    /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),
 }
 
-/// A stop failed as a whole. Nothing changed, unless the stop was initiated and timed out, or was not saved.
+/// A request to stop children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
+/// stop took effect but was not saved.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -112,12 +115,13 @@ pub enum StopError {
     /// The node was shut down. If that happened while the stop was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// A durable stop is not known to be on the disk. Unless the node has no store at all, the stop is in effect.
+    /// The stop was requested with `durable`, but is not confirmed to be on disk. The stop is in effect all the same,
+    /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),
 }
 
-/// A steering request was rejected, did not finish, or cannot be answered.
+/// An operator's command or query, such as a drain or `explain`, was rejected, did not finish, or cannot be answered.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
@@ -129,7 +133,7 @@ pub enum SteerError {
     Closed(#[from] Closed),
 }
 
-/// A cluster's size was not reset. Nothing changed.
+/// A request to reset the cluster size that the quorum is based on has failed. Nothing changed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum ResetError {
@@ -145,13 +149,13 @@ pub enum ResetError {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum LeaveError {
-    /// Other nodes stay, but none can take these children, listed by hub.
+    /// Other nodes stay in the cluster, but none of them can take over these children, which are listed by hub.
     #[error("{}: fix the other nodes, or leave anyway", Sentences(.0))]
     LastCopies(Vec<LastCopies>),
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// These hubs still needed the node for their quorums when its wait ran out.
+    /// These hubs still needed the node for their quorums when its wait to leave timed out.
     #[error("{}: start another node first, or leave anyway", Sentences(.0))]
     Quorum(Vec<NeededForQuorum>),
 }
@@ -171,13 +175,13 @@ pub enum LeaveHubError {
     /// The node rejected the request.
     #[error(transparent)]
     Refused(#[from] request::LeaveHubError),
-    /// Other nodes stay, but none can take these children.
+    /// Other nodes stay in the hub, but none of them can take over these children.
     #[error("{0}: fix the other nodes, or leave anyway")]
     LastCopies(LastCopies),
     /// The node was shut down. If that happened while the leave was awaited, the children were ended with the node.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// The hub still needed the node for its quorum when the wait ran out.
+    /// The hub still needed the node for its quorum when the node's wait to leave timed out.
     #[error("{0}: start another node first, or leave anyway")]
     Quorum(Box<NeededForQuorum>),
 }
@@ -189,7 +193,8 @@ pub enum CallError {
     /// The hub or the child failed the call; each variant documents whether the message may have been handled.
     #[error(transparent)]
     Refused(#[from] request::CallError),
-    /// The message could not be encoded (it was not sent), or the reply is not of the expected type (it was handled).
+    /// Either the message could not be encoded, and was not sent; or the message was handled, but the reply is not of
+    /// the expected type.
     #[error(transparent)]
     Codec(#[from] CodecError),
     /// The node was shut down.
@@ -249,13 +254,13 @@ pub enum GetOrStartError {
         /// Why the start failed.
         reason: String,
     },
-    /// The child did not run in time. It may be declared, and come up later.
+    /// The child did not start in time. It may already be registered in the hub, and may start later.
     #[error("child `{0}` did not come up in time: try again, or ask `explain` why")]
     Timeout(ChildId),
-    /// The hub has no quorum. The child may be declared.
+    /// The hub has no quorum. The child may have been registered in the hub all the same.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
-    /// The node was shut down or has left the hub. The child may be declared.
+    /// The node was shut down or has left the hub. The child may have been registered in the hub all the same.
     #[error(transparent)]
     Closed(#[from] Closed),
 }

@@ -14,9 +14,9 @@ use crate::watch;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum HubEvent {
-    /// A hook event.
+    /// An event of the sort that hook handlers receive, such as a node joining or a child failing to start.
     Hook(HookEvent),
-    /// The view changed to these members, this node included, sorted by name.
+    /// The hub's membership has changed. These are the current members, this node included, sorted by name.
     View(Vec<Member>),
     /// A hook handler panicked, timed out, or returned an invalid spec; it stays registered.
     HandlerFailed {

@@ -37,8 +37,8 @@ pub type Task<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// State and tasks that a crate adds to a hub on one node, with
 /// [`HubBuilder::extension`](crate::HubBuilder::extension).
 ///
-/// The hub owns its extensions, so an extension must not store the [`Layer`]. Its tasks may hold one until the hub
-/// ends.
+/// The hub owns its extensions, so an extension must not store the [`Layer`], which refers back to the hub. The
+/// extension's tasks may hold a `Layer` until the hub ends.
 pub trait Extension: Any + Send + Sync {
     /// Runs before the hub opens. An error fails [`HubBuilder::start`](crate::HubBuilder::start) with that text.
     fn prepare(self: Arc<Self>, layer: Layer) -> Task<Result<(), String>>;
@@ -78,7 +78,8 @@ impl fmt::Debug for Extensions {
     }
 }
 
-/// An extension's access to its hub. It is also the node's [`Runtime`], so that a simulation controls the extension.
+/// An extension's access to its hub. It also implements [`Runtime`] with the node's runtime, so that a simulation
+/// controls the extension's tasks and time too.
 #[derive(Clone, Debug)]
 pub struct Layer(Hub);
 
@@ -113,7 +114,8 @@ impl Layer {
         &self.0.shared().node.listens_at
     }
 
-    /// [`Context::resource`](crate::Context::resource), on behalf of `kind`.
+    /// Returns the hub's resource of type `T`, like [`Context::resource`](crate::Context::resource). `kind` is the kind
+    /// of child to name in the error.
     ///
     /// # Errors
     /// When the hub has no resource of that type.
@@ -121,9 +123,9 @@ impl Layer {
         self.0.shared().resources.get(kind)
     }
 
-    /// The first `limit` children after `after` that pass `filter`, by id. Takes one pass over this node's registry,
-    /// and memory only for the page. `filter` runs under a lock that the node needs: it must be quick, and must not use
-    /// the hub.
+    /// Returns, in order of id, the first `limit` children that pass `filter` and whose ids come after `after`. Makes
+    /// one pass over this node's registry, and allocates only for the page. `filter` runs under a lock that the node
+    /// needs, so it must be quick, and must not use the hub.
     #[must_use]
     pub fn page(
         &self,
@@ -134,10 +136,12 @@ impl Layer {
         self.0.shared().view.page(after, limit, filter)
     }
 
-    /// Adds labels to this node, or removes them. Unlike an operator's labels, they end with the process.
+    /// Adds `labels` to this node if `on` is true, and otherwise removes them. Unlike labels set by an operator, they
+    /// are not saved, and last only as long as the process.
     ///
     /// # Errors
-    /// `BadLabels`, `Leaving`: nothing changed.
+    /// `BadLabels` if there are too many labels or one is too long, and `Leaving` if the node is leaving. In both cases
+    /// nothing has changed.
     pub async fn offer_labels(&self, labels: Labels, on: bool) -> Result<(), SteerError> {
         self.0.operator().steer(Steer::Offer { labels, on }).await.map(drop)
     }
@@ -147,10 +151,12 @@ impl Layer {
         self.0.shared().change_obstacles(|obstacles| obstacles.extension = why);
     }
 
-    /// When this node's right to serve ends unless a quorum renews it, by the clock of [`Runtime::now`]. The time has
-    /// passed while the hub is locked or has no lease yet. `None` if the hub serves without leases.
+    /// When this node's lease (its right to run children) expires unless a quorum renews it, by the clock of
+    /// [`Runtime::now`]. The returned time is in the past while the hub has lost its quorum or has no lease yet. `None`
+    /// if the hub does not use leases.
     ///
-    /// Work that does not stall together with the node, such as another process, must end within `stop_timeout` of it.
+    /// Work that would keep running if the node stalled, such as another process, must end within `stop_timeout` after
+    /// the returned time.
     #[must_use]
     pub fn lease_end(&self) -> Option<Time> {
         Some(self.0.shared().routes.until()).filter(|until| until.0 != u64::MAX)

@@ -2,8 +2,8 @@
 
 use crate::child::Child;
 
-/// A message to children of the kind `C` that has its own reply type: for [`ChildRef::ask`](crate::ChildRef::ask).
-/// [`messages!`](crate::messages!) implements it.
+/// A message that has its own reply type, for children of the kind `C`. Send it with
+/// [`ChildRef::ask`](crate::ChildRef::ask). The macro [`messages!`](crate::messages!) implements this trait.
 pub trait MessageFor<C: Child> {
     /// The type of the child's reply to this message.
     type Reply;

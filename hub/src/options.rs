@@ -21,23 +21,24 @@ pub struct NodeOptions {
     pub listen: Addr,
     /// The address at which other nodes reach this node. Default: the address it is bound to.
     pub advertise: Option<Addr>,
-    /// Addresses of other nodes; retried for ever.
+    /// The addresses of other nodes to join. The node keeps retrying them without a time limit.
     pub join: Vec<Addr>,
-    /// Whether other nodes may know this one from before a restart, although `join` is empty. If so, it waits up to 3 s
-    /// to be found before it starts anything; otherwise it assumes at once that it is the first node. A hub with
-    /// [`first_start`](process_hub_core::config::HubConfig::first_start) does not wait. Default false.
+    /// Set this if `join` is empty but other nodes may still know this node from before a restart. The node then waits
+    /// up to 3 s for them to connect before it starts any child; otherwise it assumes at once that it is the cluster's
+    /// first node. A hub with [`first_start`](process_hub_core::config::HubConfig::first_start) does not wait. Default
+    /// false.
     pub awaits_others: bool,
     /// The name of the node's cluster; nodes of other clusters are refused. Default `default`.
     pub cluster: SmolStr,
-    /// The secrets that members prove to each other. The first is the current one. The second, if there is one, is
-    /// accepted as well, so that the secret can be changed node by node. Further ones are ignored.
+    /// The shared secrets with which nodes authenticate each other. The first is the current secret. The second, if
+    /// there is one, is accepted as well, so that the secret can be changed node by node. Further ones are ignored.
     pub cookies: Vec<Cookie>,
     /// The timing of failure detection.
     pub membership: MembershipConfig,
-    /// The node's share of the children under consistent hashing; 0 is none. Default 1, at most
-    /// [`process_hub_core::hashing::MAX_WEIGHT`].
+    /// The node's relative share of the children under consistent hashing; with 0 it gets no children. Default 1, at
+    /// most [`process_hub_core::hashing::MAX_WEIGHT`].
     pub weight: u32,
-    /// Labels that children can require. Default none.
+    /// The node's labels. A child can require certain labels of the node that it runs on. Default none.
     pub labels: Labels,
     /// The highest protocol version that the node uses, one of [`wire::VERSIONS`]. After an upgrade, keep it at the
     /// previous release's version for as long as you may want to roll back. Default [`wire::PROTOCOL`].
@@ -46,17 +47,19 @@ pub struct NodeOptions {
     pub limits: LinkLimits,
     /// How many messages may be queued for one child. Default 1,024.
     pub mailbox_capacity: usize,
-    /// The node's incarnation: higher than any earlier one of its name. Default: from the wall clock and randomness.
+    /// The number that identifies this run (incarnation) of the node. It must be higher than that of any earlier run
+    /// under the same name. Default: derived from the wall clock and a random number.
     pub boot: Option<Boot>,
     /// Where to record the node's inputs for a replay: see [`crate::record`]. Default none.
     pub record: Option<Sink>,
-    /// Where the node saves its hubs' declared children, so that they survive the loss of all nodes: see
-    /// [`crate::saved`]. Default none.
+    /// Where the node saves the list of children that each hub should run, so that the list survives the loss of all
+    /// nodes: see [`crate::saved`]. Default none.
     pub store: Option<Store>,
 }
 
 impl NodeOptions {
-    /// The defaults, without a cookie: add at least one before starting the node.
+    /// Creates the default options. They contain no cookie (shared secret): add at least one to `cookies` before
+    /// starting the node.
     #[must_use]
     pub fn new(name: NodeId, listen: impl AsRef<str>) -> Self {
         Self {
@@ -86,8 +89,8 @@ impl NodeOptions {
         wire::versions_up_to(self.max_protocol)?;
         let at_least = [
             ("mailbox_capacity", self.mailbox_capacity, 1),
-            // A node that syncs with a peer sends it the whole registry, and pauses when half of `WINDOW` is
-            // unacknowledged. The queue must hold that much with room to spare.
+            // When a node syncs with a peer, it sends the whole registry, and pauses only once half of `WINDOW` is
+            // unacknowledged. The outbound queue must hold those unacknowledged bytes with room to spare.
             ("outbound_bytes", self.limits.outbound_bytes, limits::WINDOW),
         ];
         for (field, value, least) in at_least {
@@ -113,13 +116,14 @@ impl NodeOptions {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct LinkLimits {
-    /// Unauthenticated connections in total. Further ones are dropped, as are those beyond half of this from one
-    /// network (an IPv6 /64, or an IPv4 address). Default 128.
+    /// The most unauthenticated connections that may be open at once. One network (an IPv6 /64, or an IPv4 address) may
+    /// use only half of this limit. Further connections are dropped. Default 128.
     pub strangers: usize,
-    /// Unauthenticated connections from one IP address; loopback is exempt. Default 8.
+    /// The most unauthenticated connections that may be open at once from one IP address; loopback is exempt. Default
+    /// 8.
     pub strangers_per_ip: usize,
-    /// Connections accepted per second, not counting those that close at once. Further ones are dropped, as are those
-    /// beyond half of this from one network. Default 50.
+    /// The most connections accepted per second, not counting those that close at once. One network may use only half
+    /// of this limit. Further connections are dropped. Default 50.
     pub accepts_per_second: u32,
     /// How long opening a stream may take, a security layer's handshake included. Default 5 s.
     pub connect_timeout: Duration,
@@ -127,8 +131,8 @@ pub struct LinkLimits {
     pub hello_timeout: Duration,
     /// How long a write may stall before the link is closed. Default 10 s.
     pub write_timeout: Duration,
-    /// Bytes that may be queued for one peer, at least 4 MiB. Further messages are dropped and later repaired.
-    /// Default 8 MiB.
+    /// The most bytes that may be queued for one peer; must be at least 4 MiB. Further messages are dropped, and the
+    /// protocol repairs the loss later. Default 8 MiB.
     pub outbound_bytes: usize,
 }
 

@@ -10,12 +10,12 @@ use std::sync::Arc;
 pub struct Needs(Vec<(TypeId, &'static str)>);
 
 impl Needs {
-    /// A resource of the type `T`.
+    /// Declares the need for one resource of the type `T`.
     pub fn resource<T: Any + Send + Sync>() -> Self {
         Self::default().and::<T>()
     }
 
-    /// These resources, and one of the type `T`.
+    /// Adds a resource of the type `T` to the needed resources.
     pub fn and<T: Any + Send + Sync>(mut self) -> Self {
         self.0.push((TypeId::of::<T>(), type_name::<T>()));
         self

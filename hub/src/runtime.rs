@@ -24,7 +24,8 @@ pub trait Runtime: Clone + Send + Sync + 'static {
     /// Completes when [`Runtime::now`] has reached `at`, at once if that time has passed.
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static;
 
-    /// Milliseconds since 1970. Used for a node's boot and for timestamps shown to operators; may jump.
+    /// The wall clock, in milliseconds since 1970; it may jump. Used to derive a node's incarnation number (`Boot`),
+    /// and for timestamps shown to operators.
     fn wall_clock_ms(&self) -> u64;
 
     /// Fills `bytes` with randomness fit for secrets.

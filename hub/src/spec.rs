@@ -1,4 +1,4 @@
-//! Typed construction of specs.
+//! Builds a `ChildSpec` (the description from which a child is started) from a child's Rust type.
 
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::spec::ChildSpec;
@@ -9,7 +9,8 @@ use crate::error::SpecError;
 
 /// Adds typed construction to [`ChildSpec`].
 pub trait SpecExt: Sized {
-    /// A child of the kind `C`, with these arguments, the rule [`Child::RESTART`] and no metadata.
+    /// Creates the spec for a child of the kind `C`, with these arguments, the restart rule [`Child::RESTART`] and no
+    /// metadata.
     ///
     /// # Errors
     /// When the id is invalid, or the arguments cannot be encoded.

@@ -39,7 +39,7 @@ impl State {
     /// Uses these bytes as a state, without copying them.
     ///
     /// # Errors
-    /// When there are more than [`State::MAX_LEN`].
+    /// When `bytes` is longer than [`State::MAX_LEN`].
     pub fn from_bytes(bytes: impl Into<Bytes>) -> Result<State, ChildError> {
         let bytes = bytes.into();
         codec::check_state(bytes.len())?;

@@ -2,7 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The metric name of a counter: the counter's own name, or the one after `as`, which puts the unit at the end.
+/// Builds the metric name of a counter from the counter's own name, or from the alternative name given after `as` in
+/// `counters!`. Alternative names serve to put the unit last, as in `sent_bytes`.
 #[cfg(feature = "metrics")]
 macro_rules! metric {
     ($name:ident) => {
@@ -90,7 +91,7 @@ counters! {
     hook_events_dropped,
     /// Inputs handled by the core.
     inputs,
-    /// Effects carried out.
+    /// Actions that the node carried out for the protocol core, such as sending a message.
     effects,
     /// The factor by which this node extends its failure detection timeouts, because its own timers or the answers to
     /// its probes are late: 1 on an unloaded machine, at most 8.

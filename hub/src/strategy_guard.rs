@@ -11,8 +11,9 @@ use process_hub_core::id::{Member, NodeId};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::strategy::{Candidate, Distribute, Migrate, Replicate, Synchronize, Tolerate};
 
-/// Wraps each custom strategy of `config`, so that a panic yields a fallback. Depending on the strategy, the child then
-/// has no owner, has one copy, or moves by cold swap; the hub does not serve; or a change has no recipients.
+/// Wraps each custom strategy of `config`, so that a panic in it yields a fallback result. The fallback depends on the
+/// strategy: the child gets no node (distribution), gets one copy (redundancy), or moves by cold swap (migration); the
+/// hub does not serve (partition); or a change is sent to no node (synchronization).
 pub(crate) fn contained(mut config: HubConfig) -> HubConfig {
     if let Distribution::Custom(strategy) = config.distribution {
         config.distribution =

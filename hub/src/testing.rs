@@ -37,7 +37,7 @@ pub(crate) fn token(counter: u64) -> Token {
     Token { lineage: 0, counter, node: NodeId::new("n1").unwrap(), boot: Boot(1) }
 }
 
-/// A hub of node `n1/1`, with the receiving ends of the channels that its driver would read.
+/// A hub on node `n1` (incarnation 1), with the receiving ends of the channels that its driver would read.
 pub(crate) struct Alone {
     pub(crate) hub: Hub,
     pub(crate) reports: mpsc::UnboundedReceiver<ChildReport>,

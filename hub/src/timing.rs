@@ -45,7 +45,8 @@ impl Timing {
         self.calls.record(kind, runtime.now().since(began), error);
     }
 
-    /// [`Timing::called`] for a direct call that got its reply. `kind` is the kind's index, from the call's route.
+    /// Like [`Timing::called`], for a successful direct call (one that went straight to a local child's mailbox).
+    /// `kind` is the index of the child's kind among the hub's kinds.
     pub(crate) fn replied(&self, runtime: &AnyRuntime, began: Time, kind: u32) {
         self.calls.record_reply(kind, runtime.now().since(began));
     }

@@ -1,4 +1,4 @@
-//! The hub's interface to a network: bidirectional byte streams, independent of their content.
+//! The hub's interface to a network. A transport provides bidirectional byte streams, and does not interpret the bytes.
 
 use std::fmt;
 use std::future::Future;
@@ -35,19 +35,19 @@ pub trait Transport: Send + Sync + 'static {
         std::future::ready(Ok(vec![addr.clone()]))
     }
 
-    /// Opens a stream to `addr` and secures it. The caller limits the time.
+    /// Opens a stream to `addr` and secures it. The caller applies a timeout.
     ///
     /// # Errors
     /// See [`ConnectError`]; nothing is left open.
     fn connect(&self, addr: &Addr) -> impl Future<Output = Result<Connection<Self::Stream>, ConnectError>> + Send;
 
     /// Turns an accepted connection into a stream. If the transport has a security layer, its handshake happens here,
-    /// after the limits on unauthenticated connections were applied. The caller limits the time.
+    /// after the limits on unauthenticated connections were applied. The caller applies a timeout.
     ///
     /// # Errors
-    /// When the connection cannot be secured; it is closed then. Return `PermissionDenied` if the peer's credentials
+    /// When the connection cannot be secured; it is then closed. Return `PermissionDenied` if the peer's credentials
     /// were rejected, which the node logs. Return `ConnectionAborted` if the peer closed before sending anything, as
-    /// health checks do; its address then gets no back-off.
+    /// health checks do; the node then applies no back-off to further connections from that address.
     fn establish(&self, incoming: Self::Incoming) -> impl Future<Output = io::Result<Connection<Self::Stream>>> + Send;
 
     /// Explains why an open stream has broken, if the security layer knows more than the error's text. For example, the
@@ -96,8 +96,8 @@ pub struct Channel {
     /// 32 bytes that both ends of this stream share and no intermediary can choose (RFC 9266 under TLS); zeros without
     /// a security layer.
     pub exporter: [u8; 32],
-    /// The node names that the peer's certificate allows in this cluster. With `None`, any peer that has the cookie may
-    /// use any name.
+    /// The node names that the peer's certificate allows in this cluster. With `None`, any peer that has the cookie
+    /// (the cluster's secret) may use any name.
     pub certified: Option<Vec<NodeId>>,
 }
 
@@ -111,7 +111,8 @@ pub struct Peer {
 }
 
 impl Peer {
-    /// The network that one host may control: the /64 of an IPv6 address, or else the address itself.
+    /// The range of addresses that a single host may control: the /64 prefix of an IPv6 address, or an IPv4 address
+    /// itself.
     #[must_use]
     pub fn network(ip: IpAddr) -> IpAddr {
         match ip.to_canonical() {
@@ -136,9 +137,9 @@ pub enum ConnectError {
     /// The host did not answer, or there is no route to it.
     #[error("no answer from there: check the address and the network")]
     Unreachable,
-    /// Anything else: a bad address, a failed security handshake. For the latter use the kind `PermissionDenied`,
-    /// `InvalidData` or `UnexpectedEof`: the node then knows that a process runs there, and does not start a second
-    /// cluster.
+    /// Any other failure, such as a bad address or a failed security handshake. For a failed handshake, use the error
+    /// kind `PermissionDenied`, `InvalidData` or `UnexpectedEof`: the node then knows that a process runs at that
+    /// address, and does not start a second cluster.
     #[error("{0}")]
     Other(#[source] io::Error),
 }

@@ -61,7 +61,7 @@ pub(crate) struct Receiver<T> {
 }
 
 impl<T: Clone> Receiver<T> {
-    /// The value, which is marked as seen.
+    /// Returns the current value, and marks it as seen.
     pub(crate) fn latest(&mut self) -> T {
         self.value.borrow_and_update().clone()
     }

@@ -1,4 +1,5 @@
-//! Deferred replies and spawned tasks, driven by messages with their own reply types.
+//! Tests of deferred replies and of tasks that a child spawns. Each of the test child's messages has its own reply
+//! type.
 
 use std::future::pending;
 use std::sync::Arc;
@@ -106,7 +107,8 @@ async fn local_and_remote() -> (ChildRef<Worker>, ChildRef<Worker>, Hub) {
     let host = nodes[0].1.get_or_start::<Worker>("w", ()).await.unwrap().pid().unwrap().node;
     nodes.sort_by_key(|(node, _)| node.member().node != host);
     let remote = nodes[1].1.get_or_start("w", ()).await.unwrap();
-    // The first message opens the route, so later local messages are sent directly.
+    // Once the child has received its first message, callers on its own node send straight to its mailbox, bypassing
+    // the driver.
     remote.ask(Read).await.unwrap();
     (nodes[0].1.child_ref("w").unwrap(), remote, nodes[1].1.clone())
 }

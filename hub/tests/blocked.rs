@@ -56,7 +56,7 @@ impl Child for Blocker {
     }
 }
 
-/// Waits for the other thread. Virtual time stands still meanwhile.
+/// Waits in real time until the other thread has made `done` true. Virtual time stands still meanwhile.
 async fn spin_until(mut done: impl AsyncFnMut() -> bool) {
     let began = std::time::Instant::now();
     while !done().await {

@@ -26,7 +26,7 @@ enum FirstMessage {
     Add { amount: u32 },
 }
 
-/// A compatible release.
+/// A later release that is compatible with `First`: its new field has a default.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 struct Second {
     #[serde(default)]
@@ -159,8 +159,8 @@ async fn all_count_to(hub: &Hub, total: u32) {
     }
 }
 
-/// One member, the child's home, decides where it runs. With labels that is often not the owner, so the owner must
-/// inform the home that it cannot read the spec.
+/// One member (the child's home) decides which node should run the child (its owner). If the child requires labels,
+/// these are often different nodes, so an owner that cannot decode the child's arguments must report that to the home.
 #[tokio::test(start_paused = true)]
 async fn children_stay_if_owner_cannot_read_arguments() {
     let cold = Migration::cold_swap();

@@ -36,7 +36,8 @@ async fn three_nodes_share_and_call_all_children() {
     }
 }
 
-/// Casts by child id and by pid, both from the child's node and from the other nodes.
+/// Sends casts (messages without a reply) addressed by child id and by pid, both from the child's node and from the
+/// other nodes.
 #[tokio::test(start_paused = true)]
 async fn each_node_can_cast_to_all() {
     let network = Network::default();
@@ -49,7 +50,7 @@ async fn each_node_can_cast_to_all() {
         for (_, hub) in &nodes {
             hub.child(&at).typed::<Counter>().cast(Ask::Add(1)).await.unwrap();
             hub.child(&at).typed::<Counter>().with_pid(pid.clone()).cast(Ask::Add(10)).await.unwrap();
-            // A later call on the same route is handled after the casts.
+            // This call takes the same route as the casts, so its reply shows that they have been handled.
             hub.child(&at).typed::<Counter>().call(Ask::Get).await.unwrap();
         }
         assert_eq!(

@@ -18,7 +18,7 @@ async fn old_sending_methods_reach_their_target() {
     let instance = Target::Pid(child.clone(), pid.clone());
     hub.cast::<Counter>(&child, Ask::Add(1)).await.unwrap();
     hub.cast_pid::<Counter>(&child, &pid, Ask::Add(2)).await.unwrap();
-    // `Ask::Get` in bincode.
+    // The byte 1 is the bincode encoding of `Ask::Get`.
     hub.cast_raw(instance.clone(), vec![1].into()).await.unwrap();
     hub.call_raw(instance.clone(), vec![1].into(), SOON).await.unwrap();
     assert_eq!(hub.call_pid::<Counter>(&child, &pid, Ask::Get).await.unwrap().0, 3);

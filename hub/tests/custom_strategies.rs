@@ -11,7 +11,8 @@ use process_hub::core::strategy::{Candidate, Distribute, Replicate, Tolerate};
 
 use crate::support::{Ask, Counter, Network, cluster_with, config, hub_with, id, node, until};
 
-/// Panics for children whose id starts with `x`, for more than two members, and when a member is lost.
+/// A custom strategy that panics in three cases: for a child whose id starts with `x`, if there are more than two
+/// members, and when a member is lost.
 struct Broken;
 
 impl Distribute for Broken {

@@ -14,7 +14,8 @@ fn all(hub: &Hub) -> usize {
     hub.children().running().len()
 }
 
-/// Defect 2: a child's only host is lost, and then its new owner is lost before it has announced the new instance.
+/// Defect 2: the only node that runs a child is lost. Then the node that takes the child over is lost too, before it
+/// has announced the new instance.
 #[tokio::test(start_paused = true)]
 async fn children_survive_losing_two_owners() {
     let network = Network::default();
@@ -61,7 +62,8 @@ async fn stale_syncs_remove_no_newer_children() {
     let nodes = cluster_with(&network, 3, HubConfig { synchronization, ..config() }).await;
     let mut events: Vec<_> = nodes.iter().map(|(_, hub)| hub.events()).collect();
     let mut most = [0; 3];
-    // Start enough children at a time that every compared range has one that the other side has not received yet.
+    // Nodes synchronize by comparing their registries range by range. Start so many children at a time that every range
+    // contains a child that the other node has not received yet.
     for batch in 0..40 {
         let children = (0..25).map(|n| ChildSpec::of::<Counter>(format!("c{batch}-{n}"), n).unwrap());
         nodes[batch % 3].1.start_children(children).initiate().await.unwrap();
@@ -76,7 +78,8 @@ async fn stale_syncs_remove_no_newer_children() {
     }
     until("all see all", || nodes.iter().all(|(_, hub)| all(hub) == 1_000)).await;
     events.iter_mut().for_each(nothing_is_lost);
-    // A child that had been removed from any registry would now be lost with its host.
+    // Shut down n3. If a stale sync had removed one of its children from another node's registry, that child would now
+    // be lost.
     nodes[2].0.shutdown().await;
     let on_third = |hub: &Hub| hub.children().running().iter().any(|(_, pids)| pids[0].node.as_str() == "n3");
     until("the others run all", || nodes[..2].iter().all(|(_, hub)| all(hub) == 1_000 && !on_third(hub))).await;

@@ -41,7 +41,8 @@ impl Child for Worker {
     }
 
     fn defer_move(&self) -> Option<Duration> {
-        // The limit changes with each job, and must still count from the first deferral.
+        // Return a slightly different limit for each number of jobs. The hub must still measure the limit from the
+        // first deferral.
         (self.0 > 0).then(|| LIMIT + Duration::from_millis(self.0.into()))
     }
 

@@ -1,4 +1,5 @@
-//! Messages to a child on the caller's node bypass the driver and keep its guarantees.
+//! Messages to a child on the caller's own node bypass the driver, but have the same guarantees as messages that go
+//! through it.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The driver stores each hub's durable state, and confirms only the writes that have succeeded.
+//! The driver stores each hub's durable state (such as operators' decisions) on disk, and confirms only the writes that
+//! have succeeded.
 
 use std::io;
 use std::sync::{Arc, Mutex};
@@ -13,10 +14,10 @@ use process_hub::{Hub, NodeHandle, SteerError};
 
 use crate::support::{Network, TestRuntime, hub, log, options};
 
-/// The state of a cordoned node `n1` in hub `demo` of cluster `c`.
+/// A saved state file of node `n1` in hub `demo` of cluster `c`. The node is cordoned: it takes no new children.
 const FIXTURE: &[u8] = include_bytes!("../../fuzz/seeds/saved_load/cordoned.phstate");
 
-/// A disk in memory that keeps one state and no children.
+/// An in-memory disk that stores the durable state of one hub, but does not save its children.
 #[derive(Clone, Default)]
 struct Disk(Arc<Mutex<Content>>);
 

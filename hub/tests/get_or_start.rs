@@ -10,8 +10,8 @@ use tokio::time::{sleep, timeout};
 
 use crate::support::{Ask, Counter, Network, Slow, cluster_of, config, hub_with, id, node};
 
-/// All hubs get or start each child at the same instant and add 1. Each sum must occur once, which shows that all
-/// reached the same instance.
+/// All hubs get or start each child at the same instant, and add 1 to its counter. A child must reply with each total
+/// from 1 to the number of hubs exactly once, which shows that all hubs reached the same instance.
 async fn race(hubs: &[Hub], numbers: std::ops::Range<usize>) {
     let mut callers = JoinSet::new();
     for (number, hub) in numbers.flat_map(|number| hubs.iter().map(move |hub| (number, hub.clone()))) {
@@ -96,8 +96,8 @@ async fn callers_retry_when_the_starter_is_lost() {
 async fn callers_outlast_a_broken_link() {
     let network = Network::slow(Duration::from_millis(3));
     let (nodes, hubs): (Vec<_>, Vec<_>) = cluster_of::<Counter>(&network, 2, config()).await.into_iter().unzip();
-    // Depending on the round, the link breaks while it carries the forwarded starts, their decisions, or the calls that
-    // follow.
+    // The link breaks at a different moment in each round: while it carries the forwarded start requests, the answers
+    // to them, or the calls that follow.
     for round in 0..12 {
         sleep(Duration::from_secs(3)).await;
         let breaks = async {

@@ -1,4 +1,4 @@
-//! One message to all children with a tag.
+//! Tests of sending one message to all children that have a given tag.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
@@ -56,7 +56,7 @@ impl Sensor {
 
 impl Child for Sensor {
     const KIND: &'static str = "sensor";
-    /// How many milliseconds a reading and the start take.
+    /// The milliseconds that a reading takes, and the milliseconds that the child's start takes.
     type Args = (Option<u64>, u64);
     type Message = Request;
     type Reply = Response;

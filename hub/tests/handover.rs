@@ -1,4 +1,4 @@
-//! Children take their state along when they move, through the driver, on a network in memory.
+//! Children take their state along when they move. These tests use the real driver, on an in-memory network.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};

@@ -47,8 +47,8 @@ mod moody {
     }
 }
 
-/// The child starts once, so it stays declared, and then fails every restart. The failures are logged at growing
-/// intervals, and the recovery once.
+/// The child's first start succeeds, so the hub keeps trying to run it, but every restart then fails. The failures are
+/// logged at growing intervals, and the recovery is logged once.
 #[tokio::test(start_paused = true)]
 async fn restart_failures_and_recovery_are_logged() {
     use std::sync::atomic::Ordering::Relaxed;
@@ -86,7 +86,7 @@ async fn restart_failures_and_recovery_are_logged() {
     assert_eq!(why.obstacles, [], "it is forgotten");
 }
 
-/// An awaited start returns its failures. Without a waiting caller, only the log reports them.
+/// A caller that awaits a start gets the failures in the result. If no caller waits, only the log reports them.
 #[tokio::test(start_paused = true)]
 async fn unawaited_start_failures_are_logged() {
     log::listen();
@@ -163,7 +163,8 @@ async fn nodes_log_how_many_children_come_and_go() {
     assert!(lines.iter().any(|line| line.contains(&gone)), "{gone} is not in {lines:#?}");
 }
 
-/// The log reports the lock with the number of children that it stops, and later the unlock.
+/// When the hub loses its quorum and locks, it logs that with the number of children that it stops. It also logs when
+/// it unlocks again.
 #[tokio::test(start_paused = true)]
 async fn quorum_loss_and_recovery_are_logged() {
     log::listen();
@@ -206,7 +207,7 @@ async fn only_lasting_absence_makes_a_child_down() {
         (hub.down_children, hub.down_child)
     };
     let start = |name: String, ms| hub.start_children([ChildSpec::of::<Slow>(&name, Some(ms)).unwrap()]).initiate();
-    // At any moment, ten children are starting.
+    // Each start takes 3 s and one begins every 300 ms, so ten children are starting at any moment.
     for number in 0..100 {
         start(format!("quick{number}"), 3_000).await.unwrap();
         tokio::time::sleep(Duration::from_millis(300)).await;

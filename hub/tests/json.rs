@@ -1,4 +1,4 @@
-//! Arguments, messages and replies as JSON, by the name of a kind.
+//! Tests of passing arguments, messages and replies as JSON, with the child's kind given by name.
 
 use std::time::Duration;
 

@@ -18,7 +18,7 @@ async fn start(hub: &Hub, count: usize) {
     assert!(hub.start_children(children).await.unwrap().errors().is_empty());
 }
 
-/// A custom migration strategy, which a node that lacks its code cannot adopt.
+/// A custom migration strategy. A node that lacks its code cannot switch to it.
 struct Own;
 
 impl Migrate for Own {
@@ -36,7 +36,8 @@ async fn apart() -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
     two(HubConfig { migration: Migration::Custom(Arc::new(Own)), ..config() }, config()).await
 }
 
-/// A node with some children, and another one that joins it.
+/// Starts a node with the configuration `one` and 50 children, and then a second node with the configuration `other`,
+/// which joins the first.
 async fn two(one: HubConfig, other: HubConfig) -> ((NodeHandle, Hub), (NodeHandle, Hub)) {
     let network = Network::default();
     let n1 = node(&network, "n1", &[]).await;

@@ -75,7 +75,8 @@ impl Child for Meter {
 }
 
 /// Messages beyond the queue's limit are dropped and counted, and their callers get an error. The link stays up, and
-/// works once the peer reads again. Children declared meanwhile are held back and sent then.
+/// works once the peer reads again. Announcements of children that were declared meanwhile are not dropped, but sent
+/// once the peer reads.
 #[tokio::test(start_paused = true)]
 async fn queues_for_slow_peers_are_bounded() {
     let network = Network::slow(Duration::from_millis(1));
@@ -152,7 +153,7 @@ async fn bad_frames_close_links_without_loss() {
     assert_eq!(bad(), 2);
 }
 
-/// One slow write makes a link send its large messages in parts, for as long as small calls share it.
+/// After one slow write, a link splits large messages into parts, for as long as it also carries small calls.
 #[tokio::test(start_paused = true)]
 async fn slow_links_send_large_calls_in_parts() {
     let network = Network::slow(Duration::from_millis(1));

@@ -36,14 +36,15 @@ async fn fixed_pids_never_reach_a_successor() {
     let child = hub.get_or_start::<Counter>("c", 0).await.unwrap();
     let pid = child.pid().unwrap();
     let (typed, raw) = (child.clone().with_pid(pid.clone()), hub.child(&id("c")).raw().with_pid(pid.clone()));
-    // `Ask::Get` in bincode.
+    // The byte 1 is the bincode encoding of `Ask::Get`.
     let get = || vec![1].into();
     assert_eq!(typed.clone().call(Ask::Get).await.unwrap().1, pid.to_string());
     raw.call(get()).await.unwrap();
 
     child.call(Ask::Panic).await.unwrap_err();
     until("it has restarted", || child.pid().is_some_and(|new| new != pid)).await;
-    // Opens the direct route, which a handle with a fixed pid must not take.
+    // This call opens the direct route to the new instance's mailbox. Handles that are fixed to the old pid must not
+    // use that route.
     child.call(Ask::Get).await.unwrap();
     let _ = typed.cast(Ask::Add(1)).await;
     typed.clone().call(Ask::Add(1)).await.unwrap_err();

@@ -83,7 +83,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
     node.members().iter().filter(|info| info.state == MemberState::Up).count() == count
 }
 
-/// The name also resolves to each node's own address.
+/// All nodes join through the host name `all`, which resolves to every node, including the node that looks it up.
 #[tokio::test(start_paused = true)]
 async fn one_host_name_forms_one_cluster() {
     for count in [2, 3, crate::size(4, 5), crate::size(14, 40)] {
@@ -162,7 +162,8 @@ async fn bad_addresses_do_not_block_others() {
     assert!(sees(&stranger, 1));
 }
 
-/// A lookup cannot always be cancelled, and occupies a thread of the process until it ends.
+/// A hanging name lookup must not be repeated: a lookup cannot always be cancelled, and occupies a thread of the
+/// process until it ends.
 #[tokio::test(start_paused = true)]
 async fn hanging_lookups_are_not_repeated() {
     log::listen();
@@ -188,7 +189,8 @@ async fn is_refused(node: &NodeHandle, addr: &str) {
     assert!(matches!(&failure, Some(NodeFailure::NameTaken { addr: at, .. }) if at.as_str() == addr), "{failure:?}");
 }
 
-/// The process that started later ends, even if its boot is higher, and the first process is not disturbed.
+/// Of two processes with the same node name, the later one ends, even if its boot (incarnation number) is higher. The
+/// first process is not disturbed.
 #[tokio::test(start_paused = true)]
 async fn peers_refuse_a_duplicate_node_name() {
     // Either the second process dials a third node, or it dials no node and the third node dials both.

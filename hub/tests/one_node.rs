@@ -22,7 +22,7 @@ async fn children_are_started_found_called_and_stopped() {
     let started = hub.start_children(counters(0..10)).metadata(Metadata::new().with("tag", "even")).await.unwrap();
     assert_eq!(started.status(), Status::Ok);
     assert_eq!(started.cids().count(), 10);
-    // Visible as soon as the start was awaited.
+    // Lookups show the children as soon as the awaited start has returned.
     assert_eq!(hub.child(&id("c3")).pid().as_ref(), started.pids().nth(3));
     assert_eq!(hub.children().local().running(), hub.children().running());
     assert_eq!(hub.children().local().running().len(), 10);

@@ -1,4 +1,4 @@
-//! The effect of each strategy option, tested through the handles.
+//! The effect of each strategy option, tested through the public `Hub` and `NodeHandle` API.
 
 use std::time::Duration;
 
@@ -160,7 +160,8 @@ async fn role_notifications_follow_the_signal() {
         let each = (Active, expected);
         assert_eq!(told(Model::ActiveActive, signal).await, [each.clone(), each], "{signal:?}");
     }
-    // One copy is promoted after its start, and is notified of that under every signal. The other starts as passive.
+    // Under active-passive, both copies start as passive. One is then promoted, and is notified of its promotion
+    // whichever `Signal` is configured.
     for (signal, first) in [
         (Signal::None, vec![]),
         (Signal::Active, vec![]),
@@ -195,7 +196,7 @@ async fn cluster_size_counts_only_hub_members() {
     let started = nodes[0].1.start_children(counters(10)).await.unwrap();
     assert_eq!(started.errors(), [], "no copy is expected on a node without the hub");
     assert!(started.started.iter().all(|(_, pids)| pids.len() == 2), "{started:?}");
-    // Once the bystander opens the hub, it counts.
+    // Once the `bystander` node opens the hub too, it counts towards the cluster size and gets a copy of each child.
     let third = hub_with(&bystander, nodes[0].1.config().clone()).await;
     let full = |hub: &Hub| hub.children().copies_by_node().values().copied().collect::<Vec<_>>() == [10, 10, 10];
     until("a copy of each runs on each", || full(&third) && full(&nodes[0].1)).await;
@@ -248,7 +249,7 @@ struct Mover {
     takes: Takes,
 }
 
-/// Waits, on any node but `n1`.
+/// Sleeps for `millis` milliseconds, except on `n1`, where it does not wait.
 fn take_time(ctx: &Context<Mover>, millis: u64) -> impl Future<Output = ()> + Send + 'static {
     ctx.sleep(Duration::from_millis(if ctx.pid().node.as_str() == "n1" { 0 } else { millis }))
 }
@@ -315,7 +316,7 @@ async fn moved(migration: Migration, takes: Takes) -> (String, i64, Vec<String>)
     (at.map_or_else(String::new, |pid| pid.node.as_str().to_owned()), count, reasons)
 }
 
-/// Finds a child id that `node` owns.
+/// Finds a child id that the hub places on `node`.
 async fn owned_by(hub: &Hub, node: &str) -> ChildId {
     let probes: Vec<ChildSpec> =
         (0..40).map(|n| ChildSpec::of::<Mover>(format!("p{n}"), Takes::default()).unwrap()).collect();
@@ -385,7 +386,7 @@ async fn startup_confirm_locks_until_the_first_quorum() {
         tokio::time::sleep(10 * S).await;
         assert_eq!(hub.is_locked(), startup_confirm);
         assert_eq!(hub.start_children(counters(1)).await.is_ok(), !startup_confirm);
-        // Once the hub has had a quorum, losing it locks the hub with either setting.
+        // Once the hub has had a quorum, losing it locks the hub, whether or not `startup_confirm` is set.
         let second = node(&network, "n2", &["n1"]).await;
         let theirs = hub_with(&second, config).await;
         until("there is a quorum", || !hub.is_locked() && !theirs.is_locked() && hub.members().len() == 2).await;

@@ -1,4 +1,4 @@
-//! Children that end by themselves while callers still want them.
+//! Children that stop themselves while callers are still sending to them.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ struct Room {
 #[derive(Serialize, Deserialize)]
 enum Say {
     Post,
-    /// Ends the instance after so many milliseconds, in which it handles nothing else.
+    /// Waits this many milliseconds without handling other messages, and then ends the instance.
     Close(u64),
 }
 

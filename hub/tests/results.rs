@@ -65,7 +65,7 @@ async fn a_zero_timeout_fails_every_entry() {
 #[tokio::test(start_paused = true)]
 async fn one_deadline_is_for_the_whole_batch() {
     let (_node, hub) = slow_hub().await;
-    // A timeout that restarted with each answer would never expire here.
+    // The starts finish 500 ms apart, so a 1,200 ms timeout that was reset by each finished start would never expire.
     let batch: Vec<_> = (1..=5).map(|n| slow(&format!("c{n}"), n * 500)).collect();
     let begun = Instant::now();
     let started = hub.start_children(batch).timeout(Duration::from_millis(1_200)).await.unwrap();
@@ -200,7 +200,8 @@ async fn late_starters_are_rolled_back_too() {
     assert_eq!(registered, [id("early")]);
 }
 
-/// In the original ProcessHub, a failing static child keeps the hub from starting.
+/// In the original ProcessHub, a static child (one given to the hub's builder) that fails to start keeps the hub from
+/// starting.
 #[tokio::test(start_paused = true)]
 async fn hubs_survive_failing_static_children() {
     let node = node(&Network::default(), "n1", &[]).await;

@@ -26,7 +26,8 @@ struct Content {
     whole: BTreeMap<HubId, Vec<SavedPart>>,
     begun: BTreeMap<HubId, Vec<SavedPart>>,
     savings: usize,
-    /// How many more parts the disk will refuse. `loses` is how many more saves it will lose.
+    /// How many more parts of a save the disk will refuse. `loses` is how many more whole saves it will accept but not
+    /// store.
     refuses: usize,
     loses: usize,
     lost: BTreeSet<HubId>,
@@ -115,7 +116,7 @@ async fn stopped_clusters_are_restored_from_disk() {
     assert_eq!(h1.child(&id("c8")).pid(), h2.child(&id("c8")).pid());
 }
 
-/// Each hub is saved and restored independently, even if a save of the other is lost.
+/// Two hubs share one disk. Each is saved and restored independently, even if a save of the other hub is lost.
 #[tokio::test(start_paused = true)]
 async fn hubs_on_one_disk_are_independent() {
     let disk = Disk::default();
@@ -327,7 +328,8 @@ async fn large_disk() -> (Disk, usize) {
     (disk, count)
 }
 
-/// Runs a test as a task, which takes turns with the driver. The runtime polls a test's own future far less often.
+/// Runs `test` as a spawned task, so that it takes turns with the driver's task. The runtime would poll the test
+/// function's own future far less often.
 async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(test).await.unwrap();
 }

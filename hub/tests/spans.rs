@@ -1,4 +1,4 @@
-//! Callbacks run in spans, under those of their callers.
+//! A child's callbacks run in `tracing` spans, which are nested under the spans of their callers.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -18,7 +18,7 @@ use tracing_subscriber::{EnvFilter, Registry, registry};
 
 use crate::support::{Network, cluster_of, config, until};
 
-/// Records the spans around each message.
+/// A child that records which spans are active while it starts and while it handles each message.
 struct Probe(Vec<String>);
 
 #[derive(Serialize, Deserialize)]
@@ -121,7 +121,8 @@ async fn local_callbacks_need_no_opentelemetry() {
     let _subscribed = subscribe(registry());
     let (_node, _, child) = alone().await;
     let by_pid = child.clone().with_pid(child.pid().unwrap());
-    // The first message goes through the driver, and opens the direct route.
+    // The first message goes through the driver. It opens the direct route, on which later messages go straight to the
+    // child's mailbox.
     child.call(Do::Note).instrument(info_span!("first")).await.unwrap();
     child.call(Do::Sleep).instrument(info_span!("direct")).await.unwrap();
     child.cast(Do::Note).instrument(info_span!("cast")).await.unwrap();
@@ -159,7 +160,8 @@ async fn traces_cross_nodes_and_follow_a_move() {
     let other = nodes[1].1.member().node.clone();
     until("both know the child", || far.pid().is_some()).await;
 
-    // The layer does not see the inner span.
+    // The OpenTelemetry layer filters out the debug span `hidden`, so the trace must continue from the outer span
+    // `remote`.
     let hidden = async { far.call(Do::Note).instrument(tracing::debug_span!("hidden")).await };
     hidden.instrument(info_span!("remote")).await.unwrap();
     near.cast(Do::Sleep).await.unwrap();
@@ -179,7 +181,7 @@ async fn traces_cross_nodes_and_follow_a_move() {
     let mut expected: Vec<_> = on_host.iter().map(|span| format!("{span} on {host}")).collect();
     expected.extend(on_other.iter().chain(&at_the_end).map(|span| format!("{span} on {other}")));
     let mut found = exported.callbacks();
-    // Each node also reports the role of a new instance.
+    // Ignore the `role_changed` spans, which arise when a node notifies a new instance of its role.
     found.retain(|span| !span.contains("role_changed"));
     found.sort();
     expected.sort();

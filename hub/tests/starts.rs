@@ -1,4 +1,5 @@
-//! Ways to start: children of the builder, submitted starts, metadata of single children.
+//! Ways to start children: static children given to the hub's builder, starts that are submitted now and awaited later,
+//! and metadata for individual children of a batch.
 
 use std::time::Duration;
 
@@ -89,7 +90,7 @@ async fn submitted_starts_run_before_being_awaited() {
     assert_eq!(pending.await.unwrap().status(), Status::Ok);
     let refused = hub.start_children(counters(&["a"])).submit().await.unwrap().await;
     assert_eq!(refused, Err(StartError::Refused(request::StartError::AlreadyStarted(vec![id("a")]))));
-    // Dropping the wait does not cancel the stop.
+    // Dropping the future that waits for the result does not cancel the stop.
     drop(hub.stop_children([id("a")]).submit().await.unwrap());
     until("it has ended", || hub.child(&id("a")).pid().is_none()).await;
     let stopped = hub.stop_children([id("b")]).submit().await.unwrap().await.unwrap();

@@ -1,4 +1,4 @@
-//! Operators and callers control where children run, through the handles.
+//! Operators and callers control where children run, tested through the public API.
 
 use std::time::Duration;
 
@@ -222,7 +222,7 @@ async fn a_hub_is_left_while_its_node_stays() {
     assert_eq!(unknown, Err(request::StartError::UnknownHub(config().id).into()));
     let anew = nodes[1].0.hub(config()).child::<Counter>().start().await.unwrap_err();
     assert!(anew.to_string().contains("restart the node"), "{anew}");
-    // A node that joins later does not wait for the departed node either.
+    // A node that joins later does not wait for the node that has left the hub: it gets its share of the children.
     let fourth = hub(&node(&network, "n4", &["n1"]).await).await;
     until("the fourth has its share", || here(&fourth) > 5 && all(&fourth) == 60).await;
 }

@@ -12,10 +12,10 @@ use tokio::time::sleep;
 
 use crate::support::{Network, cluster_of, config, until};
 
-/// Counts the rows that its streams have made. Each running stream holds a clone.
+/// A child that counts the rows that its streams have produced. Each running stream holds a clone of the `Arc`.
 struct Table(Arc<AtomicU64>);
 
-/// Asks for a stream of this many rows of this size.
+/// Asks for a stream of rows. The fields are the number of rows and the size of each row.
 #[derive(Serialize, Deserialize)]
 struct Export(u64, usize);
 /// Asks how many rows were made, and how many streams are running.

@@ -13,9 +13,9 @@ struct Radio;
 
 #[derive(Serialize, Deserialize)]
 enum Order {
-    /// Publishes this many events of this size.
+    /// Publishes events. The fields are the number of events and the size of each event.
     Play(usize, usize),
-    /// Publishes two events and stops, which publishes a third.
+    /// Publishes two events and stops the child, which publishes a third event as it stops.
     SignOff,
 }
 

@@ -1,5 +1,6 @@
-//! ProcessHub's discrete-event simulator: many core nodes on virtual time, a fault model, the ground truth, and one set
-//! of oracles that scenario tests, seeds and model checks share.
+//! ProcessHub's discrete-event simulator. It runs many core nodes on virtual time, injects faults, and tracks the
+//! cluster's real state (the ground truth). Scenario tests, random runs and model checks share one set of oracles, each
+//! of which checks an invariant.
 //!
 //! Each folder imports only from those above it in this table:
 //!

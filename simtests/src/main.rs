@@ -1,4 +1,4 @@
-//! `process-hub-sim`: runs one seed, or sweeps many.
+//! `process-hub-sim`: runs the simulation for one random seed, or for a range of seeds (a sweep).
 
 use std::fmt::Display;
 use std::ops::Range;
@@ -302,7 +302,7 @@ fn smaller(decisions: &Decisions, out: &Path) -> Result<(), String> {
     Ok(())
 }
 
-/// Repeats a run from its decisions.
+/// Repeats a run from the decisions (its settings, faults and requests) that are recorded in `file`.
 fn again(file: &Path, json: bool, trace: bool, view: &View) -> ExitCode {
     let report = read(file).and_then(|decisions| {
         if !view.is_wanted() {
@@ -341,7 +341,7 @@ fn known(command: &str, shown: &str, check: Option<&Path>) -> ExitCode {
     }
 }
 
-/// Writes the page of a history.
+/// Reads a run's history from a JSON file, and writes it as an HTML page.
 fn view(history: &Path, html: &Path) -> ExitCode {
     let written = std::fs::read_to_string(history)
         .map_err(|error| format!("{} cannot be read: {error}", history.display()))
@@ -431,7 +431,8 @@ fn print_report(report: &Report) {
     report.violations.iter().for_each(|violation| println!("VIOLATION {violation}"));
 }
 
-/// The commit to print, since a seed's run changes with the code. Falls back to the current state of the source tree.
+/// The git commit to print in reports, since the same seed gives a different run when the code changes. If the build
+/// recorded none, asks git about the current source tree.
 fn commit() -> Option<String> {
     let of_tree = || {
         let args = ["-C", env!("CARGO_MANIFEST_DIR"), "describe", "--always", "--dirty"];

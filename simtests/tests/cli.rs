@@ -27,7 +27,8 @@ fn manual_uses_existing_simulator_flags() {
     assert_eq!(sim("run --no-such-flag --help").0, 2, "--help does not hide a mistake before it");
     let uses = shell::uses("process-hub-sim");
     assert!(uses.len() > 5, "{uses:?}");
-    // `--sabotage` needs a build with that feature, and the manual shows a placeholder for the defect's name.
+    // Skip the manual's commands that use `--sabotage`: the flag needs a build with that feature, and the manual gives
+    // only a placeholder for its value.
     for (page, args) in uses.into_iter().filter(|(_, args)| !args.iter().any(|arg| arg == "--sabotage")) {
         let (status, _, errors) = sim(&format!("{} --help", args.join(" ")));
         assert_eq!(status, 0, "{}: {args:?}: {errors}", page.display());

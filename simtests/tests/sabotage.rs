@@ -1,5 +1,5 @@
-//! A sweep must find each deliberate defect of the core, through the expected oracle. `ORACLES.md` is generated
-//! from the table below, and checked against it.
+//! Checks that a sweep (simulations over many seeds) finds each defect that is built into the core on purpose, through
+//! the expected oracle (invariant check). `ORACLES.md` is generated from the table below, and checked against it.
 
 use std::collections::BTreeSet;
 use std::fmt::Write as _;
@@ -11,11 +11,12 @@ use process_hub_simtests::{Options, oracles, record, replay, shrink, sweep};
 /// the seeds have a quorum, under which a restarted node waits before it takes part.
 const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap", "pubsub", "divergence"];
 
-/// The oracles that have no deliberate defect, because `Sabotage` is a public, exhaustive enum and cannot grow. Each
-/// has found a real defect in a release, and a file in `regressions` keeps that run.
+/// The oracles (invariant checks) that have no deliberate defect to find, because `Sabotage` is a public, exhaustive
+/// enum and cannot get new variants. Each has found a real defect in a release, and a file in `regressions` keeps the
+/// failing run.
 const OF_RELEASE: [&str; 4] = ["CUT", "KEPT", "LOCK", "READY"];
 
-/// The oracles that must report a defect.
+/// The oracles (invariant checks) that must report a defect.
 enum By {
     /// Each of these oracles finds it.
     Each(&'static [&'static str]),
@@ -172,7 +173,7 @@ fn a_failing_run_is_shrunk() {
     assert_eq!(again.violations, [shrunk.violation]);
 }
 
-/// The table as Markdown.
+/// Renders the table of defects as the Markdown text of `ORACLES.md`.
 fn table() -> String {
     let mut page = String::from(
         "# Oracles and defects\n\nEach line is a defect that is built into the core on purpose (`--features sabotage`, in no release), and the\n\

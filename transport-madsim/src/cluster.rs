@@ -1,4 +1,5 @@
-//! A single simulation and a cluster in it, without the harness's search and reports.
+//! Runs a single simulation and starts a cluster in it, without the test harness's search over seeds or its failure
+//! reports.
 
 use std::future::Future;
 use std::thread;
@@ -33,7 +34,7 @@ where
 /// Waits, in simulated time, until `done`.
 ///
 /// # Panics
-/// When that takes more than two simulated minutes.
+/// When `done` is still false after two simulated minutes.
 #[expect(clippy::panic, reason = "it is for tests")]
 pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     let mut waited = Duration::ZERO;

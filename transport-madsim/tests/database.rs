@@ -81,7 +81,7 @@ mod simulated {
             let spec = ChildSpec::of::<Account>("anna", ()).unwrap();
             cluster.hub(0).start_child(spec).await.unwrap().unwrap();
             let [second, third] = [1, 2].map(|at| cluster.hub(at).member().node.clone());
-            // The move fails if the child is already on that node.
+            // Ignore the result: the move fails if the child is already on that node.
             let _ = cluster.hub(0).operator().migrate(&anna, &second, Duration::from_secs(10)).await;
             let (hub, child) = (cluster.hub(0), anna.clone());
             madsim::task::spawn(async move { hub.operator().migrate(&child, &third, Duration::from_secs(10)).await });

@@ -147,7 +147,7 @@ mod simulated {
         static RUNS: AtomicU64 = AtomicU64::new(0);
         let run = || {
             Simulation::of(|hub| hub).seeds(0..1).run(|_| async {
-                // Sleep for a different time in each run, as a real clock or thread would cause.
+                // Sleep for a different time in each run, to imitate the nondeterminism of a real clock or thread.
                 sleep(Duration::from_millis(100 * RUNS.fetch_add(1, Ordering::SeqCst))).await;
             })
         };

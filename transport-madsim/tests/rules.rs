@@ -72,8 +72,8 @@ async fn remind<const SLEEPY: bool>(cluster: &Cluster, name: &str, millis: u64) 
     cluster.call_durable::<Account<SLEEPY>>(name, Ask::Remind("once".to_owned(), millis)).await.unwrap();
 }
 
-/// One side of a partition sets alarms and crashes. The other side has the same children in memory, and has seen alarms
-/// that are due later.
+/// One side of a partition sets alarms and crashes. The other side has the same children in memory without those
+/// alarms, and already knows of other alarms that are due later.
 async fn alarms_from_the_other_side(cluster: Arc<Cluster>) {
     use process_hub_durable::DurableHub;
 
@@ -99,7 +99,8 @@ fn alarms_that_a_scan_misses_are_caught() {
     }
 }
 
-/// An intact record has an alarm that only a scan can find. More than a page of damaged records is due before it.
+/// An intact record has an alarm that only a scan of the store can find. The scan reads due records in pages, and more
+/// than a page of damaged records is due before the intact record.
 async fn alarms_behind_damaged_records(cluster: Arc<Cluster>) {
     for name in names(40) {
         remind::<true>(&cluster, &name, 21_000).await;

@@ -28,7 +28,7 @@ fn main() {
         "states" => states::run(argument("--count", 200), argument("--mib", 1)),
         "source" => states::source(argument("--count", 1), argument("--mib", 1)),
         "destination" => states::destination(argument("--count", 1), argument("--mib", 1)),
-        // `cargo bench` itself passes `--bench`.
+        // Any other argument selects the `calls` benchmark, because `cargo bench` itself passes `--bench`.
         _ => calls::run(argument("--children", 1_000), argument("--rounds", 10)),
     }
 }

@@ -1,8 +1,9 @@
 //! Benchmarks one child with 10,000 subscribers on three nodes, against `tokio::sync::broadcast` with as many
 //! receivers.
 //!
-//! `cargo bench -p process-hub-tcp --bench subscribers`. The nodes share one process and one runtime, and talk over
-//! loopback. The publisher sends a burst of events of 100 bytes, and the next when every subscriber has the last one.
+//! Run it with `cargo bench -p process-hub-tcp --bench subscribers`. The nodes share one process and one runtime, and
+//! communicate over loopback. The publisher sends a burst of 100-byte events, and sends the next burst once every
+//! subscriber has received the previous one.
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 

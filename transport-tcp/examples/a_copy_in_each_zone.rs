@@ -16,7 +16,7 @@ use process_hub::{Hub, SpecExt};
 use process_hub_tcp::Node;
 use process_hub_tcp::kinds::Counter;
 
-/// Three copies, or as many as there are nodes; one of them serves.
+/// Runs three copies of each child, or one per node if there are fewer than three nodes. One of the copies serves.
 struct ThreeCopies;
 
 impl Replicate for ThreeCopies {

@@ -36,7 +36,8 @@ fn config() -> Result<HubConfig, Box<dyn std::error::Error>> {
     Ok(config)
 }
 
-/// Waits until a child runs on its owner. A node that has just joined may not know the child yet.
+/// Waits until a child runs on its owner (the node that the distribution chooses for it), and returns that node. A node
+/// that has just joined may not know the child yet.
 async fn settled(hub: &Hub, id: &ChildId) -> Result<NodeId, Box<dyn std::error::Error>> {
     let mut events = hub.events();
     loop {

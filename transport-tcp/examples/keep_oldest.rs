@@ -1,7 +1,8 @@
 //! A custom partition rule: the side with the oldest member serves, and the other side is locked.
 //!
-//! The rule needs no cluster size. In return, losing the oldest member locks all others until it is back or an operator
-//! resets the hub. The rule uses no leases, so both sides may serve until they detect the partition.
+//! The rule needs no cluster size. The drawback is that losing the oldest member locks all other members (they stop
+//! serving) until it is back or an operator resets the hub. The rule uses no leases, so both sides may serve until they
+//! detect the partition.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A program that serves the node's metrics and its own at `/metrics`, and leaves on ctrl-c or SIGTERM.
+//! A program that serves the node's metrics and its own at `/metrics`, and leaves the cluster on Ctrl-C or SIGTERM.
 //!
 //! `cargo run -p process-hub-tcp --example metrics` scrapes itself once and ends. With `-- --serve` it keeps running.
 
@@ -6,7 +6,8 @@ use std::error::Error;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusBuilder;
-// The facade that nodes report to. A `metrics` crate of another version would have another recorder.
+// Use this re-export of the `metrics` crate, to which nodes report. Another version of that crate would have a separate
+// global recorder.
 use process_hub::metrics;
 use process_hub::prelude::*;
 use process_hub_tcp::admin::Admin;
@@ -33,8 +34,8 @@ impl Child for Till {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // Install the recorder before the node starts. Without buckets, durations become summaries, which do not add up
-    // over nodes.
+    // Install the recorder before the node starts. Set buckets, because otherwise durations are exported as summaries,
+    // which cannot be aggregated across nodes.
     let recorder = PrometheusBuilder::new().set_buckets(&[1e-4, 1e-3, 0.01, 0.1, 1.0, 5.0])?.install_recorder()?;
     let upkeep = recorder.clone();
     tokio::spawn(async move {

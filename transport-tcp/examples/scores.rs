@@ -1,4 +1,5 @@
-//! A scoreboard on several nodes, whose scores outlive the restart of each: the service of the tutorial.
+//! The service of the tutorial: a scoreboard on several nodes, which keeps its scores when the nodes restart one at a
+//! time.
 
 use process_hub::prelude::*;
 use process_hub_tcp::Node;
@@ -46,7 +47,7 @@ async fn command(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    // The node's name, its port, and where other nodes listen.
+    // The arguments are the node's name, its port, and the addresses of other nodes.
     let mut args = std::env::args().skip(1);
     let name = args.next().unwrap_or("n1".to_owned());
     let port = args.next().unwrap_or("0".to_owned());
@@ -67,7 +68,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         println!("{answer}");
     }
 
-    // Ctrl-d: the games move to the other nodes before this one ends.
+    // The input has ended (Ctrl-D). Leave the cluster, so that the games move to the other nodes before this node
+    // stops.
     let left = node.leave(Duration::from_secs(10)).await?;
     println!("{name} has left; {left} games ended with it");
     Ok(())

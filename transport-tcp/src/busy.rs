@@ -11,7 +11,8 @@ use process_hub::{ConnectError, Connection, Transport};
 use process_hub_core::id::Addr;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// A transport or its stream, polled for `window` after each read. With a window of zero it behaves like `inner`.
+/// Wraps a transport or its stream, and keeps polling the stream for the duration `window` after each read. With a
+/// window of zero it behaves like `inner`.
 #[derive(Debug)]
 pub(crate) struct Busy<T> {
     inner: T,

@@ -18,7 +18,8 @@ use crate::{DataDir, DataDirError, RecordFiles, Tcp, Tokio};
 #[cfg(feature = "tls")]
 use crate::{Identity, Tls, TlsError, TlsFiles};
 
-/// The default cookie. It is public and protects nothing, so nodes that use it listen on loopback only.
+/// The default cookie (the cluster's secret). It is public and protects nothing, so nodes that use it listen on
+/// loopback only.
 pub const DEVELOPMENT_COOKIE: &str = "process-hub development cookie: public, for loopback only";
 
 /// The entry point for starting a node: see [`Node::builder`].
@@ -99,7 +100,7 @@ enum Record {
     Custom(Sink),
 }
 
-/// Where the node saves its declared children.
+/// Where the node saves its declared children (those that should be running).
 #[derive(Debug)]
 enum Data {
     Dir(PathBuf),
@@ -123,8 +124,8 @@ impl NodeBuilder {
     /// them forever, so none has to be up. A host name may stand for several nodes, including this one: the node
     /// resolves it repeatedly and finds all of them.
     ///
-    /// A node with a fixed port and no join addresses may be known to peers from before a restart. So it waits up to 3
-    /// s for them to connect before it starts any child, unless a hub has
+    /// A node with a fixed port and no join addresses may be known to peers from before a restart. So it waits up to
+    /// three seconds for them to connect before it starts any child, unless a hub's configuration sets
     /// [`first_start`](process_hub_core::config::HubConfig::first_start).
     pub fn join<A: Into<String>>(mut self, addrs: impl IntoIterator<Item = A>) -> Self {
         for addrs in addrs {
@@ -207,42 +208,44 @@ impl NodeBuilder {
         self
     }
 
-    /// The node's incarnation number. It must exceed all earlier ones for this node name. Default: derived from the
-    /// wall clock and randomness.
+    /// The node's incarnation number, which distinguishes this run of the node from earlier ones. It must exceed all
+    /// earlier numbers for this node name. Default: derived from the wall clock and randomness.
     pub fn boot(mut self, boot: Boot) -> Self {
         self.boot = Some(boot);
         self
     }
 
-    /// Records the node's inputs for a replay, in files in this directory of about `limit` bytes in total. See
-    /// [`process_hub::record`] and [`RecordFiles`]. Default: off.
+    /// Records the node's inputs so that its run can be replayed. The files go into `dir`, and take about `limit` bytes
+    /// in total. See [`process_hub::record`] and [`RecordFiles`]. Default: off.
     pub fn record(mut self, dir: impl Into<PathBuf>, limit: u64) -> Self {
         self.record = Some(Record::Files { dir: dir.into(), limit });
         self
     }
 
-    /// Records the node's inputs to a custom sink. Of this and [`record`](Self::record), the later call applies.
+    /// Records the node's inputs to a custom sink. If both this method and [`record`](Self::record) are called, the
+    /// later call applies.
     pub fn record_sink(mut self, sink: impl RecordSink) -> Self {
         self.record = Some(Record::Custom(Sink::new(sink)));
         self
     }
 
-    /// Saves the declared children in this directory and restores them from there, so that they survive the loss of all
-    /// nodes. See [`process_hub::saved`] and [`DataDir`]. Default: off.
+    /// Saves the declared children (those that should be running) in this directory and restores them from there, so
+    /// that they survive the loss of all nodes. See [`process_hub::saved`] and [`DataDir`]. Default: off.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(Data::Dir(dir.into()));
         self
     }
 
-    /// Saves the declared children in a custom store. Of this and [`data_dir`](Self::data_dir), the later call applies.
+    /// Saves the declared children (those that should be running) in a custom store. If both this method and
+    /// [`data_dir`](Self::data_dir) are called, the later call applies.
     pub fn store(mut self, store: impl SavedStore) -> Self {
         self.data = Some(Data::Custom(Store::new(store)));
         self
     }
 
-    /// Keeps polling a link for this long after it has received bytes, such as 100 µs, so that the next message finds
-    /// the thread awake. That shortens calls that follow each other closely, and costs up to a whole core while they
-    /// do. It helps only if each of tokio's threads has a core to itself. Default: zero, off.
+    /// After a link has received bytes, keeps polling it for `window` (for example 100 µs), so that the thread is still
+    /// awake when the next message arrives. This speeds up calls in quick succession, but uses up to a whole core
+    /// during them. It helps only if each of tokio's threads has a core to itself. Default: zero, which turns it off.
     pub fn busy_poll(mut self, window: Duration) -> Self {
         self.busy_poll = window;
         self
@@ -257,8 +260,8 @@ impl NodeBuilder {
         self.start_boxed().await
     }
 
-    /// The body of an `async fn` is compiled in the crate that awaits it, and this one contains the whole generic
-    /// driver. Boxing compiles the driver once, in this crate and at this crate's optimisation level.
+    /// Boxes the future of `start_driver`, which contains the whole generic driver. An `async fn` is compiled in each
+    /// crate that awaits it; the boxed future is compiled once, in this crate and at this crate's optimisation level.
     #[inline(never)]
     fn start_boxed(self) -> Pin<Box<dyn Future<Output = Result<NodeHandle, StartError>> + Send>> {
         Box::pin(self.start_driver())
@@ -314,7 +317,8 @@ impl NodeBuilder {
         options.listen = Addr::new(usable(&resolved).to_string());
         options.advertise = self.advertise.as_deref().map(Addr::new);
         options.join = self.join.iter().map(Addr::new).collect();
-        // A port chosen by the system changes on each restart, so former peers cannot reconnect to it.
+        // By default, wait for former peers only on a fixed port. A port chosen by the system changes on each restart,
+        // so they cannot reconnect to it.
         options.awaits_others = self.awaits_others.unwrap_or_else(|| resolved.iter().all(|addr| addr.port() != 0));
         if options.cookies.is_empty() {
             tracing::warn!("no cookie was given: using the public development cookie, on loopback only");
@@ -401,7 +405,7 @@ pub enum StartError {
         /// The listen address.
         addr: Addr,
     },
-    /// The flight recorder's directory cannot be written.
+    /// The directory for the recording of the node's inputs cannot be written to.
     #[error("{} cannot hold the node's record ({source}): name a directory that can be written to", dir.display())]
     Record {
         /// The directory.
@@ -449,7 +453,8 @@ fn check_form(addr: &str) -> Result<(), StartError> {
 
 async fn resolve(addr: &str) -> Result<Vec<SocketAddr>, StartError> {
     let bad = |problem: String| StartError::BadAddress { addr: Addr::new(addr), problem };
-    // An IPv6 address without brackets, such as `::1:7401`, also begins with a colon.
+    // Split at the last colon instead of testing for a leading one, because an IPv6 address without brackets, such as
+    // `::1:7401`, also begins with a colon.
     if addr.rsplit_once(':').is_some_and(|(host, _)| host.is_empty()) {
         return Err(bad("it has no host".to_owned()));
     }
@@ -533,7 +538,8 @@ mod tests {
         }
     }
 
-    /// If the host name were resolved again for the bind, it could yield an unchecked address beyond loopback.
+    /// The node must bind the IP address that it has checked. Resolving the host name again could yield an unchecked
+    /// address that is not loopback.
     #[tokio::test]
     async fn node_binds_the_checked_address() {
         let options = Node::builder("n1").listen("localhost:0").options().await.unwrap();

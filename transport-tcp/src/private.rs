@@ -1,4 +1,5 @@
-//! Creates files and directories that only their owner can access (on Unix). Child arguments may contain secrets.
+//! Creates files and directories that only their owner can access (on Unix), because the child arguments stored in them
+//! may contain secrets.
 
 use std::fs::{DirBuilder, File, OpenOptions};
 use std::io;
@@ -41,7 +42,7 @@ mod tests {
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;
         let mode = |path: &Path| fs::metadata(path).unwrap().permissions().mode() & 0o777;
-        // `data` has the lock file and the hub's file. `record` has the first segment.
+        // `data` has the lock file and the hub's file. `record` has the first file of the node's recording.
         for (dir, files) in [(data, 2), (record, 1)] {
             assert_eq!(mode(&dir), 0o700);
             let modes: Vec<_> = fs::read_dir(&dir).unwrap().map(|file| mode(&file.unwrap().path())).collect();

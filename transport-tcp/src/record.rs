@@ -1,4 +1,5 @@
-//! The flight recorder's files. A dedicated thread writes and rotates them within a size limit.
+//! The files of the flight recorder, which logs a node's inputs for replay. A dedicated thread writes and rotates them
+//! within a size limit.
 
 use std::fs::{self, File};
 use std::io;
@@ -15,23 +16,26 @@ use process_hub_core::wire::record::Beginning;
 use crate::data::last_writes;
 use crate::private;
 
-/// The maximum backlog of the writer, in bytes. Further steps are dropped and recorded as a gap.
+/// The maximum backlog of the writer thread, in bytes. Further steps (recorded inputs of the node) are dropped, and the
+/// record shows a gap in their place.
 const WAITING: usize = 16 << 20;
-/// The size limit is split into this many files. Half keep the start of the record, the rest the newest steps.
+/// The size limit is divided among this many files. Half of them keep the start of the record, and the other half keep
+/// the newest inputs.
 const FILES: u64 = 16;
-/// The minimum size limit, in bytes. Below it, each file would hold too few steps.
+/// The minimum size limit, in bytes. Below it, each file would hold too few recorded inputs.
 const MIN_LIMIT: u64 = 1 << 20;
 /// The extension of record files.
 const EXTENSION: &str = "phrec";
 
-/// Writes a node's flight record to files in a directory, named `NAME-BOOT-NUMBER.phrec`.
+/// Writes a node's flight record (the log of its inputs, for replay) to files named `NAME-BOOT-NUMBER.phrec` in a
+/// directory.
 ///
-/// They take `limit` bytes in total, plus at most a sixteenth. Half is for the beginning, which a replay needs and
-/// which is never deleted while the node runs. The other half is for the newest steps: when it is full, its oldest file
-/// is deleted. Files of earlier incarnations are deleted first.
+/// The files take `limit` bytes in total, plus at most a sixteenth of `limit`. Half of the space is for the beginning
+/// of the record, which a replay needs and which is never deleted while the node runs. The other half is for the newest
+/// inputs: when it is full, its oldest file is deleted. Files from earlier runs of the node are deleted first.
 ///
-/// Writing happens on a separate thread, which ends with the node. Files are not synced: a power loss may lose the last
-/// seconds, a killed process only its backlog.
+/// Writing happens on a separate thread, which ends with the node. Files are not synced, so a power loss may lose the
+/// last seconds of the record. A killed process loses only the inputs that were still queued for writing.
 #[derive(Debug)]
 pub struct RecordFiles {
     to_writer: Option<Sender<Piece>>,
@@ -106,7 +110,7 @@ struct Record {
     next: u64,
     /// The number and size of each finished file.
     finished: Vec<(u32, u64)>,
-    /// The paths and sizes of the files of earlier incarnations, newest incarnation first.
+    /// The paths and sizes of the files from earlier incarnations (runs) of this node, newest incarnation first.
     former: Vec<(PathBuf, u64)>,
 }
 
@@ -161,7 +165,8 @@ impl Writer {
         }
     }
 
-    /// Deletes files until one more fits the limit: first those of earlier incarnations, then those of the current one.
+    /// Deletes files until another file fits within the limit: first files from earlier runs of this node, then files
+    /// from the current run.
     fn make_room(&mut self) {
         let Some(record) = &mut self.record else { return };
         let share = self.limit / FILES;
@@ -298,7 +303,8 @@ mod tests {
         assert!(records.join("n1-00000000000000000007-000037.phrec").exists());
     }
 
-    /// The other files of an incarnation cannot be replayed without its first file.
+    /// The first file from each run of a node must be deleted last, because that run's other files cannot be replayed
+    /// without it.
     #[test]
     fn first_segment_is_deleted_last() {
         let dir = tempfile::tempdir().unwrap();

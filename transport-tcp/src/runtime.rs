@@ -55,9 +55,9 @@ impl Runtime for Tokio {
     }
 
     fn wake_together(&self, batch: Waker) {
-        // `yield_now` makes the worker wake `batch` right after the worker has checked its sockets. At that point tokio
-        // notifies another thread once, not for each task. tokio does not promise that behaviour; if it changed, calls
-        // would still work but cost more.
+        // `yield_now` makes tokio's worker thread wake `batch` right after it has checked its sockets. At that point
+        // tokio notifies another thread only once for all the tasks that `batch` wakes, instead of once per task. tokio
+        // does not promise that behaviour; if it changed, calls would still work but cost more.
         let _ = pin!(tokio::task::yield_now()).poll(&mut Context::from_waker(&batch));
     }
 

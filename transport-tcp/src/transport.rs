@@ -50,8 +50,8 @@ impl Transport for Tcp {
     async fn connect(&self, addr: &Addr) -> Result<Connection<TcpStream>, ConnectError> {
         let stream = first_of(lookup_host(addr.as_str()).await?).await?;
         let peer = stream.peer_addr()?;
-        // Connecting to an unused local port in the ephemeral range can connect the socket to itself. That would block
-        // the port for the node that is about to restart on it.
+        // Reject a socket that has connected to itself, which can happen when dialling an unused local port in the
+        // ephemeral range. Such a socket would block the port for a node that is about to restart on it.
         if stream.local_addr()? == peer {
             return Err(ConnectError::Refused);
         }
@@ -102,8 +102,9 @@ async fn first_of(mut addrs: impl Iterator<Item = SocketAddr>) -> io::Result<Tcp
 /// second.
 const QUICK_ATTEMPTS: (Duration, u32) = (Duration::from_millis(150), 10);
 
-/// Connects to `addr`. The kernel repeats a lost SYN only after a second or more, by which time a lease may have expired.
-/// So a second attempt runs beside the first, and is replaced at short intervals.
+/// Connects to `addr`. The kernel repeats a lost SYN only after a second or more, by which time the node's lease (its
+/// time-limited permission to serve) may have expired. So a second attempt runs alongside the first, and is restarted
+/// at short intervals.
 async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
     let (interval, quick) = QUICK_ATTEMPTS;
     let repeated = async {
@@ -127,8 +128,8 @@ async fn connect_promptly(addr: SocketAddr) -> io::Result<TcpStream> {
 fn connection(stream: TcpStream, peer: Peer) -> io::Result<Connection<TcpStream>> {
     // Disable Nagle's algorithm: frames are small, and callers wait for them.
     stream.set_nodelay(true)?;
-    // Limit unsent bytes in the kernel, so that a backlog stays in the link's outbox, where probes and small calls can
-    // overtake it. Links also work without this option.
+    // Limit unsent bytes in the kernel, so that a backlog stays in the link's own send queue, where failure-detection
+    // probes and small calls can overtake it. An error is ignored, because links also work without this option.
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(&stream).set_tcp_notsent_lowat(128 << 10);
     Ok(Connection { stream, peer, channel: Channel::default() })

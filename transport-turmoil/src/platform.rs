@@ -9,10 +9,12 @@ use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, S
 
 use crate::{Turmoil, TurmoilTcp, runtime};
 
-/// The number of segments that a socket can buffer. A cut or a pause holds back far more than turmoil's default allows.
+/// The number of TCP segments that a socket can buffer. A cut link or a paused node holds back far more segments than
+/// turmoil's default capacity allows.
 const TCP_CAPACITY: usize = 1 << 16;
 
-/// The next program of each host that must restart. turmoil can restart a host only between two steps.
+/// For each simulated host that must restart, the program that it runs next. Restarts are queued here because turmoil
+/// can restart a host only between two simulation steps.
 #[derive(Default)]
 struct Hosts(Mutex<BTreeMap<usize, Task>>);
 
@@ -75,7 +77,8 @@ impl Platform for Hosts {
         self.restarts().insert(machine, program);
     }
 
-    /// The host stays up without a program, so that it refuses connections as after the crash of a process.
+    /// Restarts the simulated host with an empty program. The host stays up and refuses connections, as a real machine
+    /// does after a process has crashed.
     fn kill(&self, machine: usize) {
         self.boot(machine, Box::pin(async {}));
     }

@@ -21,7 +21,8 @@ impl Turmoil {
     }
 }
 
-/// The simulated time, common to all hosts. `tokio::time::Instant` is per host, but handles are used across hosts.
+/// The simulated time, common to all hosts. `tokio::time::Instant` cannot be used here, because it differs per host,
+/// while a handle to a node may be used from other hosts.
 pub(crate) fn now() -> Duration {
     turmoil::sim_elapsed().unwrap_or_default()
 }

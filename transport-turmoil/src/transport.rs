@@ -21,7 +21,8 @@ impl Transport for TurmoilTcp {
 
     async fn listen(&self, addr: &Addr) -> io::Result<TurmoilListener> {
         let (host, port) = split(addr)?;
-        // turmoil binds only the wildcard and loopback addresses.
+        // Bind the wildcard address instead of `host`, because turmoil can bind only the wildcard and loopback
+        // addresses.
         let listener = TcpListener::bind(SocketAddr::from(([0; 4], port))).await?;
         let addr = format!("{host}:{}", listener.local_addr()?.port());
         Ok(TurmoilListener(listener, addr.into()))

@@ -1,4 +1,4 @@
-//! The serialized format of a history.
+//! The serialized format of a history: the recorded events of a run of nodes.
 
 use std::collections::BTreeMap;
 
@@ -19,7 +19,7 @@ pub struct History {
     pub version: u32,
     /// A short title, such as `seed 7`.
     pub title: String,
-    /// The prefix of links to a step (`#key@step`), usually the seed.
+    /// The `key` in the page's links to a step, which have the form `#key@step`. It is usually the seed.
     pub key: String,
     /// The command that reproduces the run.
     pub repeat: String,
@@ -31,11 +31,11 @@ pub struct History {
     pub end: u64,
     /// The named phases of the run.
     pub phases: Vec<Phase>,
-    /// One lane per node, with the node's state before the first step.
+    /// One lane (timeline row) per node, with the node's state before the first step.
     pub lanes: Vec<Lane>,
     /// The links that were cut before the first step, as `(from, to)`.
     pub cuts: Vec<(u32, u32)>,
-    /// The number of the first step, which equals the count of dropped steps.
+    /// The number of the first step in `steps`, which equals the count of earlier steps that were dropped.
     pub first_step: u64,
     /// The steps, in order.
     pub steps: Vec<Step>,
@@ -75,7 +75,8 @@ pub struct Phase {
 pub struct Lane {
     /// The name of the node.
     pub name: String,
-    /// Whether the node is known only from its messages. Its state is then unknown.
+    /// Whether the node's own steps were not recorded, so that it appears only as a sender or receiver of messages. Its
+    /// state is then unknown.
     pub remote: bool,
     /// Whether the node is running.
     pub up: bool,
@@ -145,21 +146,21 @@ pub enum What {
     Other,
 }
 
-/// One event on one lane.
+/// One event on one lane (a node's row in the timeline).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Step {
     /// The time of the step.
     pub t: u64,
-    /// The lane on which the step happened.
+    /// The lane (a node's timeline row) on which the step happened.
     pub lane: u32,
     /// The kind of step.
     pub what: What,
     /// A description of the step.
     pub text: String,
-    /// The message that was handled.
+    /// The number of the message that this step handled, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub message: Option<u64>,
-    /// For a cut or heal, the lane at the other end of the link.
+    /// For a step that cuts or heals a link, the lane (timeline row) of the node at the other end.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub peer: Option<u32>,
     /// The hub of the instance `seq`. Empty for the hub that the node opened first.
@@ -225,7 +226,7 @@ pub enum Act {
         /// A description of the reply.
         text: String,
     },
-    /// Report a hook event.
+    /// Report an event of the hub (a `HookEvent`) to the application.
     Hook {
         /// A description of the event.
         text: String,
@@ -252,7 +253,7 @@ pub enum Fate {
     Lost,
     /// The message is a duplicate of another one.
     Copy,
-    /// The receiver is known only from its messages, so the outcome is unknown.
+    /// The receiver's steps were not recorded, so the outcome is unknown.
     Unknown,
 }
 
@@ -261,9 +262,9 @@ pub enum Fate {
 pub struct Sent {
     /// The time at which the message was sent.
     pub t: u64,
-    /// The sender's lane.
+    /// The sender's lane (timeline row).
     pub from: u32,
-    /// The receiver's lane.
+    /// The receiver's lane (timeline row).
     pub to: u32,
     /// The step that sent the message. `None` if that step is not in the history.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -294,7 +295,7 @@ pub struct Pin {
     pub t: u64,
     /// The step in which the violation was detected.
     pub step: u64,
-    /// The lane concerned, if any.
+    /// The lane (timeline row) of the node concerned, if any.
     pub lane: Option<u32>,
     /// The name of the violated rule.
     pub rule: String,
@@ -425,7 +426,8 @@ impl History {
             history.check()?;
             let after = |of: &History| of.first_step.saturating_add(of.steps.len() as u64);
             let (first, last) = (self.first_step.min(history.first_step), after(self).max(after(history)));
-            // `last` is valid too: if one run is a prefix of the other, they diverge just after its last step.
+            // The range includes `last`: if one run is a prefix of the other, they diverge just after the shorter run's
+            // final step.
             if !(first..=last).contains(parts) {
                 return Err(HistoryError::Dangling {
                     place: "the run beside it".to_owned(),

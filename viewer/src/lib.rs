@@ -1,8 +1,8 @@
 //! Records and displays the history of a run of ProcessHub nodes.
 //!
-//! A [`Recorder`] receives the inputs and effects of nodes, from a simulator or from the replay of a flight record. The
-//! result is a [`History`]: versioned JSON for programs, and one offline HTML file for people ([`History::page`]).
-//! Nothing here runs unless a history is requested.
+//! A [`Recorder`] receives the inputs and effects of nodes, from a simulator or from the replay of a flight record (a
+//! node's log of its inputs). The result is a [`History`]: versioned JSON for programs, and one offline HTML file for
+//! people ([`History::page`]). Nothing here runs unless a history is requested.
 
 #![forbid(unsafe_code)]
 

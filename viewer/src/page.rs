@@ -26,7 +26,7 @@ impl History {
         self.page_with(&Story::default())
     }
 
-    /// Like [`History::page`], but the page opens with this story of the failure.
+    /// Like [`History::page`], but the page opens with `story`, a short account of the failure.
     ///
     /// # Errors
     /// Never in practice: see [`History::json`].

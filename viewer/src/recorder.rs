@@ -12,7 +12,7 @@ use crate::words;
 pub struct About {
     /// A short title, such as `seed 7`.
     pub title: String,
-    /// The prefix of links to a step (`#key@step`), usually the seed.
+    /// The `key` in the page's links to a step, which have the form `#key@step`. It is usually the seed.
     pub key: String,
     /// The command that reproduces the run.
     pub repeat: String,
@@ -20,7 +20,8 @@ pub struct About {
     pub about: String,
     /// The one-way delay beyond which a message is called late, in microseconds.
     pub late_after: u64,
-    /// The name of each lane's node, and whether that node is known only from its messages.
+    /// For each lane (timeline row), the name of its node, and whether that node's own steps go unrecorded so that it
+    /// appears only in messages.
     pub lanes: Vec<(String, bool)>,
     /// The maximum number of steps to keep. The oldest steps are dropped first.
     pub most_steps: usize,
@@ -37,7 +38,8 @@ struct Open {
     step: Step,
     touched: Touched,
     sent: bool,
-    /// External events on the same lane during this step. They are recorded after it.
+    /// Events that happened to the same node from outside, such as a crash, during this step. They are recorded after
+    /// the step.
     after: Vec<Step>,
 }
 
@@ -74,7 +76,8 @@ impl Recorder {
         Self { history, values, first_hubs, most_steps: about.most_steps.max(1), open: None, arriving: None }
     }
 
-    /// Returns the lane of the named node. An unknown node gets a new lane, marked as known only from its messages.
+    /// Returns the lane (timeline row) of the named node. An unknown node gets a new lane that is marked `remote`: the
+    /// node appears only in messages.
     pub fn lane(&mut self, name: &str) -> u32 {
         let lanes = &mut self.history.lanes;
         let at = lanes.iter().position(|lane| lane.name == name).unwrap_or_else(|| {
@@ -86,7 +89,7 @@ impl Recorder {
         u32::try_from(at).unwrap_or(u32::MAX)
     }
 
-    /// Appends a lane for a new node.
+    /// Appends a lane (timeline row) for a new node.
     pub fn join(&mut self, name: &str) {
         self.history.lanes.push(Lane { name: name.to_owned(), ..Lane::default() });
         self.values.push(Values::new());
@@ -104,7 +107,8 @@ impl Recorder {
         self.history.phases.push(Phase { t, name: name.to_owned() });
     }
 
-    /// Records an external event on a lane, or on its instance `seq` if one is named.
+    /// Records an external event, such as a boot or a crash, on a node's lane (timeline row). `seq` names the instance
+    /// concerned, if any.
     pub fn happens(&mut self, t: u64, lane: u32, what: What, text: &str, seq: Option<u64>) {
         let mut state = Changes::new();
         if what == What::Crash {
@@ -120,7 +124,8 @@ impl Recorder {
         }
     }
 
-    /// Records that the link from one lane to another was cut (`on`) or healed.
+    /// Records that the link from one node to another was cut (`on` is true) or healed. `from` and `to` are the nodes'
+    /// lanes (timeline rows).
     pub fn cut(&mut self, t: u64, from: u32, to: u32, on: bool) {
         let what = if on { What::Cut } else { What::Heal };
         let name = &self.history.lanes[to as usize].name;
@@ -221,7 +226,8 @@ impl Recorder {
         Some(Sent { t, from, to, step: None, fate, until, handled: None, chatter, sort, text, why })
     }
 
-    /// Replaces the text of the current step, for a caller that knows more than the input shows.
+    /// Replaces the description of the current step. Use it when the caller knows more about the step than its input
+    /// shows.
     pub fn describe(&mut self, text: &str) {
         if let Some(open) = &mut self.open {
             open.step.text = words::cut(text.to_owned());
@@ -277,7 +283,7 @@ impl Recorder {
         }
     }
 
-    /// Drops the first `count` steps and folds their results into the lanes' initial state.
+    /// Drops the first `count` steps, and applies their changes to the stored initial state of each node.
     fn forget(&mut self, count: usize) {
         if count == 0 {
             return;
@@ -286,7 +292,8 @@ impl Recorder {
         steps.into_iter().for_each(|step| self.fold(step));
         let first = self.history.first_step + count as u64;
         self.history.first_step = first;
-        // Keep all messages from the first one that is still in flight or belongs to a remaining step.
+        // Find the first message that is still in flight, or that a remaining step sent or handled. Keep it and all
+        // later messages.
         let kept = |sent: &Sent| {
             sent.handled.is_some_and(|step| step >= first)
                 || sent.step.is_some_and(|step| step >= first)

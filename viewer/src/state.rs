@@ -96,7 +96,7 @@ fn hub_values(hub: &Hub, prefix: &str, set: &mut impl FnMut(String, Option<Strin
     set("instances", hub.local_len().to_string());
 }
 
-/// Describes where a child runs and which nodes own it, according to this hub.
+/// Describes where a child runs and on which nodes it should run (its owners), according to this hub.
 fn row(hub: &Hub, id: &ChildId, lookup: &Lookup) -> String {
     let copies = lookup.placements.iter();
     let copies = copies.map(|copy| format!("{} {} token {}", copy.pid, words::role(copy.role), copy.token));

@@ -2,7 +2,7 @@
 
 use serde::Serialize;
 
-/// A failure in a few sentences. Where a part is empty, the page derives it from the history.
+/// A summary of a failure in a few sentences. If a field is empty, the HTML page derives its content from the history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 #[non_exhaustive]
 pub struct Story {

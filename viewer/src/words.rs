@@ -44,7 +44,8 @@ fn plain(value: &dyn std::fmt::Debug) -> String {
             words += &name.replace('_', " ");
             &after[1..]
         } else {
-            // Leave other words unchanged: they may be names of children or nodes.
+            // Lowercase only `None` and a name that is the whole `Debug` output. Other words may be names of children
+            // or nodes, so leave them unchanged.
             words += &if name == "None" || name == debugged { lowercase_name(name) } else { name.to_owned() };
             after
         };

@@ -1,4 +1,5 @@
-//! The format, the recorder and the page, without a browser; `.ci/viewer` opens the page in one.
+//! Tests the history format, the recorder and the HTML page, without a browser. `.ci/viewer` tests the page in a
+//! browser.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -75,7 +76,7 @@ fn hub() -> HubId {
     HubId::new("hub").unwrap()
 }
 
-/// The state of a lane after all steps.
+/// The state of the node on `lane` (its timeline row) after all steps.
 fn last_state(history: &History, lane: u32) -> BTreeMap<String, String> {
     let mut state = history.lanes[lane as usize].state.clone();
     for step in history.steps.iter().filter(|step| step.lane == lane) {
@@ -179,7 +180,8 @@ fn steps_record_effects_and_state_changes() {
     assert!(history.steps.iter().any(|step| step.what == What::Started && step.seq == Some(1)));
 }
 
-/// Opening a second hub must prefix the state of the first. Both hubs use the same instance numbers.
+/// When a second hub opens, the names in the first hub's state must get that hub's id as a prefix. The two hubs'
+/// instances must be kept apart, although they have the same sequence numbers.
 #[test]
 fn two_hubs_are_recorded_separately() {
     let mut watched = Watched::new(1_000);

@@ -17,9 +17,9 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
 /// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does.
 ///
-/// The node moves its children to other nodes. While a quorum needs it, or no other node can take its children, it keeps
-/// serving, for up to two thirds of the timeout. Then, or at a second signal, it leaves anyway, and its children run
-/// their `stop`. A signal that arrives while children move ends the node at once.
+/// The node moves its children to other nodes. While a quorum needs the node, or no other node can take its children,
+/// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and
+/// its children run their `stop` callback. A signal that arrives while children are moving ends the node at once.
 ///
 /// ```no_run
 /// # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
@@ -29,16 +29,17 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// # }
 /// ```
 ///
-/// This call installs the signal handlers, and the result remembers a signal until it is awaited. So a server can finish
-/// its open requests first: call this, run the server until [`Signals::next`], and then await the result.
+/// This function installs the signal handlers at once, and the returned value remembers any signal that arrives before
+/// the value is awaited. So a server can finish its open requests first: call this function, run the server until
+/// [`Signals::next`] completes, and then await the returned value.
 ///
 /// # Panics
-/// As [`Signals::new`].
+/// Panics in the same cases as [`Signals::new`].
 pub fn leave_on_signal(node: &NodeHandle) -> LeaveOnSignal {
     Signals::new().leave(node)
 }
 
-/// A leave that waits for a signal. Returned by [`leave_on_signal`]; await it.
+/// Waits for a signal and then makes the node leave the cluster. Returned by [`leave_on_signal`], and must be awaited.
 #[must_use = "the process ignores the signals until this is awaited"]
 pub struct LeaveOnSignal {
     options: Options,
@@ -86,7 +87,8 @@ fn names(hubs: &[HubId]) -> String {
 }
 
 impl Signals {
-    /// [`leave_on_signal`] with handlers that were installed earlier, before a slow start for example.
+    /// Like [`leave_on_signal`], but uses signal handlers that were installed earlier, for example before a slow
+    /// startup.
     pub fn leave(self, node: &NodeHandle) -> LeaveOnSignal {
         let options = Options {
             node: node.clone(),
@@ -101,7 +103,8 @@ impl Signals {
 }
 
 impl LeaveOnSignal {
-    /// How long the leave may take. The service manager must wait longer than this plus the delay. Default: 15 s.
+    /// Sets how long the leave may take. The service manager must wait longer than this timeout plus `delay` before it
+    /// kills the process. Default: 15 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.options.timeout = timeout;
         self
@@ -127,7 +130,8 @@ impl LeaveOnSignal {
         self
     }
 
-    /// Forces the leave when `reason` completes, without any signal. The log shows its text.
+    /// Forces the node to leave when `reason` completes, even without a signal. The text that `reason` returns is
+    /// logged.
     pub fn forced_by(mut self, reason: impl Future<Output = &'static str> + Send + 'static) -> Self {
         self.forced = Box::pin(reason);
         self

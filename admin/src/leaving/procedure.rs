@@ -1,5 +1,6 @@
-//! Graceful shutdown: the node moves its children to other nodes. While a quorum needs it, or no other node can take
-//! its children, it keeps serving. A second signal or its deadline forces it to leave, with the children's `stop`.
+//! Graceful shutdown: the node moves its children to other nodes. While a quorum needs the node, or no other node can
+//! take its children, it keeps serving. A second signal or the deadline forces it to leave, and the children still run
+//! their `stop` callback.
 
 use std::time::{Duration, Instant};
 
@@ -15,11 +16,12 @@ const JOIN_GRACE: Duration = Duration::from_secs(3);
 /// The interval for rechecking whether other nodes can take the children.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A leave of this node.
+/// The state of this node's attempt to leave the cluster.
 struct Leave<'a> {
     node: &'a NodeHandle,
     options: &'a Options,
-    /// When the leave was asked for, plus the delay for load balancers once that has passed.
+    /// The instant from which the timeout is counted: the time of the request to leave. The delay for load balancers is
+    /// added once it has elapsed, so it does not count against the timeout.
     began: Instant,
     is_announced: bool,
     has_delayed: bool,
@@ -51,7 +53,8 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
                 Err(LeaveError::LastCopies(_)) => too_late.as_str(),
                 left => return outcome(left, &[]),
             },
-            // SIGHUP may follow the first signal automatically, so it must not force a leave.
+            // `urgent` ignores SIGHUP, which may follow the first signal automatically and so must not force the node
+            // to leave.
             again = signals.urgent() => {
                 if has_begun(node) {
                     return at_once(node, again).await;
@@ -76,7 +79,8 @@ impl Leave<'_> {
         self.options.timeout.saturating_sub(self.began.elapsed())
     }
 
-    /// The last part of the timeout, which is reserved for the children to move or stop. Waiting must end before it.
+    /// The last third of the timeout, which is reserved for the children to move or stop. The node stops waiting for a
+    /// safe moment to leave when only this much time remains.
     fn reserve(&self) -> Duration {
         self.options.timeout / 3
     }
@@ -85,7 +89,7 @@ impl Leave<'_> {
     async fn without_loss(&mut self) -> Result<u64, LeaveError> {
         let mut is_logged = false;
         loop {
-            // A node that has the last copies stays ready: no other node could serve them.
+            // Keep reporting the node as ready while it runs children that no other node could take over.
             if self.node.last_copies().await?.is_empty() {
                 self.announce().await;
             }
@@ -146,7 +150,8 @@ async fn at_once(node: &NodeHandle, why: &str) -> Outcome {
     Ok(())
 }
 
-/// Logs the end of a leave that has ended the quorums of the hubs in `broken`.
+/// Logs how the leave ended and converts that to the final result. `broken` lists the hubs that lost their quorum
+/// because the node left.
 fn outcome(left: Result<u64, LeaveError>, broken: &[HubId]) -> Outcome {
     match left {
         Ok(children) if !broken.is_empty() => {

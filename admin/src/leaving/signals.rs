@@ -27,7 +27,7 @@ impl Signals {
     /// Installs the signal handlers, for the rest of the process's run.
     ///
     /// # Panics
-    /// Outside a tokio runtime with its I/O driver, as tokio's sockets do.
+    /// Panics if called outside a tokio runtime that has its I/O driver enabled, as tokio's sockets do.
     #[must_use]
     pub fn new() -> Self {
         let listen = |kind| signal(kind).ok();
@@ -75,8 +75,9 @@ fn ignores_hangup() -> bool {
     mask.map_or_else(a_child_ignores_hangup, |mask| mask & 1 != 0)
 }
 
-/// For systems without `/proc`, such as macOS, where a direct query needs unsafe code. A child process inherits an
-/// ignored signal, so it survives its own SIGHUP only if this process would.
+/// Tests whether SIGHUP is ignored by running a shell that sends SIGHUP to itself. The shell inherits ignored signals,
+/// so it survives only if this process would. Used on systems without `/proc`, such as macOS, where a direct query
+/// needs unsafe code.
 #[cfg(unix)]
 fn a_child_ignores_hangup() -> bool {
     let shell = std::process::Command::new("/bin/sh").args(["-c", "kill -s HUP $$"]).output();

@@ -1,5 +1,5 @@
-//! Measurements of calls: local ones beside kameo and ractor, and remote ones between two processes over loopback.
-//! Each of 64 actors replies with the payload that it received.
+//! Measures local calls, compared with the actor libraries kameo and ractor, and remote calls between two processes
+//! over loopback. Each of 64 actors replies with the payload that it received.
 
 use std::time::{Duration, Instant};
 
@@ -69,7 +69,7 @@ pub async fn remote() -> Result<()> {
     Ok(())
 }
 
-/// A fixed number of remote calls, so that a profiler's counts can be compared between builds.
+/// Makes a fixed number of remote calls, so that a profiler's counts can be compared between builds.
 pub async fn fixed(callers: usize, calls: usize) -> Result<()> {
     let (_host, ours) = pair().await?;
     let (mut tasks, began) = (JoinSet::new(), Instant::now());

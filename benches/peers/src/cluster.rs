@@ -1,4 +1,4 @@
-//! Measurements of a cluster: starts, a join, a kill, and the cost at rest.
+//! Measures a cluster: starting children, adding a node, killing a node, and processor use while idle.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::process::{Process, ask, members, now, open};
 use crate::{Result, median, report};
 
 const CHILDREN: usize = 100_000;
-/// How long the idle cluster first settles, and then how long its cost is measured.
+/// How long an idle cluster is left to settle. Its processor use is then measured for the same length of time.
 const REST: Duration = Duration::from_secs(5);
 
 struct Cluster {
@@ -93,7 +93,7 @@ pub fn starts_only(count: usize) -> Result<()> {
     Ok(())
 }
 
-/// The mean share of a core that an idle node uses, in percent.
+/// Reports the mean share of a core, in percent, that each node of an idle cluster of `size` nodes uses.
 pub fn rest(size: usize) -> Result<()> {
     let mut cluster = Cluster::start(size)?;
     cluster.start_children(100 * size)?;
@@ -106,7 +106,8 @@ pub fn rest(size: usize) -> Result<()> {
     Ok(())
 }
 
-/// The median time from a start on one idle node until another finds the child. The three nodes share this process.
+/// Reports the median time from starting a child on one idle node until another node finds the child. The three nodes
+/// share this process.
 pub async fn visible() -> Result<()> {
     let (mut nodes, mut hubs): (Vec<NodeHandle>, Vec<Hub>) = (Vec::new(), Vec::new());
     for n in 1..=3 {

@@ -1,4 +1,5 @@
-//! The same actor in each framework. ProcessHub looks its child up by name and has a timeout; the others do neither.
+//! The same echo actor in each framework. On each call, ProcessHub looks its child up by name and applies a timeout;
+//! the other frameworks do neither.
 
 use std::convert::Infallible;
 
@@ -9,7 +10,8 @@ use ractor::{ActorProcessingErr, RpcReplyPort};
 pub struct Echo;
 
 pub trait Address: Clone + Send + Sync + 'static {
-    /// Panics if the call fails: the run's figures would be wrong.
+    /// Sends `payload` to the actor and returns its reply. Panics if the call fails, because the results of the run
+    /// would be wrong.
     fn echo(&self, payload: Bytes) -> impl Future<Output = Bytes> + Send;
 }
 

@@ -28,7 +28,8 @@ async fn latency(mut stream: TcpStream) -> Result<f64> {
     while Instant::now() < end {
         let began = Instant::now();
         stream.write_all(&[7; SMALL]).await?;
-        // The buffer is larger than the reply: after a read that fills it, tokio would make one more system call.
+        // The buffer is deliberately larger than the reply, because tokio would make an extra system call after a read
+        // that fills the buffer.
         assert_eq!(stream.read(&mut buffer).await?, SMALL);
         times.push(began.elapsed().as_secs_f64() * 1e6);
     }

@@ -1,4 +1,5 @@
-//! Benchmarks of ProcessHub beside kameo, ractor, bare tokio and an earlier commit. `benches/run` builds and runs them.
+//! Benchmarks that compare ProcessHub with kameo, ractor, bare tokio and an earlier commit of ProcessHub. `benches/run`
+//! builds and runs them.
 //!
 //! Each measurement runs in fresh processes with tokio's default runtime, and prints its figures as `name value` lines.
 //! The code uses only the API of `2fa9f2a`, so that it builds against that commit and every later one.

@@ -1,11 +1,12 @@
-//! Draws the table's comparisons with peers as an SVG file.
+//! Draws an SVG chart of the table rows that compare this build with other libraries or an earlier commit.
 
 use plotters::prelude::*;
 
 use crate::Result;
 use crate::table::Row;
 
-/// Draws the factor by which each figure is better than the one it is compared with, and the spread across turns.
+/// Draws the factor by which each result is better than its baseline, and the range of that factor across the repeated
+/// runs.
 pub fn draw(rows: &[Row], file: &str) -> Result<()> {
     let bar = |row: &Row| {
         let comparison = row.comparison.as_ref().filter(|comparison| comparison.is_peer)?;

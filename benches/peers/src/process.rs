@@ -1,4 +1,5 @@
-//! A node in a process of its own, which a measurement controls with one line on standard input for each command.
+//! Runs a node in a separate process. A measurement controls the node by writing commands to its standard input, one
+//! per line.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -100,7 +101,7 @@ pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
     std::process::exit(0)
 }
 
-/// Waits until the node is ready in a view of `count` members.
+/// Waits until the node is ready and sees `count` members in the hub. Returns the time at which the wait ended.
 pub async fn members(hub: &Hub, count: usize) -> Result<f64> {
     let began = Instant::now();
     while hub.members().len() != count || hub.readiness().is_err() {

@@ -51,9 +51,10 @@ pub struct Row {
 pub struct Comparison {
     pub label: String,
     value: f64,
-    /// The lowest, the median and the highest ratio across all turns.
+    /// The lowest, the median and the highest ratio across the repeated runs.
     pub ratios: [f64; 3],
-    /// Whether the comparison is with a peer, bare tokio or an earlier commit, and not with another size.
+    /// Whether the comparison is with another library, bare tokio or an earlier commit, rather than with a different
+    /// number of children or nodes.
     pub is_peer: bool,
 }
 

@@ -1,4 +1,5 @@
-//! Runs the chosen benchmarks in turns, so that a busy machine slows all sides alike, and collects their figures.
+//! Runs the chosen benchmarks and collects their figures. The builds under comparison take turns, so that a busy
+//! machine slows them equally.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,7 +14,7 @@ pub enum Side {
     Before,
 }
 
-/// The values of each figure, one for each turn.
+/// The measured values of each figure, by build and figure name, with one value for each repeated run.
 pub type Figures = BTreeMap<(Side, String), Vec<f64>>;
 
 /// The benchmarks that `benches/run` starts with `cargo bench`. They print their own tables.

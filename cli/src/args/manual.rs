@@ -12,7 +12,7 @@ fn every_command_in_the_manual_parses() {
     let uses = shell::uses("process-hub");
     assert!(uses.len() > 30, "{uses:?}");
     for (page, mut args) in uses {
-        // `$FLAGS` is the manual's placeholder for the reader's flags.
+        // Drop `$FLAGS`, which is not a real argument: the manual uses it as a placeholder for a node's usual flags.
         args.retain(|arg| arg != "$FLAGS");
         if let Err(error) = with_negative_numbers(Cli::command()).no_binary_name(true).try_get_matches_from(&args) {
             assert!(!error.use_stderr(), "{}: {args:?}: {error}", page.display());

@@ -34,7 +34,8 @@ pub(crate) fn parse() -> Command {
             output::complain(Failure::usage(message).hint(hint).to_json());
             std::process::exit(error.exit_code());
         }
-        // clap quotes a bad argument as it is.
+        // clap's message repeats a bad argument unescaped. If an argument has control characters, print the message
+        // through `complain`, which escapes them.
         Err(error)
             if error.use_stderr()
                 && std::env::args_os().any(|arg| arg.to_string_lossy().contains(output::is_control)) =>

@@ -95,7 +95,8 @@ fn show(child: &DurableId) -> Outcome {
     Ok(())
 }
 
-/// Prints one name a line, as it arrives. With `--json`, each is a JSON string.
+/// Prints the ids of a durable kind, or the kinds if none is given, one per line as they arrive. With `--json`, each
+/// line is a JSON string.
 fn list(args: &DurableList) -> Outcome {
     let hub = at(&args.at)?;
     let print = |name: &String| line(if args.at.client.json { json!(name).to_string() } else { name.clone() });

@@ -56,7 +56,8 @@ pub(super) fn export(hub: &At, kind: Option<&str>) -> Outcome {
 
 pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
     let open = || File::open(path).map_err(|error| Failure::usage(format!("cannot read {}: {error}", path.display())));
-    // A file is checked before anything is written. A pipe can be read only once.
+    // Validate a regular file completely before importing anything. A pipe cannot be validated first, because it can be
+    // read only once.
     if path != Path::new("-") && path.is_file() {
         read(path, open()?, |_, _| Ok(())).map_err(|failure| failure.after("nothing was imported"))?;
     }
@@ -87,7 +88,8 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
 /// Passes each record of an export to `take`, with its kind.
 fn read(path: &Path, source: impl Read, mut take: impl FnMut(String, RecordRow) -> Outcome) -> Outcome {
     let (mut source, mut bytes) = (BufReader::new(source), Vec::new());
-    // `open` counts the records of the current export, and is `None` between exports. One file may hold several.
+    // `open` counts the records of the current export, and is `None` between exports. One file may hold several
+    // exports.
     let (mut open, mut is_empty) = (None, true);
     for number in 1_u64.. {
         let bad = |problem: String| {

@@ -23,7 +23,8 @@ const GATHER: Duration = Duration::from_millis(100);
 struct Stream(Receiver<io::Result<String>>);
 
 impl Stream {
-    /// The events of the hub, or of the child at this path below it.
+    /// Opens the hub's event stream if `child` is empty. Otherwise opens a child's stream; `child` is then its URL
+    /// path, relative to the hub's.
     fn open(hub: &At, child: &str) -> Outcome<Self> {
         let body = hub.client.stream(&format!("{}{child}/events", hub.path))?;
         let (sender, lines) = sync_channel(1_024);
@@ -40,7 +41,7 @@ impl Stream {
         self.0.recv().ok().transpose().map_err(lost)
     }
 
-    /// Drops lines for a while. Returns whether the stream is still open.
+    /// Discards incoming lines for the duration `time`. Returns whether the stream is still open.
     fn skip(&self, time: Duration) -> Outcome<bool> {
         let end = Instant::now() + time;
         while let Some(left) = end.checked_duration_since(Instant::now()) {
@@ -58,7 +59,7 @@ fn lost(why: impl std::fmt::Display) -> Failure {
         .hint("check that the node runs, or follow another one with --admin")
 }
 
-/// `process-hub events`
+/// Runs `process-hub events`: prints a hub's events as they happen.
 pub(crate) fn events(args: &EventsArgs) -> Outcome {
     let stream = Stream::open(&at(&args.at)?, "")?;
     let mut left = args.limit.unwrap_or(u64::MAX);
@@ -69,7 +70,8 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
         let mut fields: Map<String, Value> = serde_json::from_str(data).map_err(lost)?;
         let name = fields.remove("event").unwrap_or_default();
         let name = name.as_str().unwrap_or_default();
-        // Always show `lagged`: the dropped events may have matched the filter.
+        // Always show a `lagged` event, which reports that the node has dropped events: those may have matched the
+        // filter.
         if !args.only.is_empty() && name != "lagged" && !args.only.iter().any(|only| only == name) {
             continue;
         }
@@ -83,12 +85,13 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
     Ok(())
 }
 
-/// `process-hub subscribe`
+/// Runs `process-hub subscribe`: prints the events that a child publishes.
 pub(crate) fn subscribe(args: &SubscribeArgs) -> Outcome {
     print_events(&args.at, &format!("/children/{}", segment(&args.id)), args.limit)
 }
 
-/// Prints the events of the child at this path, each after its number, and `gap` where some may be missing.
+/// Prints the events of the child at the URL path `child`, each preceded by its number. Prints the line `gap` where
+/// events may have been missed.
 pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>) -> Outcome {
     let stream = Stream::open(&at(args)?, child)?;
     let mut left = limit.unwrap_or(u64::MAX);
@@ -107,10 +110,10 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>) -> O
     Ok(())
 }
 
-/// `process-hub watch`
+/// Runs `process-hub watch`: lists a hub's children, then prints each change in where they run.
 ///
-/// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because none reports
-/// a child that is declared but runs nowhere.
+/// Each event or keep-alive only triggers a new read of the registry. Events alone are not enough, because no event
+/// reports a child that is declared (should exist) but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = at(&args.at)?;
     let stream = Stream::open(&hub, "")?;
@@ -120,7 +123,7 @@ pub(crate) fn watch(args: &WatchArgs) -> Outcome {
         let mut rows: RegistryRows = match hub.get("/registry") {
             Ok(rows) => rows,
             Err(failure) if stream.skip(KEEP_ALIVE)? => return Err(failure),
-            // The node has left meanwhile.
+            // The event stream has ended too, so the node has left and the failed read is not an error.
             Err(_) => break,
         };
         // Pause nine times as long as the read took, so the node spends at most a tenth of its time sending the

@@ -30,7 +30,7 @@ const LARGE: usize = 1 << 20;
 const LARGEST_ANSWER: u64 = 1 << 30;
 /// Extra time allowed for the node's response, on top of the request's own timeout.
 const SLACK: Duration = Duration::from_secs(10);
-/// A node that sends nothing for this long, not even a keep-alive, counts as lost.
+/// The read timeout of an event stream. A node that sends nothing for this long, not even a keep-alive, counts as lost.
 const SILENCE: Duration = KEEP_ALIVE.saturating_mul(6);
 
 const SEGMENT: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
@@ -40,7 +40,7 @@ pub(crate) fn segment(name: &str) -> String {
     utf8_percent_encode(name, SEGMENT).to_string()
 }
 
-/// The admin API of one node.
+/// A client for the admin API of one node.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     agent: Agent,
@@ -98,7 +98,8 @@ impl Client {
         Client { agent: config.build().into(), base, token, idempotency_key: None }
     }
 
-    /// A client of another node, with the same token and authority.
+    /// Returns a client for the node at `address`, with the same token and trusted certificate authorities as this
+    /// client.
     pub(crate) fn of_peer(&self, address: &str) -> Outcome<Client> {
         let target = address::target(address)?;
         if target.port_is_guessed || target.is_tls != self.base.starts_with("https:") {
@@ -141,8 +142,8 @@ impl Client {
     pub(crate) fn health(&self) -> Outcome<Health> {
         let told: Value = self.get("/v1/health")?;
         if told.get("node").is_none() {
-            // Unauthorized clients get only a liveness answer here. Call another route, whose error explains the
-            // problem.
+            // The answer names no node, because an unauthorized client learns only that the node is alive. Call another
+            // route to get an error that explains the problem.
             self.get::<Value>("/v1/members")?;
         }
         serde_json::from_value(told).map_err(|error| self.not_an_admin_api(&error))

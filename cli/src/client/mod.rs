@@ -86,7 +86,7 @@ impl At {
     }
 }
 
-/// `process-hub members`
+/// Runs `process-hub members`: lists the nodes that the queried node knows.
 pub(crate) fn members(args: &ClientArgs) -> Outcome {
     let rows: Vec<MemberRow> = Client::from_args(args)?.get("/v1/members")?;
     if args.json {
@@ -101,7 +101,7 @@ pub(crate) fn members(args: &ClientArgs) -> Outcome {
     Ok(())
 }
 
-/// `process-hub ls`
+/// Runs `process-hub ls`: lists the hub's children that match the filters.
 pub(crate) fn ls(args: &LsArgs) -> Outcome {
     let hub = at(&args.at)?;
     let rows: RegistryRows = hub.get("/registry")?;
@@ -123,7 +123,8 @@ pub(crate) fn ls(args: &LsArgs) -> Outcome {
         table::print(&table::children(&rows));
         line(format_args!("{} of {total} children of hub {}", rows.len(), hub.name));
     }
-    // An empty registry has no row to carry the stale flag, so ask whether the hub is locked.
+    // Each row has a `stale` flag for data that may be out of date. An empty registry has no rows, so in that case ask
+    // whether the hub is locked (lacks its quorum).
     if stale || (total == 0 && hub.is_locked()?) {
         hub.say_stale();
     }
@@ -134,7 +135,7 @@ fn has_tag(row: &ChildRow, tag: &str) -> bool {
     row.metadata.get("tag").and_then(Value::as_str) == Some(tag)
 }
 
-/// `process-hub get`
+/// Runs `process-hub get`: shows one child.
 pub(crate) fn get(args: &GetArgs) -> Outcome {
     let hub = at(&args.at)?;
     let row: ChildRow = hub.get(&format!("/children/{}", segment(&args.id)))?;
@@ -172,7 +173,7 @@ pub(crate) fn get(args: &GetArgs) -> Outcome {
     Ok(())
 }
 
-/// `process-hub stop`
+/// Runs `process-hub stop`: stops the children with the given ids or tag.
 pub(crate) fn stop(args: &StopArgs) -> Outcome {
     let hub = at(&args.at)?;
     let ids = match &args.tag {
@@ -204,14 +205,14 @@ pub(crate) fn stop(args: &StopArgs) -> Outcome {
     verdict(result.status, &result.errors, "stop")
 }
 
-/// The children that have this tag and are still declared.
+/// The ids of the children that have this tag and are still declared (no stop has been requested for them).
 fn with_tag(hub: &At, tag: &str) -> Outcome<Vec<String>> {
     let rows: RegistryRows = hub.get("/registry")?;
     let tagged = rows.into_iter().filter(|(_, row)| row.spec.is_some() && has_tag(row, tag));
     Ok(tagged.map(|(id, _)| id).collect())
 }
 
-/// `process-hub call`
+/// Runs `process-hub call`: sends a message to a child and prints the reply.
 pub(crate) fn call(args: &CallArgs) -> Outcome {
     let message = given_json("the message", &args.message)?;
     let hub = at(&args.at)?;

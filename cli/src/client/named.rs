@@ -1,4 +1,5 @@
-//! Guards commands that act on one named node: the node that answers at `--admin` may be a different one.
+//! Keeps a command that acts on one node from acting on the wrong node, by checking that the node named by the user is
+//! the one that answers at `--admin`.
 
 use std::io::{self, BufRead, IsTerminal};
 

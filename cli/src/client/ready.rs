@@ -1,4 +1,4 @@
-//! `process-hub ready`.
+//! `process-hub ready`: checks, or waits until, a node is ready.
 
 use std::thread;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! `process-hub settings`.
+//! `process-hub settings`: shows or changes the settings that all nodes of a hub share.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -79,7 +79,8 @@ fn follows_flags(settings: &SettingsRow, name: &str) -> bool {
 }
 
 fn print(settings: &SettingsRow) {
-    // List pending changes ("wishes") too: they may name lease times, which are not yet among the effective settings.
+    // Also list the settings for which nodes have proposed a value that is not in effect yet. These may include lease
+    // timings, which are among the effective settings only under a quorum with leases.
     let wished = settings.waiting.values().flat_map(BTreeMap::keys);
     let mut rows = table::plain(["SETTING", "EFFECTIVE", "WISHED"]);
     for name in settings.effective.keys().chain(wished).collect::<BTreeSet<_>>() {

@@ -1,4 +1,5 @@
-//! `process-hub start`: one child, or those of a manifest, in as many requests as they need.
+//! `process-hub start`: starts one child or all children of a manifest, using several requests if they do not fit into
+//! one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -14,10 +15,11 @@ use crate::failure::{Failure, Outcome};
 use crate::manifest::{self, Manifest};
 use crate::size;
 
-/// The space for children in a start request, in bytes as sent and as parsed. It leaves enough for the other fields.
+/// How many bytes the children of one start request may take: first as JSON text, then in memory once parsed. Both
+/// limits leave room for the request's other fields.
 pub(super) const ROOM: [usize; 2] = [LARGEST_BODY - (1 << 10), LARGEST_PARSED - (4 << 10)];
 
-/// `process-hub start`
+/// Runs `process-hub start`: starts the child given by the flags, or all children of a manifest.
 pub(crate) fn start(args: &StartArgs) -> Outcome {
     let manifest = match (&args.file, &args.id, &args.kind) {
         (Some(file), _, _) => manifest::read(file)?,
@@ -107,7 +109,8 @@ pub(super) fn mapping_of(children: &[NewChild], mapping: &Mapping) -> Mapping {
     nodes.map(|(id, nodes)| (id.clone(), nodes.clone())).collect()
 }
 
-/// Splits the children into batches that fit `room` (see [`ROOM`]). A single larger child gets a separate batch.
+/// Splits the children into batches that fit the size limits in `room` (see [`ROOM`]). A child that exceeds them by
+/// itself gets a separate batch.
 pub(super) fn batches<'a>(
     children: &'a [NewChild],
     mapping: Option<&Mapping>,

@@ -25,7 +25,7 @@ use crate::output::line;
 /// The extra time to wait for an operation that the node completes immediately: none beyond the client's usual timeout.
 const AT_ONCE: Duration = Duration::ZERO;
 
-/// `process-hub hubs`
+/// Runs `process-hub hubs`: lists a node's hubs and the nodes in each.
 pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
     let client = Client::from_args(args)?;
     let hubs: Vec<HubRow> = client.get("/v1/hubs")?;
@@ -92,7 +92,7 @@ fn given(node: &NodeRow) -> &'static str {
     }
 }
 
-/// `process-hub explain`
+/// Runs `process-hub explain`: shows why a child runs where it does, or why it does not run.
 pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     let hub = at(&args.at)?;
     let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&args.id)))?;
@@ -154,7 +154,7 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
     }
 }
 
-/// `process-hub plan`
+/// Runs `process-hub plan`: shows which children would move if a node joined, left or changed its weight.
 pub(crate) fn plan(args: &PlanArgs) -> Outcome {
     let (hub_args, body, what) = match &args.change {
         PlanChange::Join { node, weight, label, at } => {
@@ -204,7 +204,7 @@ fn joined(nodes: &[process_hub_core::id::NodeId]) -> String {
     nodes.iter().map(|node| node.as_str()).collect::<Vec<_>>().join(",")
 }
 
-/// `process-hub migrate`
+/// Runs `process-hub migrate`: moves a child to the given node.
 pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
     let hub = at(&args.at)?;
     let body = to_json(&MigrateBody { to: args.node.clone(), timeout_ms: Some(args.timeout) })?;
@@ -217,7 +217,7 @@ pub(crate) fn migrate(args: &MigrateArgs) -> Outcome {
     Ok(())
 }
 
-/// `process-hub drain`
+/// Runs `process-hub drain`: moves all children off a node, and keeps new ones from being placed on it.
 pub(crate) fn drain(args: &DrainArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "drain")?;
     let path = format!("/drain?timeout_ms={}", args.timeout);
@@ -239,7 +239,7 @@ pub(crate) fn drain(args: &DrainArgs) -> Outcome {
     }
 }
 
-/// `process-hub leave-hub`
+/// Runs `process-hub leave-hub`: moves all children off a node, and removes the node from the hub.
 pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     let (force, args) = (args.force, &args.drain);
     let hub = at_node(&args.at, args.node.as_deref(), "leave-hub")?;
@@ -258,42 +258,42 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     }
 }
 
-/// `process-hub cordon`
+/// Runs `process-hub cordon`: the node keeps its children, but gets no new ones.
 pub(crate) fn cordon(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "cordon")?;
     simple(&args.at, &hub, "cordon", &json!({}), |node| format!("{node} gets no new children until it is uncordoned"))
 }
 
-/// `process-hub uncordon`
+/// Runs `process-hub uncordon`: lets a node get new children again.
 pub(crate) fn uncordon(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "uncordon")?;
     simple(&args.at, &hub, "uncordon", &json!({}), |node| format!("{node} gets its share again"))
 }
 
-/// `process-hub undrain`
+/// Runs `process-hub undrain`: lets a drained node run children again.
 pub(crate) fn undrain(args: &OneNodeArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "undrain")?;
     simple(&args.at, &hub, "undrain", &json!({}), |node| format!("{node} gets children again"))
 }
 
-/// `process-hub pause`
+/// Runs `process-hub pause`: suspends the rebalancing of the hub's children.
 pub(crate) fn pause(args: &HubArgs) -> Outcome {
     simple(args, &at(args)?, "pause", &json!({}), |_| "nothing is moved until rebalancing is resumed".to_owned())
 }
 
-/// `process-hub resume`
+/// Runs `process-hub resume`: resumes rebalancing after a pause.
 pub(crate) fn resume(args: &HubArgs) -> Outcome {
     simple(args, &at(args)?, "resume", &json!({}), |_| "what belongs elsewhere moves".to_owned())
 }
 
-/// `process-hub set-weight`
+/// Runs `process-hub set-weight`: sets a node's share of the children.
 pub(crate) fn set_weight(args: &WeightArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "set-weight")?;
     let body = to_json(&WeightBody { weight: args.weight })?;
     simple(&args.at, &hub, "weight", &body, |node| format!("{node} has weight {}", args.weight))
 }
 
-/// `process-hub set-labels`
+/// Runs `process-hub set-labels`: replaces a node's labels, which children can require.
 pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "set-labels")?;
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
@@ -301,7 +301,7 @@ pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     simple(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
 }
 
-/// `process-hub forget`
+/// Runs `process-hub forget`: removes a node that is gone for good from the hub.
 pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     let body = to_json(&ForgetBody { node: args.node.clone() })?;
     let hub = at(&args.at)?;
@@ -313,7 +313,7 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
     Ok(())
 }
 
-/// `process-hub reset-cluster-size`
+/// Runs `process-hub reset-cluster-size`: sets the cluster size on which the quorum is based.
 pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
     let body = to_json(&SizeBody { size: args.size })?;
     simple(&args.at, &at(&args.at)?, "cluster-size", &body, |_| format!("the cluster's size is now {}", args.size))

@@ -16,7 +16,8 @@ pub(crate) fn plain<const N: usize>(head: [&str; N]) -> Table {
 
 /// The table's lines, without leading and trailing padding.
 pub(crate) fn lines(table: &Table) -> Vec<String> {
-    // Escape the cells first: a line break would start a row, and escaping changes a column's width.
+    // Escape control characters before the table is laid out: a line break in a cell would start a new row, and
+    // escaping afterwards would change the column's width.
     let cells = |row: &Row| Vec::from_iter(row.cell_iter().map(|cell| output::escaped(&cell.content()).into_owned()));
     let mut escaped = Table::new();
     escaped.load_style(NOTHING).set_header(table.header().map(cells).unwrap_or_default());

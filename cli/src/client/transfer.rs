@@ -27,7 +27,7 @@ struct Line<'a> {
     nodes: Option<&'a Vec<String>>,
 }
 
-/// `process-hub export`
+/// Runs `process-hub export`: prints the spec of each of the hub's children as a JSON line.
 pub(crate) fn export(args: &HubArgs) -> Outcome {
     let hub = at(args)?;
     let children = declared(&hub)?;
@@ -50,7 +50,7 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
     Ok(())
 }
 
-/// The declared children, sorted by id.
+/// Fetches the hub's declared children (those that should exist, whether or not they run), sorted by id.
 fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
     let child = |row: ChildRow| {
         let SpecRow { id, kind, args, restart, requires } = row.spec?;
@@ -61,7 +61,8 @@ fn declared(hub: &At) -> Outcome<Vec<NewChild>> {
     Ok(hub.get::<RegistryRows>("/registry?exact=true")?.into_values().filter_map(child).collect())
 }
 
-/// In a guided hub, the nodes of each child, whether or not they are up. Empty for any other hub.
+/// Fetches the nodes assigned to each child, whether or not they are up, if the hub is guided (callers choose each
+/// child's nodes). Empty for any other hub.
 fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
     let mut is_guided = hub.get::<SteeringRow>("/steering")?.guided;
     let mut mapping = Mapping::new();
@@ -82,7 +83,7 @@ fn guided_nodes(hub: &At, children: &[NewChild]) -> Outcome<Mapping> {
     Ok(if is_guided { mapping } else { Mapping::new() })
 }
 
-/// `process-hub import`
+/// Runs `process-hub import`: starts the children of an export that do not exist yet.
 pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let manifest = manifest::read_export(&args.file)?;
     let hub = at(&args.at)?;

@@ -163,7 +163,8 @@ fn everything_stops(story: &mut Story, crew: &mut Crew, nodes: &[Node], places: 
     all_nodes_leave(story, crew, nodes)
 }
 
-/// Reads every watched counter. A counter that did not move must have kept its count; a restarted one must be at 0.
+/// Checks the value of each counter in `watched`. A counter that did not move must have kept its count; a restarted
+/// counter must be at 0.
 fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before: &Places, after: &Places) -> Outcome {
     let mut stayed = 0;
     let mut wrong = Vec::new();
@@ -186,7 +187,7 @@ fn check_counts(story: &mut Story, nodes: &[Node], watched: &mut Watched, before
     story.check(wrong.is_empty(), &text)
 }
 
-/// The expected value of each watched counter, by child id.
+/// The expected values of the counters that the demo adds to and checks later, by child id.
 type Watched = BTreeMap<String, i64>;
 
 /// How many of the counters the demo adds to, so that it can check their values later ("watched" counters).
@@ -196,7 +197,7 @@ fn order(turn: usize) -> String {
     format!("order-{turn}")
 }
 
-/// Picks two unwatched counters from each node.
+/// Picks two counters from each node, skipping the first `COUNTED` counters, whose values the demo checks later.
 fn samples(places: &Places, nodes: &[Node]) -> Vec<String> {
     let fresh = |id: &&String| id.starts_with("order-") && id[6..].parse().is_ok_and(|n: usize| n > COUNTED);
     let of = |node: &Node| {

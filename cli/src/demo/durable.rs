@@ -68,7 +68,8 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
         sums.into_iter().eq(expected),
         &format!("all {TALLIES} sums are right: each of the {CALLS} calls took effect once"),
     )?;
-    // A query would wake the child, so look at its record.
+    // Read the child's stored record instead of querying the child: a query would wake it, and the alarm must do that
+    // by itself.
     let (_, took) = until("the alarm fires", 2 * WAIT_LIMIT, || {
         let stored = nodes[1]
             .client

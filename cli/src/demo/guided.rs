@@ -47,7 +47,7 @@ fn lamp(n: usize) -> NewChild {
     }
 }
 
-/// Assigns the lamps round-robin: lamp 1 to n1, lamp 2 to n2, and so on.
+/// The node assigned to the child `lamp-{n}`. Assignment is round-robin: lamp 1 to n1, lamp 2 to n2, and so on.
 fn node_of(n: usize) -> String {
     format!("n{}", (n - 1) % 3 + 1)
 }

@@ -12,7 +12,7 @@ use std::thread;
 /// The names of the dialling node and the dialled node.
 type Pair = (String, String);
 
-/// The network between some nodes.
+/// The proxied network between the demo's nodes, in which links can be cut and restored.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Network(Arc<Mutex<State>>);
 

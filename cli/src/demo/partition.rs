@@ -34,7 +34,8 @@ const NODE_FLAGS: [&str; 10] = [
 ];
 const MAJORITY: [&str; 3] = ["n1", "n2", "n3"];
 const MINORITY: [&str; 2] = ["n4", "n5"];
-/// A generous timeout, because a takeover waits for leases to expire and the machine may be busy.
+/// How long to wait for the majority to take over the minority's children. It is generous, because the minority's
+/// leases (time-limited rights to serve) must expire first and the machine may be busy.
 const TAKEOVER: Duration = Duration::from_secs(25);
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
@@ -218,7 +219,8 @@ fn count_on(copies: &Copies, name: &str) -> usize {
     copies.values().filter(|places| places.iter().any(|place| place.node == name)).count()
 }
 
-/// Extracts the two numbers by which fencing tokens are ordered. A token is written `LINEAGE.COUNTER.NODE.BOOT`.
+/// Extracts the first two numbers of a fencing token (`LINEAGE.COUNTER.NODE.BOOT`). They determine the order of tokens,
+/// in which a child's later instance ranks above its earlier ones.
 fn rank(token: &str) -> Option<(u64, u64)> {
     let mut numbers = token.splitn(3, '.').map(|part| part.parse().ok());
     Some((numbers.next()??, numbers.next()??))

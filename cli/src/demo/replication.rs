@@ -167,7 +167,7 @@ fn settled(nodes: &[Node]) -> Result<Copies, String> {
     }
 }
 
-/// Whether each of `ids` has an active copy on one of `nodes`, as all of them see it.
+/// Succeeds if each of `nodes` reports that every child in `ids` has an active copy on one of `nodes`.
 fn served(nodes: &[Node], ids: &[&String]) -> Result<(), String> {
     for node in nodes {
         let copies: BTreeMap<_, _> = super::sight::copies(node)?;

@@ -57,8 +57,8 @@ pub(crate) fn copies(node: &Node) -> Result<Copies, String> {
     Ok(rows.into_iter().map(|(id, row)| (id, sorted(row.placements))).collect())
 }
 
-/// Returns the registry if all `nodes` agree on it and it has `count` children, each with `each` copies on distinct
-/// nodes among them.
+/// Returns the registry if all `nodes` agree on it, it has `count` children, and every child has `each` copies, all on
+/// different members of `nodes`.
 pub(crate) fn agreed_copies(nodes: &[Node], count: usize, each: usize) -> Result<Copies, String> {
     let mut first: Option<Copies> = None;
     for node in nodes {

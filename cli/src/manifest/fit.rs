@@ -14,7 +14,7 @@ use crate::api::NewChild;
 use crate::failure::{Failure, Outcome};
 use crate::watched::Watched;
 
-/// How many children a log line names.
+/// The maximum number of children that one log line lists by name.
 const NAMED: usize = 10;
 
 impl Manifest {
@@ -42,7 +42,7 @@ fn check_spec(child: &NewChild) -> Result<(), String> {
     }
     let id = ChildId::new(&child.id).map_err(|error| error.to_string())?;
     let kind = Kind::new(&child.kind).map_err(|error| error.to_string())?;
-    // Only the length of the arguments matters here.
+    // Zeros stand in for the arguments, because only their length matters for the size checks below.
     let spec = ChildSpec::new(id, kind, vec![0; hex.len() / 2]);
     let spec = spec.metadata(metadata_in(&child.metadata)).requires(&child.requires);
     let sizes = [("metadata", spec.metadata.size(), limits::METADATA), ("spec", spec.size(), limits::SPEC)];
@@ -80,7 +80,8 @@ fn check_nodes(nodes: Option<&[String]>, hub: &HubConfig) -> Result<(), String> 
     Ok(())
 }
 
-/// Warns of the children that are declared with another spec than the manifest's. They keep the declared one.
+/// Logs a warning about children that already exist with a spec that differs from the manifest's (`wanted`). These
+/// children keep their existing spec.
 pub(crate) fn warn_of_changes(hub: &Hub, wanted: &[ChildSpec]) {
     let changed: Vec<String> = wanted
         .iter()
@@ -101,7 +102,8 @@ pub(crate) fn warn_of_changes(hub: &Hub, wanted: &[ChildSpec]) {
 }
 
 fn changed_fields(hub: &Hub, declared: &ChildSpec, wanted: &ChildSpec) -> Vec<&'static str> {
-    // An earlier release may have encoded the same arguments differently.
+    // Also compare the arguments as decoded JSON, because an earlier release may have encoded the same arguments as
+    // different bytes.
     let json = |spec: &ChildSpec| hub.json().decode_args(&spec.kind, &spec.args).ok();
     let same_args = declared.args == wanted.args || json(wanted).is_some_and(|args| json(declared) == Some(args));
     let fields = [
@@ -130,7 +132,7 @@ pub(crate) async fn warn_of_edits(hub: Hub, mut file: Watched) {
             }
             Err(failure) => tracing::error!(problem = failure.message(), "this node would not start again"),
         };
-        // A large manifest takes seconds to parse.
+        // Use a blocking thread, because a large manifest takes seconds to parse.
         let _ = tokio::task::spawn_blocking(check).await;
     }
 }

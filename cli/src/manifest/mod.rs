@@ -15,8 +15,8 @@
 //! requires = ["ssd"]            # labels that a node must have to run it
 //! ```
 //!
-//! In a guided hub, and only there, each entry also has `nodes = ["n1"]`, with one node for each copy. A JSON manifest
-//! has the same entries, as an array or one per line.
+//! In a guided hub (where the caller chooses each child's nodes), and only there, each entry also has `nodes = ["n1"]`,
+//! with one node for each copy. A JSON manifest has the same entries, as an array or one per line.
 
 pub(crate) mod fit;
 mod from_json;
@@ -167,7 +167,7 @@ pub(crate) fn parse(text: &str) -> Result<Manifest, String> {
     Ok(Manifest { children, mapping: (!mapping.is_empty()).then_some(mapping), lines, name: None })
 }
 
-/// Checks the counts of the whole file, before any entry is expanded.
+/// Validates the `count` field of every entry, before any entry is expanded into that many children.
 fn check_counts(entries: &[Entry]) -> Result<(), String> {
     let (mut children, mut added) = (0_usize, 0_usize);
     for entry in entries {

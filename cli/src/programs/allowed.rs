@@ -13,13 +13,14 @@ use serde::{Deserialize, Serialize};
 /// The tables `[programs.NAME]` of a node's configuration.
 pub(crate) type AllowList = BTreeMap<String, Allowed>;
 
-/// The variables that every program inherits, beside `LC_*`. Any other may hold a secret of the node.
+/// The environment variables that every program inherits from the node, in addition to `LC_*`. Other variables are
+/// withheld by default, because they may hold the node's secrets.
 const INHERITED: [&str; 8] = ["PATH", "HOME", "USER", "LOGNAME", "TMPDIR", "TZ", "LANG", "LANGUAGE"];
 /// The variables that the node sets for a program.
 pub(super) const OWN: [&str; 3] = ["PROCESS_HUB_ID", "PROCESS_HUB_TOKEN", "PROCESS_HUB_ARGS"];
 /// How long before `stop_timeout` a program is killed, so that its processes are gone by then.
 const KILL_MARGIN: Duration = Duration::from_millis(500);
-/// The longest name, in bytes. With its prefix it must fit into a label.
+/// The maximum length of a program's name, in bytes. The name must fit into the node label `program:NAME`.
 const LONGEST_NAME: usize = 120;
 
 /// One entry of the allow-list.
@@ -37,7 +38,8 @@ pub(crate) struct Allowed {
     pub(super) grace: Option<Grace>,
     #[serde(default)]
     pub(super) messages: Messages,
-    /// Whether the program may start only in a hub with leases, as `process-hub run` promises.
+    /// Whether the program may start only in a hub with leases (time-limited rights to serve, granted by a quorum).
+    /// `process-hub run` sets this, because it promises that the program runs at most once at a time.
     #[serde(skip)]
     pub(super) needs_lease: bool,
 }
@@ -130,7 +132,8 @@ impl Allowed {
         }
     }
 
-    /// Fails if, under the hub's strategies, the program could run beside its predecessor.
+    /// Fails if the hub's strategies are unsafe for the program, for example because a new instance could start while
+    /// the previous one still runs.
     pub(super) fn check_shared(&self, hub: &HubConfig) -> Result<(), String> {
         let HubConfig { id, migration, redundancy, partition, .. } = hub;
         if !matches!(migration, Migration::ColdSwap { .. }) {
@@ -146,13 +149,14 @@ impl Allowed {
         }
     }
 
-    /// The program's grace period in this hub, capped again because an operator may have lowered `stop_timeout` since
-    /// the entry was checked.
+    /// The time that the program gets to stop in this hub. It is capped to fit the current `stop_timeout`, which an
+    /// operator may have lowered since the allow-list entry was checked.
     pub(super) fn grace_in(&self, hub: &HubConfig) -> Duration {
         self.grace.map_or(Duration::MAX, |Grace(grace)| grace).min(longest_grace(hub))
     }
 
-    /// The program's environment, given the node's. It lacks the variables of [`OWN`].
+    /// Builds the program's environment from the node's environment (`node`) and this entry's `env`. The variables in
+    /// [`OWN`] are added later.
     pub(super) fn environment(&self, node: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<OsString, OsString> {
         let passes = |name: &str| {
             INHERITED.contains(&name) || name.starts_with("LC_") || self.inherit.iter().any(|named| named == name)
@@ -174,7 +178,8 @@ fn longest_grace(hub: &HubConfig) -> Duration {
     hub.stop_timeout - KILL_MARGIN.min(hub.stop_timeout / 2)
 }
 
-/// The hub's configuration with the shared settings in effect, which may differ from this node's own.
+/// The hub's configuration with the cluster-wide settings that are in effect, which may differ from the values
+/// configured on this node.
 pub(super) fn in_effect(hub: &Hub) -> HubConfig {
     let mut config = hub.config().clone();
     for (name, value) in &hub.operator().settings().effective {

@@ -1,5 +1,5 @@
-//! Programs as children. A spec names a program, and each node looks its command up in its own allow-list, so commands
-//! never come from the wire.
+//! External programs as children. A child's spec only names a program, and each node looks up the command in its own
+//! allow-list, so a command never arrives over the network.
 //!
 //! | module | job |
 //! |---|---|
@@ -37,7 +37,7 @@ pub(crate) const KIND: &str = "program";
 pub(crate) struct Args {
     /// The name of an entry in the allow-list.
     program: String,
-    /// The value of `PROCESS_HUB_ARGS`.
+    /// The JSON value that the program receives in the environment variable `PROCESS_HUB_ARGS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     args: Option<AnyJson>,
 }
@@ -53,14 +53,16 @@ pub(crate) fn check_args(args: &Value) -> Result<(), String> {
     allowed::check_name(&args.program)
 }
 
-/// Makes a program's child require the label of the nodes that allow it. Other children stay as they are.
+/// If `child` is of the kind `program`, makes it require the label that marks the nodes allowed to run that program.
+/// Other children are returned unchanged.
 pub(crate) fn with_label(mut child: NewChild) -> NewChild {
     let label = child.args["program"].as_str().filter(|_| child.kind == KIND).map(label);
     child.requires.extend(label.filter(|label| !child.requires.contains(label)));
     child
 }
 
-/// Fails on a system where a keeper cannot find all processes of a program.
+/// Fails on any system but Linux, because elsewhere the supervising keeper process cannot find all processes of a
+/// program.
 fn check_system(system: &str) -> Result<(), String> {
     if system == "linux" {
         return Ok(());

@@ -1,4 +1,5 @@
-//! `process-hub run`: a node under a majority quorum that allows one program, and keeps its child declared.
+//! `process-hub run`: runs a node under a majority quorum, allows it to run one program, and creates that program's
+//! child whenever it is missing.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use super::allowed::{self, Allowed};
 use crate::args::{NodeArgs, RunArgs};
 use crate::failure::{Failure, Outcome};
 
-/// How often a node checks that the child is declared, and where it runs.
+/// How often a node checks that the program's child exists in the hub, and where it runs.
 const EVERY: Duration = Duration::from_millis(250);
 
 /// The program of `process-hub run`. It runs in the node's first hub.
@@ -20,7 +21,7 @@ pub(crate) struct Job {
     nodes: u32,
 }
 
-/// The arguments of the node that runs the program.
+/// Converts the arguments of `process-hub run` into those of the node that it starts.
 pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
     let RunArgs { program: name, command, nodes, env, stop_signal, grace, messages, mut node } = args;
     super::check_system(std::env::consts::OS).and_then(|()| allowed::check_name(&name)).map_err(Failure::usage)?;
@@ -39,7 +40,8 @@ pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
 }
 
 impl Job {
-    /// Fails unless the first of `hubs` runs the program at most once. Warns of a cluster that cannot fail over.
+    /// Fails unless the first of `hubs` is configured to run at most one instance of the program at a time. Logs a
+    /// warning if the cluster is too small to fail over.
     pub(super) fn check(&self, hubs: &[HubConfig]) -> Outcome {
         let (Self { id, program, nodes }, Some(hub)) = (self, hubs.first()) else { return Ok(()) };
         let refused = |problem: String| Failure::usage(problem).hint("see process-hub run --help");
@@ -59,7 +61,8 @@ impl Job {
         Ok(())
     }
 
-    /// Calls `declare` whenever the child is not declared, and logs where it runs or why it waits. Ends with the hub.
+    /// Calls `declare` to create the program's child whenever the hub lacks it, and logs where the program runs or why
+    /// it waits. Returns when the hub ends or the node begins to leave.
     pub(super) async fn keep_declared<F: Future<Output = Result<(), String>>>(
         &self,
         hub: &Hub,
@@ -107,8 +110,8 @@ impl Job {
         let explained = hub.operator().explain(&self.id).await.ok();
         let (copies, obstacles) = explained.map(|it| (it.copies, it.obstacles)).unwrap_or_default();
         let Some(ChildLookup { spec: Some(spec), placements, .. }) = hub.child(&self.id).lookup() else {
-            // Do not declare the child again yet: an instance in its back-off notices a stop only while the child is
-            // not declared.
+            // Do not create the child again while an old instance remains: an instance that is waiting out its restart
+            // delay notices a stop only while the hub has no spec for the child.
             if let Some(copy) = copies.first() {
                 return Err(format!("it is stopping on {}", copy.pid.node));
             }

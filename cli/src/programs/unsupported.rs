@@ -1,4 +1,5 @@
-//! Systems without a keeper. Their nodes have no kind `program`, and their settings allow no program.
+//! Stubs for systems other than Linux, which cannot run programs as children. Nodes there have no kind `program`, and
+//! their configuration cannot allow any program.
 
 use std::process::ExitCode;
 

@@ -181,7 +181,8 @@ fn the_page_needs_no_token_but_passes_the_other_checks() {
     let file = dir.path().join("token");
     std::fs::write(&file, "0123456789abcdef0123456789abcdef\n").unwrap();
     let (node, local) = (Node::start("n1", &["--admin-token-file", file.to_str().unwrap()]), Node::start("n2", &[]));
-    // A connection without a place is closed, so requests for the page cannot keep operators out.
+    // Expect `connection: close` for the page: it needs no token, so its requests must not keep connections open and
+    // use up the slots that operators need.
     let page = "200 OK|content-security-policy: default-src 'none';|frame-ancestors 'none'|nosniff|connection: close";
     for (node, request, headers, wanted) in [
         (&node, "GET /", "localhost", "307 |location: v1/page/"),

@@ -88,7 +88,7 @@ fn invalid_addresses_prevent_startup() {
     let node = |more: &[&str], words: &[&str]| {
         let args = ["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0"];
         let args: Vec<&str> = args.iter().chain(more).copied().collect();
-        // The flags under test come last, because the last of a repeated flag wins.
+        // Run a node with valid base arguments followed by the invalid flags in `more`, and expect a usage error.
         let output = run(&args);
         let said = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{args:?}");
@@ -256,7 +256,7 @@ fn garbage_on_the_node_port_is_harmless() {
         for node in [&n1, &n2] {
             let mut stream = TcpStream::connect(&node.listen).unwrap();
             stream.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
-            // The node may close the connection at any point.
+            // Ignore errors: the node may close the connection at any point.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);
             let mut answer = Vec::new();

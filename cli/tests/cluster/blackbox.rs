@@ -1,8 +1,8 @@
 //! Black-box test: pauses, kills and partitions five node processes under load, then checks the callers' history.
 //!
-//! `BLACKBOX_SECONDS` sets the duration (default: four faults). `BLACKBOX_SEED` determines the faults, but their
-//! effects depend on the machine's timing. On failure the test saves the history and the nodes' logs. Setting
-//! `BLACKBOX_PARTITION=divergence` provokes such a failure.
+//! `BLACKBOX_SECONDS` sets the duration; by default the test ends after four faults. `BLACKBOX_SEED` determines the
+//! faults, but their effects depend on the machine's timing. On failure the test saves the history and the nodes' logs.
+//! To provoke a failure, set `BLACKBOX_PARTITION=divergence`, which lets both sides of a partition serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -44,7 +44,7 @@ struct Cluster {
     nodes: Vec<Node>,
     /// The injected faults, with timestamps.
     faults: Vec<String>,
-    /// The number of link cuts, by method.
+    /// How many times links were cut, keyed by the method used to cut them.
     ways: BTreeMap<String, usize>,
     /// The logs of killed nodes.
     logs: Vec<(&'static str, Vec<String>)>,
@@ -229,8 +229,8 @@ struct Faults {
     links_cut: usize,
 }
 
-/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two nodes, so
-/// the others are a majority.
+/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two of the five
+/// nodes, so the unaffected nodes form a majority.
 fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
     let mut faults = Faults::default();
     let wait =

@@ -27,7 +27,8 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Runs a command for the node `name`. The test starts and signals nodes itself, so that none outlives it.
+    /// Runs a command from the manual on behalf of the node `name`. Commands that start or kill a node are carried out
+    /// by the test instead of a shell, so that no node outlives the test.
     fn run(&mut self, name: &'static str, command: &str) {
         match (command, command.strip_prefix("process-hub node --name $NAME $FLAGS")) {
             ("kill $PID", _) => self.stop(name),

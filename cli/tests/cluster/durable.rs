@@ -1,4 +1,4 @@
-//! Durable children through the program's flags, commands and routes.
+//! Tests durable children through the program's flags, its commands and the routes of its admin API.
 
 use std::path::Path;
 

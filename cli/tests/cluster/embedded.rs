@@ -1,4 +1,4 @@
-//! The admin API in a user's program, with the user's kind of child.
+//! Tests the admin API when it is embedded in a user's program that defines a custom kind of child.
 
 use std::fs;
 
@@ -43,7 +43,7 @@ impl Child for Cart {
     }
 }
 
-/// A node with the hub `shop`, and a listener with its URL.
+/// Starts a node with the hub `shop`. Returns the node, a listener for its admin API, and the listener's URL.
 async fn shop() -> (NodeHandle, TcpListener, String) {
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
     let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Cart>().start().await.unwrap();
@@ -88,7 +88,8 @@ async fn commands_work_against_a_users_listener() {
     }
     assert_eq!(text(&format!("{url}/metrics")), "carts 1\n");
 
-    // JSON cannot represent infinity, so check that the child `endless` still survives export and import.
+    // The arguments of the child `endless` contain infinity, which JSON cannot represent. Check that export and import
+    // still preserve them.
     let file = tempfile::NamedTempFile::new().unwrap();
     fs::write(&file, says("export", &at, r#""args":{"limit":2.5}"#).replace("endless", "copy")).unwrap();
     says("import", &[file.path().to_str().unwrap(), "--admin", &url], "1 imported, 1 existed");

@@ -1,4 +1,4 @@
-//! The event stream, `events` and `watch`.
+//! Tests the admin API's event stream, and the commands `events` and `watch`.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -32,7 +32,7 @@ impl Follower {
         })
     }
 
-    /// Waits until it has printed this many lines.
+    /// Waits until the command has printed at least `count` lines.
     pub(crate) fn prints_lines(&self, count: usize) {
         until("more lines", || {
             let lines = self.1.lock().unwrap().clone();

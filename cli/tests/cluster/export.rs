@@ -1,4 +1,4 @@
-//! `export` and `import`.
+//! Tests the commands `export` and `import`.
 
 use std::fs;
 
@@ -76,7 +76,7 @@ fn a_node_that_has_not_joined_exports_nothing() {
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let node = Node::start("n1", &["--join", &silent.local_addr().unwrap().to_string()]);
     let (status, said) = client(&node, &["export"]);
-    // The export must fail while the node still looks for peers. On a busy machine, the node may have given up that
-    // search by now and be ready.
+    // The export must fail while the node is still looking for peers. On a busy machine that search may already be
+    // over, so the assertion also accepts a node that is ready.
     assert!(status == 1 && said.contains("ready --wait") || node.get("/v1/ready").0 == 200, "{said}");
 }

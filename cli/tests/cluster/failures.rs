@@ -1,4 +1,4 @@
-//! Nodes that die, come back, and leave.
+//! Tests clusters whose nodes crash, restart or leave.
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -198,7 +198,7 @@ fn a_node_with_another_cookie_is_refused() {
     start_counters(&n1, "c", 10);
     agreed(&[&n1, &n2], 10);
     drop(n2);
-    // During cookie rotation, a node accepts both the new and the old cookie.
+    // While the cookie (the cluster's shared secret) is being replaced, a node accepts both the new and the old cookie.
     let n3 = Node::start("n3", &["--cookie-file", &both, "--join", &n1.listen]);
     until("the node in between two cookies is let in", || {
         let up = with_state(&n3, "up");

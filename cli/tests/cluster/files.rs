@@ -75,7 +75,8 @@ fn certificates_may_have_the_names_of_cert_manager() {
     rename("authority.pem", "ca.crt");
     let n1 = Node::start("n1", &["--tls", &dir]);
 
-    // The files from `process-hub certificate` have priority over cert-manager's, which older releases did not read.
+    // When both are in one directory, the files from `process-hub certificate` have priority over cert-manager's (such
+    // as `tls.crt`). Older releases did not read cert-manager's files.
     let both = certificates.make("n2");
     std::fs::write(Path::new(&both).join("tls.crt"), "of another service").unwrap();
     let n2 = Node::start("n2", &["--tls", &both, "--join", &n1.listen]);

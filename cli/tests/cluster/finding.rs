@@ -36,8 +36,8 @@ impl Hosts {
     }
 }
 
-/// The listen address of node `number`. Resolvers sort addresses by their common prefix with 127.0.0.1. That prefix is
-/// equally long for all of these, so the order in the hosts file is preserved.
+/// The IP address of node `number`. Resolvers sort addresses by the length of their common prefix with 127.0.0.1. That
+/// length is the same for every address returned here, so the order in the hosts file is preserved.
 fn address(number: usize) -> String {
     assert!(number < 8);
     format!("127.0.0.{}", 8 + number)

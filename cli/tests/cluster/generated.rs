@@ -1,4 +1,4 @@
-//! Shell completions and man pages.
+//! Tests the generated shell completions and man pages.
 
 use std::fs;
 use std::process::Command;

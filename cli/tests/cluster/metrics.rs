@@ -50,7 +50,7 @@ impl Metrics {
         Self { series, kinds }
     }
 
-    /// The value of the series of a metric that has these labels, in any order.
+    /// Returns the value of the only series of `metric` that has all of `labels`, in any order.
     fn get(&self, metric: &str, labels: &[&str]) -> f64 {
         let its = |name: &str| {
             let (found, rest) = name.split_once('{').unwrap_or((name, ""));
@@ -148,7 +148,8 @@ fn metrics_match_the_operations_performed() {
             when(is(up, 2) && is(on, 0), (up, on))
         });
     }
-    // Two membership changes in quick succession count as one redistribution, recorded when it ends.
+    // Accept a single measurement: the join and the kill count as one redistribution if they follow each other closely.
+    // A redistribution is recorded when it ends.
     until("it was measured how long that took", || {
         let moved = Metrics::of(&nodes[0]).get("process_hub_redistribution_duration_seconds_count", &[]);
         when(moved >= 1.0, moved)
@@ -196,7 +197,7 @@ fn save_failure_and_recovery_log_once() {
     assert_eq!(lines(&node, &["is saved again"]).len(), 1);
 }
 
-/// A kind of child that the program does not know.
+/// A kind of child that the `process-hub` program does not know.
 #[derive(Debug)]
 struct Foreign;
 
@@ -221,7 +222,8 @@ async fn start_failure_is_logged_and_explained() {
     let hub = own.hub(HubConfig::new(HubId::new("demo").unwrap())).child::<Foreign>().start().await.unwrap();
     let children: Vec<_> = (0..20).map(|n| ChildSpec::of::<Foreign>(&format!("f{n}"), ()).unwrap()).collect();
     assert!(hub.start_children(children).await.unwrap().errors.is_empty());
-    // Some children hash to n1, which cannot run them. They move there only when no other node is left.
+    // Consistent hashing assigns some of the children to n1, which cannot run them. They move to n1 only when no other
+    // node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let said = "unknown kind `foreign`, this node knows: `counter`, `echo`, `program`";
     logs(&n1, &[" WARN ", "cannot read a child's spec", said]);

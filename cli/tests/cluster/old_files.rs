@@ -1,4 +1,5 @@
-//! Tests data directories and flight records from earlier builds. `fixtures/write.sh` generates them.
+//! Tests that this build reads data directories and flight records (a node's recorded steps, kept for replay) from
+//! earlier builds. `fixtures/write.sh` generates these files.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -78,7 +79,8 @@ fn old_files_restore_operator_moves() {
     }
 }
 
-/// Writing identical bytes keeps rollbacks possible, and forces a new fixture whenever the format changes.
+/// This build must write exactly the bytes of the newest fixture. That keeps rollbacks possible, and forces a new
+/// fixture whenever the format changes.
 #[test]
 fn data_files_match_the_newest_fixture() {
     for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
@@ -90,8 +92,8 @@ fn data_files_match_the_newest_fixture() {
     }
 }
 
-/// This build may decide differently from the recording build, so the replay may diverge. It must still read every
-/// step.
+/// This build may make different decisions than the build that wrote the record, so the replay may diverge. This build
+/// must still be able to read every recorded step.
 #[test]
 fn flight_records_are_read_to_their_last_step() {
     for fixture in CASES.into_iter().flat_map(fixtures) {

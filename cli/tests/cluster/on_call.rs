@@ -1,4 +1,4 @@
-//! `process-hub doctor`, and the rules and the dashboard of `deploy/`.
+//! Tests `process-hub doctor`, and the alert rules and the Grafana dashboard in `deploy/`.
 
 use std::collections::BTreeSet;
 
@@ -58,7 +58,8 @@ fn doctor_fails_on_warnings_but_not_on_notes() {
     let metrics = http::text(&format!("{}/metrics", node.admin));
     assert!(metrics.lines().any(|line| line.starts_with("process_hub_paused{") && line.ends_with(" 1")), "{metrics}");
 
-    // The port for peers does not serve the admin API.
+    // Point `doctor` at the node's port for peers. That port does not serve the admin API, so `doctor` must report that
+    // it got no answer.
     let (status, said) = client(&node, &["doctor", &node.listen]);
     assert!(status == 1 && said.starts_with("error no_answer: "), "{said}");
     assert_eq!(crate::support::process::run(&["doctor", "--admin", &node.listen]).status.code(), Some(3));

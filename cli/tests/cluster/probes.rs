@@ -33,7 +33,8 @@ fn probes_need_no_token_or_known_host() {
     assert!(String::from_utf8_lossy(&refused.stderr).contains("--token-file"), "{refused:?}");
 }
 
-/// A node on a fixed port may be known to a running cluster, so it waits for peers before it reports ready.
+/// A running cluster may already know the address of a node on a fixed port, so such a node waits for peers to connect
+/// before it reports ready.
 #[test]
 fn readiness_waits_for_possible_peers() {
     let free = Node::start("n0", &[]);
@@ -44,7 +45,8 @@ fn readiness_waits_for_possible_peers() {
     assert_eq!(node.get("/v1/health").0, 200, "it is alive");
     let (status, said) = client(&node, &["ready"]);
     assert!(status == 1 && said.contains("the node looks for the others"), "{status}: {said}");
-    // The start waits until the node knows that no other node runs these children.
+    // This request blocks until the node has finished looking for peers, and so knows that no other node runs these
+    // children.
     start_counters(&node, "c", 3);
     assert!(began.elapsed() >= Duration::from_secs(3));
     says(&node, &["ready", "--wait"], "ready");
@@ -85,7 +87,8 @@ fn quorum_nodes_can_start_sequentially() {
     });
 }
 
-/// The leave delay gives callers that poll readiness time to switch to other nodes.
+/// A leaving node reports that it is not ready, but keeps serving for a short delay. That gives callers that poll its
+/// readiness time to switch to other nodes.
 #[test]
 fn leaving_node_serves_while_not_ready() {
     let [n1, n2] = cluster(["n1", "n2"]);

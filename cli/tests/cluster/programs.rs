@@ -1,4 +1,4 @@
-//! Programs as children. Their faults are tested in `operations` and `hosts`.
+//! Tests external programs that run as children. The test suites `operations` and `hosts` cover their faults.
 
 use serde_json::json;
 

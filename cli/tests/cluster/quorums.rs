@@ -1,4 +1,4 @@
-//! Tests that a hub locks when it loses its quorum and serves again when enough nodes return.
+//! Tests that a hub locks (stops serving) when it loses its quorum, and serves again when enough nodes return.
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
@@ -34,8 +34,8 @@ fn serves(node: &Node) {
     });
 }
 
-/// Asserts that `node` is locked: it runs no children, rejects changes and calls with a hint, and marks its `count`
-/// registry rows as stale.
+/// Asserts that `node` is locked for lack of a quorum: it runs no children, rejects changes and calls with a hint, and
+/// reports the `count` children in its registry as stale.
 fn assert_locked(node: &Node, count: usize) {
     is_locked(node);
     until("it runs nothing", || {
@@ -96,8 +96,8 @@ fn wait_for_first_quorum(node: &Node) -> usize {
         started += round.len();
         let (_, rows) = node.get("/v1/hubs/demo/registry");
         let tokens = round.iter().map(|id| &rows[id]["placements"][0]).filter(|place| place["node"] == node.name);
-        // A token is LINEAGE.COUNTER.NODE.BOOT. The upper 32 bits of COUNTER are the quorum's ballot number, which is
-        // zero before the first quorum.
+        // A fencing token is printed as LINEAGE.COUNTER.NODE.BOOT. The upper 32 bits of COUNTER hold a number that the
+        // quorum agrees on (its ballot), which is zero before the first quorum.
         let counter = |place: &Value| place["token"].as_str()?.split('.').nth(1)?.parse::<u64>().ok();
         let counters: Vec<u64> = tokens.filter_map(counter).collect();
         when(counters.iter().any(|counter| counter >> 32 > 0), json!(counters))
@@ -122,8 +122,8 @@ fn static_quorum_locks_the_last_node() {
     serves_all(&[&n1, &n2], count);
 }
 
-/// A node that has seen enough members and lost them must lock, even if no lease was granted yet. This is scenario I11
-/// in `simtests/CONFORMANCE.md`.
+/// A node that has seen enough members for a quorum and then loses them must lock (stop serving), even if they had not
+/// yet granted it a lease. This is scenario I11 in `simtests/CONFORMANCE.md`.
 #[test]
 fn quorum_lost_before_first_lease_locks() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &told("static:2"));

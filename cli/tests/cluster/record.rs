@@ -87,7 +87,8 @@ fn records_are_bounded_and_report_gaps() {
     let dir = tempfile::tempdir().unwrap();
     let records = dir.path().to_str().unwrap();
     let node = Node::start("n1", &["--record", records, "--record-mb", "1"]);
-    // Each batch records a request and its reply, which together fill a quarter of the size limit.
+    // Pad the children so that the recorded request and reply of each batch together fill a quarter of the record's
+    // size limit.
     let pad = "x".repeat(12_000);
     for batch in 0..40 {
         let children: Vec<_> = (0..20)

@@ -168,8 +168,8 @@ fn unusable_data_directory_is_rejected() {
     fs::write(&path, &bytes).unwrap();
     fails(&[], &["cannot be restored", "its checksum does not match", "move it away"]);
     assert_eq!(fs::read(&path).unwrap(), bytes, "it is left as it is");
-    // The tenth byte is the format version. The hint must not suggest moving the file away: doing that on every node
-    // would lose the children.
+    // Raise the format version, which is the tenth byte. For an unknown version, the error must not suggest moving the
+    // file away: doing that on every node would lose the children.
     bytes[9] += 1;
     fs::write(&path, &bytes).unwrap();
     fails(&[], &["cannot be restored", "start the version that wrote it", "docs/upgrading.md"]);

@@ -32,7 +32,7 @@ fn roll<const N: usize>(nodes: [Node; N], first: First, args: &[&str]) -> [Node;
     })
 }
 
-/// Counters keep their counts over two rounds of restarts.
+/// Asserts that counters keep their values over two rolling restarts.
 fn nothing_is_lost<const N: usize>(names: [&str; N], first: First) {
     let nodes = cluster_with(names, &HANDOVER);
     start_counters(&nodes[0], "c", 50);
@@ -90,8 +90,8 @@ fn children_that_move_without_their_state_all_run() {
     agreed(&nodes.each_ref(), 50);
 }
 
-/// The first node restarts without `--join` and with the shared manifest. It must not restart the children that already
-/// run on the other node.
+/// The first node restarts without `--join`, and with the manifest (the `--children` file) that both nodes use. It must
+/// not restart the children that already run on the other node.
 #[test]
 fn shared_manifest_restarts_no_running_child() {
     let dir = tempfile::tempdir().unwrap();
@@ -111,7 +111,7 @@ fn shared_manifest_restarts_no_running_child() {
     ids.iter().for_each(|id| assert_eq!(add(&n2, id, 1), 8, "{id} was restarted"));
 }
 
-/// A node that cannot follow the hub's settings never reports ready. That halts a rollout that would otherwise lose all
+/// A node that cannot adopt the hub's settings never reports ready. That halts a rollout that would otherwise lose all
 /// children.
 #[test]
 fn mismatched_shared_setting_blocks_readiness() {

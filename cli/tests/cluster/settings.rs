@@ -142,7 +142,7 @@ fn forced_leave_reports_lost_children() {
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(log.iter().any(|line| line.contains("children have ended with this node for good")), "{log:#?}");
-    // The last node of a cluster leaves without objection.
+    // n2 is now the last node of the cluster, and the last node never refuses to leave.
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
 }
@@ -165,7 +165,7 @@ fn saved_children_return_with_their_node() {
     until("they are back", || when(children(&n1) == 20, children(&n1)));
 }
 
-/// When a supervisor stops all nodes, all must exit, even a node that at first refused to leave.
+/// When a service manager stops all nodes, they must all exit, even a node that at first refused to leave.
 #[test]
 fn mismatched_nodes_can_all_leave() {
     let n1 = Node::start("n1", &[]);

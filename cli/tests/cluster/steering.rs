@@ -1,4 +1,4 @@
-//! Steering through the admin API and the commands: where children run, and why.
+//! Tests the commands and admin API routes with which an operator controls and explains where children run.
 
 use serde_json::{Value, json};
 

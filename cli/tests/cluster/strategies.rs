@@ -48,7 +48,8 @@ fn load_balancer_spreads_and_survives_leader_loss() {
     start_counters(&n2, "c", 90);
     let before = agreed(&[&n1, &n2, &n3], 90);
     for name in ["n1", "n2", "n3"] {
-        // Even the busiest node gets at least a tenth of an idle node's share.
+        // Expect at least 4 of the 90, because the balancer gives even the busiest node at least a tenth of an idle
+        // node's share.
         let share = before.values().filter(|(at, _)| at == name).count();
         assert!(share >= 4, "{name} was given {share} of 90");
     }
@@ -85,8 +86,9 @@ fn loaded_nodes_receive_fewer_children() {
     for node in [&n2, &n3] {
         says(node, &["uncordon"], "gets its share again");
     }
-    // Until samples arrive, the shares differ by at most one, so retry. The child count makes up a fifth of a node's
-    // load score and saturates at 10,000. n1 has 8,000.
+    // Retry until load samples have reached the balancer: before that, the nodes' shares differ by at most one child.
+    // The number of children makes up a fifth of a node's load score, with the maximum at 10,000, so n1's 8,000 raise
+    // its score.
     let mut round = 0;
     until("n1 is given the least", || {
         round += 1;
@@ -99,7 +101,8 @@ fn loaded_nodes_receive_fewer_children() {
     });
 }
 
-/// Waits until `nodes` agree on `count` children, each with `copies` copies on them. Returns child → node → pid.
+/// Waits until `nodes` agree on `count` children, each of which runs `copies` times on those nodes. Returns the pids by
+/// child id, then by node name.
 fn copied(nodes: &[&Node], count: usize, copies: usize) -> BTreeMap<String, BTreeMap<String, String>> {
     let look = |node: &Node| -> BTreeMap<String, BTreeMap<String, String>> {
         let (_, rows) = node.get("/v1/hubs/demo/registry");

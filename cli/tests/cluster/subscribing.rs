@@ -1,4 +1,4 @@
-//! A child's events over HTTP, and `subscribe`.
+//! Tests subscribing to a child's events, over HTTP and with the `subscribe` command.
 
 use crate::events::Follower;
 use crate::support::cluster::cluster_with;

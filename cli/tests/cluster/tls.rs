@@ -82,7 +82,7 @@ fn openssl(args: &[&str]) -> bool {
     true
 }
 
-/// Covers each key format that `openssl` writes. That of `genrsa -traditional` is also the one that cert-manager uses.
+/// Covers each key format that `openssl` writes. cert-manager uses the same format as `genrsa -traditional`.
 #[test]
 fn authorities_made_by_openssl_work() {
     let dir = tempfile::tempdir().unwrap();
@@ -114,7 +114,7 @@ fn authorities_made_by_openssl_work() {
     }
 }
 
-/// The directory may already exist and contain other files, as a mounted volume does.
+/// The certificate authority's directory may already exist and contain other files, as a mounted volume does.
 #[test]
 fn authority_can_use_an_existing_directory() {
     let dir = tempfile::tempdir().unwrap();
@@ -123,7 +123,7 @@ fn authority_can_use_an_existing_directory() {
     let args = ["certificate", "--name", "n1", "--authority", authority, "--new-authority", "--out"];
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
-    // An incomplete authority must never be overwritten.
+    // A certificate authority that lacks one of its two files must never be overwritten.
     std::fs::remove_file(dir.path().join("authority.pem")).unwrap();
     let key = std::fs::read(dir.path().join("authority.key")).unwrap();
     let made = run(&[&args[..], &[out.to_str().unwrap()]].concat());

@@ -1,4 +1,4 @@
-//! The admin API continues a client's trace.
+//! Tests that the admin API continues the trace in a client's `traceparent` header.
 
 use opentelemetry_sdk::trace::SdkTracerProvider;
 use process_hub::layer::current_trace;
@@ -18,7 +18,8 @@ use crate::support::http::raw;
 
 const TRACE: &str = "0af7651916cd43dd8448eb211c80319c";
 
-/// Replies with the name of its span, and the headers that its own calls would have.
+/// A child that replies with the name of its current span, and with the trace headers that its outgoing calls would
+/// carry.
 #[derive(Default, Serialize, Deserialize)]
 struct Mirror {}
 
@@ -59,7 +60,8 @@ impl Durable for Mirror {
 
 #[tokio::test]
 async fn call_routes_honour_traceparent() {
-    // With a single subscriber, `tracing` would disable a call site that another test's thread reaches first.
+    // Register a second subscriber that records nothing. With only one, `tracing` would disable any call site that
+    // another test's thread reaches first.
     let _second = tracing::Dispatch::new(registry().with(EnvFilter::new("off")));
     let provider = SdkTracerProvider::builder().build();
     let layer = tracing_opentelemetry::layer().with_tracer(provider.tracer("test"));

@@ -1,9 +1,9 @@
-//! Releases, settings and types are changed node by node, and changed back.
+//! Tests changing the release, the settings and a child's argument type node by node, and rolling those changes back.
 //!
 //! `.ci/run previous_release upgrades` builds two older programs and sets these variables:
 //!
-//! - `PROCESS_HUB_PREVIOUS`, `PROCESS_HUB_OLDEST`: programs with the previous and with the oldest protocol. Default: this
-//!   program with `--max-protocol`.
+//! - `PROCESS_HUB_PREVIOUS`, `PROCESS_HUB_OLDEST`: the programs that speak the previous and the oldest supported
+//!   protocol version. Default: the current build, limited with `--max-protocol`.
 //! - `UPGRADE_STEPS=all`: rolls out every change. Default: one change of each kind.
 
 use std::io::{self, Read, Write};
@@ -90,7 +90,7 @@ const STEPS: &[Step] = &[
     }),
 ];
 
-/// The steps that run by default: a release, a setting, and the type of a child's arguments.
+/// The steps that run by default. They change the release, a setting, and the type of a child's arguments.
 const FEW_STEPS: [&str; 5] =
     ["the new release", "hot swap", "back to cold swap", "a user's program", "one more field in the arguments"];
 
@@ -199,7 +199,8 @@ fn previous_release_opens_current_files() {
     reopen(USUAL, Release::Previous);
 }
 
-/// Checks that `reader` restores the data directory and reads the record that `writer` wrote.
+/// Checks that the release `reader` can restore a data directory and read a flight record (the file for `process-hub
+/// replay`) written by the release `writer`.
 fn reopen(writer: Release, reader: Release) {
     let dir = tempfile::tempdir().unwrap();
     let [data, record] = ["data", "record"].map(|name| dir.path().join(name).display().to_string());
@@ -242,8 +243,8 @@ fn shift(mut from: &TcpStream, mut to: &TcpStream, by: i16) -> io::Result<()> {
     to.write_all(&[&prefix[..], &frame].concat())
 }
 
-/// Starts a proxy for `node` and returns its address. Through it, the two nodes appear to have no protocol version in
-/// common.
+/// Starts a proxy for `node` and returns its address. The proxy makes `node` and any peer that connects through it
+/// appear to have no protocol version in common.
 fn far_apart(node: &Node) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let (addr, target) = (listener.local_addr().unwrap().to_string(), node.listen.clone());

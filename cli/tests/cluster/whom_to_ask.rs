@@ -1,4 +1,4 @@
-//! Tests how client commands choose their node, and that the token goes only to that node.
+//! Tests how client commands choose the node to contact, and that they send the admin token only to that node.
 
 use std::io::Write;
 use std::process::Output;

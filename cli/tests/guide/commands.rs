@@ -1,5 +1,5 @@
-//! Checks that the manual's `cargo` commands and scripts refer to things that exist. The commands of the project's
-//! programs are parsed by each program's tests.
+//! Checks that the `cargo` commands and scripts in the manual refer to things that exist. Commands of this project's
+//! programs are checked elsewhere, by each program's tests.
 
 use std::fs;
 use std::process::Command;
@@ -22,7 +22,8 @@ fn packages(manifest: &str) -> Vec<Value> {
     serde_json::from_slice::<Value>(&output.stdout).unwrap()["packages"].as_array().unwrap().clone()
 }
 
-/// The first option of a cargo command that names something which the workspace lacks.
+/// Returns the first option of a cargo command that names a package, target, feature, profile or path that does not
+/// exist.
 fn unknown(args: &[String], workspace: &[Value]) -> Option<String> {
     let args = args.split(|arg| arg == "--").next().unwrap();
     let value = |flag: &str| args.windows(2).find(|pair| pair[0] == flag).map(|pair| pair[1].as_str());
@@ -61,7 +62,8 @@ fn scripts_and_their_steps_exist() {
         for command in text.split(['`', '\n']).filter(|part| part.starts_with(".ci/") && *part != ".ci/") {
             let mut words = command.split(' ');
             let script = read(words.next().unwrap());
-            // `.ci/servers` runs the command that follows it, so it has no steps.
+            // Stop at `cargo`: in `.ci/servers cargo ...`, the remaining words are a command for the script to run, not
+            // names of its steps.
             let words = words.take_while(|word| *word != "cargo");
             for step in words.take_while(|word| word.starts_with(|c: char| c.is_ascii_lowercase())) {
                 let defined = [format!("\n{step}() "), format!("\n{step}=(")].iter().any(|text| script.contains(text));

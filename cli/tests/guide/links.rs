@@ -49,7 +49,7 @@ fn pages_named_in_code_exist() {
     }
 }
 
-/// Whether `path` names a Markdown file in a directory.
+/// Whether `path` ends in `.md` and includes a directory.
 fn is_page(path: &str) -> bool {
     path.contains('/') && Path::new(path).extension().is_some_and(|end| end == "md")
 }

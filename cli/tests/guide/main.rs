@@ -32,7 +32,8 @@ fn the_tutorial_shows_its_example() {
     assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
 
-/// A node exits if its address does not exist yet, and by default systemd gives up after five quick starts.
+/// A node exits if its listen address does not exist yet, and by default systemd gives up after five quick starts. So
+/// the unit must wait for the network and keep retrying.
 #[test]
 fn the_systemd_unit_waits_for_the_network() {
     let unit = read("deploy/systemd/process-hub@.service");
@@ -131,7 +132,8 @@ fn sources(dir: &Path, all: &mut String) {
     }
 }
 
-/// Only rustdoc and mdBook hide a line that begins with `#`. A reader of the repository sees it.
+/// Examples must not use hidden lines (those that begin with `#`). Only rustdoc and mdBook hide them, so a reader of
+/// the plain Markdown would see them.
 #[test]
 fn examples_have_no_hidden_lines() {
     for page in shell::pages() {

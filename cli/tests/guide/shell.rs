@@ -14,7 +14,8 @@ pub(crate) fn pages() -> Vec<PathBuf> {
     files.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
 }
 
-/// Each use of `program` in any page, directly or by `cargo run`: the page and the arguments.
+/// Finds each use of `program` in the pages, whether direct or through `cargo run`. Returns the page and the arguments
+/// of each use.
 pub(crate) fn uses(program: &str) -> Vec<(PathBuf, Vec<String>)> {
     let (mut found, package) = (Vec::new(), format!("{program}-cli"));
     for page in pages() {
@@ -28,7 +29,7 @@ pub(crate) fn uses(program: &str) -> Vec<(PathBuf, Vec<String>)> {
     found
 }
 
-/// The commands of a page's `sh` blocks and systemd units, and its inline code of several words.
+/// Returns the commands in a page's `sh` blocks, systemd units, and inline code spans of three or more words.
 pub(crate) fn commands(page: &str) -> Vec<Vec<String>> {
     let mut found = Vec::new();
     for (at, part) in page.replace("\\\n", " ").split("```").enumerate() {

@@ -1,5 +1,5 @@
-//! `process-hub run` on three hosts. Each round kills, stalls or cuts off the node that runs the program.
-//! `PROGRAM_ROUNDS` sets their number.
+//! Tests `process-hub run` on three nodes in separate network namespaces. Each round kills, stalls or cuts off the node
+//! that runs the program. `PROGRAM_ROUNDS` sets the number of rounds.
 
 use std::time::{Duration, Instant};
 
@@ -12,19 +12,22 @@ use crate::support::script::Script;
 use crate::support::{until, when};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
-/// The longest allowed takeover. docs/programs.md promises 9 s after the last grant. A node that can send but not
-/// receive is granted leases until its links close, 1.5 s later.
+/// The longest time that another node may need to take the program over. docs/programs.md promises 9 s from the old
+/// node's last lease. A node that can send but not receive is still granted leases until its links close, which adds
+/// 1.5 s.
 const TAKEOVER: Duration = Duration::from_secs(11);
 const CUTS: [Way; 5] = [Way::Dropped, Way::Pulled, Way::Reset, Way::Muted, Way::Deaf];
 
-/// The worst case: all processes ignore SIGTERM, and one leaves the session. Each logs its token ten times a second.
+/// A script that is as hard to stop as possible: all its processes ignore SIGTERM, and one leaves the session with
+/// `setsid`. Each process logs its fencing token ten times a second.
 const WORKER: &str = r#"trap '' TERM
 beat='while :; do echo "$PROCESS_HUB_TOKEN" >>"$LOG"; sleep 0.1; done'
 (sh -c "$beat" & wait) &
 (setsid sh -c "$beat" &)
 eval "$beat""#;
 
-/// The token of each run, in the order of the log. Tokens only grow, so a line of a replaced run breaks that order.
+/// Returns the fencing token of each run of the script, in log order. A later run has a greater token, so tokens out of
+/// order mean that a replaced run was still writing, which fails the test.
 fn runs(script: &Script) -> Vec<String> {
     let mut tokens = script.log();
     tokens.dedup();
@@ -32,7 +35,8 @@ fn runs(script: &Script) -> Vec<String> {
     tokens
 }
 
-/// Waits until all nodes count for the quorum, and the program runs on its owner. Returns the owner and the token.
+/// Waits until all nodes count towards the quorum and the program runs on the node to which it is assigned. Returns
+/// that node's index and the run's fencing token.
 fn settled(nodes: &[Node], script: &Script) -> (usize, String) {
     until("the cluster settles", || {
         for node in nodes {

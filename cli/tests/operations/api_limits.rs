@@ -1,4 +1,5 @@
-//! Proxies, strangers, departed clients and large inputs neither open nor block the admin API.
+//! Tests that proxies, unauthenticated clients, disconnected clients and large inputs can neither bypass the admin
+//! API's access checks nor block the API.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
@@ -16,7 +17,7 @@ const JSON: (&str, &str) = ("content-type", "application/json");
 fn send(addr: &str, request: &str) -> TcpStream {
     let mut stream = TcpStream::connect(addr.trim_start_matches("http://")).unwrap();
     stream.set_read_timeout(Some(PATIENCE)).unwrap();
-    // The node may close the connection at once.
+    // Ignore write errors, because the node may close the connection at once.
     let _ = stream.write_all(request.as_bytes());
     stream
 }
@@ -49,7 +50,8 @@ fn a_proxy_needs_a_token() {
     assert_eq!(old(""), "HTTP/1.0 200 OK");
 }
 
-/// Starts a child that no node can run, and returns a request that calls it and waits for `timeout_ms`.
+/// Starts a child that no node can run. Returns the text of an HTTP request that calls this child, and so stays pending
+/// for `timeout_ms`.
 fn waiting_call(node: &Node, timeout_ms: u32) -> String {
     node.ready();
     let child = json!({"id": "w", "kind": "echo", "requires": ["gpu"]});
@@ -88,7 +90,7 @@ fn closed_event_streams_make_room_at_once() {
     node.ready();
     for round in 0..200 {
         let stream = send(&node.admin, "GET /v1/hubs/demo/events HTTP/1.1\r\nhost: localhost\r\n\r\n");
-        // Read all that has come, so that closing sends no reset.
+        // Read everything that has arrived, because closing a socket with unread data would send a TCP reset.
         let mut lines = BufReader::new(stream).lines().map(Result::unwrap);
         assert_eq!(lines.next().unwrap(), "HTTP/1.1 200 OK", "round {round}");
         assert!(lines.any(|line| line.starts_with("data: ")));
@@ -127,7 +129,8 @@ fn strangers_cannot_keep_a_probe_out() {
         assert!(std::process::Command::new("sh").args(["-c", script]).status().unwrap().success());
         let token = token_file();
         let node = Node::start("n1", &["--admin", "0.0.0.0:0", "--admin-token-file", token.path().to_str().unwrap()]);
-        // A connection to one of the namespace's own addresses also comes from that address.
+        // A connection to a local address also has that address as its source, so `host` selects the client address
+        // that the node sees.
         let from =
             |host: usize, request: &str| send(&node.admin.replace("0.0.0.0", &format!("192.0.2.{host}")), request);
         let probe = "GET /v1/health HTTP/1.1\r\nhost: localhost\r\n\r\n";

@@ -22,7 +22,7 @@ const CALLERS: u32 = 8;
 const TALLIES: usize = 12;
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
 
-/// The checker's model of a tally: the behaviour of a single copy.
+/// The linearizability checker's model of a tally (a durable counter). It describes how a single copy would behave.
 #[derive(Clone)]
 struct Tally;
 
@@ -53,12 +53,12 @@ struct Run {
     is_over: AtomicBool,
     /// The history of each tally.
     histories: Mutex<Vec<Vec<Operation<Tally>>>>,
-    /// The tallies that have one alarm each.
+    /// The ids of the tallies on which the callers have set an alarm, one alarm per tally.
     alarms: Mutex<Vec<String>>,
 }
 
 impl Run {
-    /// Repeats a request through random nodes until it is answered, so that no operation stays in doubt.
+    /// Repeats a request through random nodes until it is answered, so that the outcome of every operation is known.
     fn ask(&self, random: &mut ChaCha8Rng, path: &str, key: &str, message: &Value) -> i64 {
         let (headers, began) = ([("content-type", "application/json"), ("idempotency-key", key)], Instant::now());
         loop {
@@ -107,7 +107,7 @@ impl Run {
     }
 }
 
-/// Ends the callers, also if the test fails.
+/// A guard that stops the callers when it is dropped, even if the test panics.
 struct Ending<'a>(&'a Run);
 
 impl Drop for Ending<'_> {
@@ -201,7 +201,7 @@ fn under_load(store: &str, crash_store: Option<&str>) {
             faults += 1;
         }
     });
-    // The last value of each tally shows that its additions took effect once.
+    // Query each tally once more. Its final value shows whether every addition took effect exactly once.
     (0..TALLIES).for_each(|tally| run.operate(&mut random, CALLERS, "last", tally, 0));
     let mut histories = run.histories.lock().unwrap();
     for (tally, history) in histories.iter().enumerate() {
@@ -220,7 +220,8 @@ fn under_load(store: &str, crash_store: Option<&str>) {
     );
     let (node, alarms) = (cluster.nodes[0].as_ref().unwrap(), run.alarms.lock().unwrap());
     for id in alarms.iter() {
-        // Reading the record does not wake the child.
+        // Poll the child's stored record, which does not wake the child. So the alarm has to fire without help from the
+        // test.
         let (_, stored) = until(&format!("{id} fires"), || {
             let stored = node.get(&format!("{TALLY}/{id}"));
             when(stored.1["alarms"] == json!([]), stored)

@@ -1,4 +1,4 @@
-//! A node and its surroundings: terminals, logs, Prometheus, systemd and memory.
+//! Tests how a node interacts with its environment: terminals, logs, Prometheus, systemd and memory.
 
 use std::os::unix::net::UnixDatagram;
 use std::process::Command;
@@ -36,7 +36,8 @@ fn commands_print_text_as_text() {
 #[test]
 fn logs_keep_text_on_its_line() {
     let dir = tempfile::tempdir().unwrap();
-    // The node names its cookie file in a warning if others can read it.
+    // To get the forged text into the log, use it as the name of a world-readable cookie (shared secret) file. The node
+    // logs a warning that names such a file.
     let cookie = dir.path().join(FORGERY);
     std::fs::write(&cookie, "0123456789abcdef0123456789abcdef").unwrap();
     std::fs::set_permissions(&cookie, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
@@ -78,7 +79,7 @@ fn oversized_manifests_are_refused_before_they_take_memory() {
     assert!(output.status.code() == Some(2) && said.contains("line 4: the counts"), "{}: {said}", output.status);
 }
 
-/// Waits for a notification that has this line.
+/// Waits for a systemd notification that contains a line for which `wanted` returns true.
 fn notified(socket: &UnixDatagram, wanted: impl Fn(&str) -> bool) {
     socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let mut bytes = [0; 1_024];

@@ -1,4 +1,5 @@
-//! A node that cannot find or join its cluster is not ready, and costs no child its state.
+//! Tests that a node that cannot find or join its cluster does not report ready, and does not cause any child to lose
+//! its state.
 
 use std::fs;
 use std::io::{Write, stderr};
@@ -50,7 +51,7 @@ impl Files {
     }
 }
 
-/// Starts counters through `node`, and counts each to 100.
+/// Starts counters through `node`, and sets each to 100.
 fn populate(node: &Node) {
     start_counters(node, "c", COUNT);
     (0..COUNT).for_each(|at| assert_eq!(add(node, &format!("c{at}"), 100), 100));
@@ -95,7 +96,7 @@ fn a_roll_stops_at_a_replaced_cookie() {
     assert_eq!(n3.get("/v1/hubs").1[0]["running"]["n3"].as_u64().unwrap_or(0), 0, "restored children wait too");
     assert_counts_kept(&[&n1, &n2]);
 
-    // This also shows that an unready node ends on SIGTERM.
+    // Restart n3 with the old cookie. The restart also checks that a node that is not ready exits on SIGTERM.
     let n3 = n3.restart(&[&usual[..], &own].concat());
     n3.ready();
     assert_counts_kept(&[&n1, &n2, &n3]);
@@ -169,8 +170,8 @@ fn a_restart_waits_for_its_look_up() {
 #[test]
 fn running_children_survive_a_lone_nodes_starts() {
     let [n1, n2] = cluster_with(["n1", "n2"], &HANDOVER);
-    // Start and stop the children once first. If starts were simply numbered from 1, each of the lone node's starts
-    // would then rank before the running one.
+    // First start and stop the children once, so that those that keep running are on their second start. If conflicts
+    // were decided by a simple start count, the first starts on the isolated node n3 would then win.
     start_counters(&n1, "c", COUNT);
     let ids: Vec<String> = (0..COUNT).map(|at| format!("c{at}")).collect();
     says(&n1, &[vec!["stop"], ids.iter().map(String::as_str).collect()].concat(), "stopped");
@@ -184,14 +185,15 @@ fn running_children_survive_a_lone_nodes_starts() {
     assert_counts_kept(&all);
 }
 
-/// n1 has no `--join`, and the roll is over before its peers have found it again.
+/// n1 restarts without `--join`, and the rolling restart finishes before the old nodes have found it again. The last
+/// old node must warn that the children end with it.
 #[test]
 fn a_roll_by_health_warns_of_the_children_that_it_ends() {
     let [n1, n2, n3] = cluster_with(["n1", "n2", "n3"], &HANDOVER);
     populate(&n1);
     n1.signal(Signal::TERM);
     n1.ended();
-    // With new ports, n3 cannot find the restarted nodes, however slow this test is.
+    // Restart the nodes on new ports, so that n3 cannot find them, however slowly this test runs.
     let n1 = Node::start("n1", &HANDOVER);
     n2.signal(Signal::TERM);
     n2.ended();

@@ -199,7 +199,7 @@ fn a_changed_manifest_is_warned_of() {
         logs(node, &["WARN", "differ from the manifest", "children=1", "edited (args)"]);
     }
 
-    // The remedy that the warning names.
+    // Apply the remedy that the warning suggests: stop the edited child and import the manifest again.
     says(&n1, &["stop", "edited"], "");
     says(&n1, &["import", flags[1]], "");
     let (_, child): (_, Value) = n1.get(&format!("{CHILDREN}/edited"));
@@ -257,7 +257,8 @@ fn a_new_certificate_drops_no_trusted_authority() {
     assert_eq!(read("tls/n1/authority.pem"), read("old/authority.pem") + &read("new/authority.pem"));
 }
 
-/// Restarts each node right after its step, so that links must open with every mix of old and new files.
+/// Runs the manual's steps for replacing the certificate authority. Each node restarts right after each step, so that
+/// links must open with every mix of old and new files.
 #[test]
 fn the_documented_change_of_authority_keeps_all_children() {
     let page = include_str!("../../../docs/security.md").split_once("### Replace the authority").unwrap().1;

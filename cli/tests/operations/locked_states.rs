@@ -1,4 +1,5 @@
-//! Children with handover keep their states while their hub is locked, unless another node takes them over.
+//! Tests that children with handover keep their state while their hub is locked for lack of a quorum, unless another
+//! node takes them over.
 
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;

@@ -1,5 +1,5 @@
-//! Process tests of what operators do to a cluster, and of the faults that it meets. They wait out real timeouts, which
-//! takes too long for `cargo test`. `.ci/run operations` runs them.
+//! Tests operator actions and faults on clusters of real processes. The tests wait for real timeouts, which takes too
+//! long for `cargo test`, so `.ci/run operations` runs them.
 
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 

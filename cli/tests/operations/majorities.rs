@@ -31,7 +31,7 @@ fn stop(node: Node) {
     assert!(status.success(), "{log:#?}");
 }
 
-/// Three nodes with counters that hold 7.
+/// Starts a new cluster of three nodes, with counters that each hold 7.
 fn founded(disks: Option<&Path>) -> [Node; 3] {
     let n1 = start("n1", disks, &["--set", "first_start=true"]);
     let [n2, n3] = ["n2", "n3"].map(|name| start(name, disks, &["--set", "first_start=true", "--join", &n1.listen]));
@@ -92,7 +92,8 @@ fn fourth_node_that_died_can_be_forgotten() {
     assert!(kept(&n2) > 0);
 }
 
-/// The steps of "Rename a node" in `docs/upgrading.md`, and then a restart.
+/// Follows the steps of "Rename a node" in `docs/upgrading.md`, then restarts another node to check that the quorum
+/// still works.
 #[test]
 fn renamed_node_leaves_a_working_quorum() {
     let [n1, n2, n3] = founded(None);

@@ -1,4 +1,5 @@
-//! Programs that misbehave, and the faults of their keepers and nodes.
+//! Tests external programs that misbehave, and failures of their nodes and keepers (the helper processes that watch
+//! them).
 
 use std::time::{Duration, Instant};
 
@@ -10,16 +11,16 @@ use crate::support::process::{Node, client, says};
 use crate::support::script::Script;
 use crate::support::{until, when};
 
-/// Ignores SIGTERM, as does its child.
+/// A script that logs its process id and ignores SIGTERM. Its subprocess ignores SIGTERM too.
 const STUBBORN: &str = r#"trap '' TERM; sleep 100 & echo $$ >>"$LOG"; wait"#;
 
-/// `process-hub run` on a cluster of one.
+/// Runs the script with `process-hub run` on a single-node cluster.
 fn run(script: &Script, flags: &[&str]) -> Node {
     let own = ["worker", "--nodes", "1", "--set", "first_start=true", "--env", &script.variable];
     Node::run(&script.node_name(), &[&own, flags, &["--", &script.path]].concat())
 }
 
-/// A node without leases, on which the script runs as the child `id`.
+/// Starts a node that uses no quorum and hence no leases, and runs the script on it as the child `id`.
 fn allowing(script: &Script, more: &str, id: &str, restart: &str) -> Node {
     let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
     node.ready();
@@ -36,7 +37,7 @@ fn keeper(script: &Script) -> Pid {
     script.processes().iter().find(|process| process.is_keeper).unwrap().pid
 }
 
-/// The id of the first run's main process, for scripts that log it.
+/// The process id of the script's main process in its first run. The script must log that id as its first line.
 fn first_main(script: &Script) -> Pid {
     Pid::from_raw(script.await_lines(1)[0].parse().unwrap()).unwrap()
 }

@@ -1,4 +1,4 @@
-//! Calls and stops that meet a broken link, a stall or a leave.
+//! Tests call and stop requests that are affected by a broken link, a stalled node or a leaving node.
 
 use std::thread;
 use std::time::Duration;
@@ -52,7 +52,7 @@ fn calls_outlast_a_broken_link() {
     network.cut(&["n1"], &["n2"]);
     counts(add_to_all(&n1, &ids, || network.heal()), 1);
 
-    // The calls reach the host's socket, and the link breaks before it can reply.
+    // This time the calls reach the socket of n2, which runs the counters, and the link breaks before n2 can reply.
     n2.signal(Signal::STOP);
     let break_link = || {
         network.cut(&["n1"], &["n2"]);
@@ -69,7 +69,8 @@ fn calls_through_a_node_that_has_stalled_do_not_time_out() {
     n1.signal(Signal::STOP);
     until("n2 gives n1 up", || when(with_state(&n2, "down") == ["n1"], ()));
     for (id, (status, body)) in ids.iter().zip(add_to_all(&n1, &ids, || n1.signal(Signal::CONT))) {
-        // A call fails at once if the stalled node has in turn declared n2 down.
+        // Also accept `gone`: a call fails at once with that error if n1, after its stall, has in turn declared n2
+        // down.
         assert!(status == 200 || body["error"]["code"] == "gone", "{status} {body}");
         assert!((i64::from(status == 200)..=1).contains(&add(&n2, id, 0)));
     }

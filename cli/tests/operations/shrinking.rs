@@ -1,4 +1,5 @@
-//! A cluster shrinks: forgotten nodes, the margin of a quorum, leaves that would end it, and the causes of a lock.
+//! Tests a shrinking cluster: forgetting nodes, the number of nodes that a quorum can still lose, leaves that would
+//! break the quorum, and the reported causes of a locked hub.
 
 use std::net::TcpListener;
 use std::time::{Duration, Instant};
@@ -26,7 +27,7 @@ const MAJORITY: [&str; 11] = [
 ];
 const CHILDREN: usize = 12;
 
-/// Three nodes under a majority, whose counters are all at 7.
+/// Starts three nodes with a majority quorum, and counters that each hold 7.
 fn majority(args: &[&str]) -> [Node; 3] {
     let nodes = cluster_with(["n1", "n2", "n3"], &[&MAJORITY[..], &["--set", "first_start=true"], args].concat());
     nodes.iter().for_each(|node| drop(until("it is ready", || when(node.get("/v1/ready").0 == 200, hub(node)))));
@@ -94,7 +95,8 @@ fn forgotten_node_leaves_members_metrics_and_dialling() {
         until("n3 has no series", || when(!metrics(node).contains("\"n3\""), metrics(node)));
         assert_eq!(metric(node, "process_hub_members", "state=\"down\""), "0");
     }
-    // The longest back-off between two dials is two seconds.
+    // Nodes redial at least every two seconds, so four seconds without a connection show that they have stopped
+    // dialling n3.
     let mut dialled = Instant::now();
     until("n3 is not dialled", || {
         dialled = if port.accept().is_ok() { Instant::now() } else { dialled };
@@ -192,11 +194,12 @@ fn deadline_forces_a_leave_that_ends_the_quorum() {
         refused(&answer, 503, "locked");
         assert!(answer.1["error"]["hint"].as_str().unwrap().contains("reconnect n1, n2"), "{}", answer.1);
     }
-    // Without a quorum there is nothing to wait for.
+    // The quorum is already lost, so n3 has no reason to delay its leave.
     leaves(n3);
 }
 
-/// If the nodes waited for each other, they would take 400 s, far beyond the timeout of `Node::ended`.
+/// Nodes that are stopped together must not delay their leaves for each other. If they did, they would take 400 s, far
+/// beyond the timeout of `Node::ended`.
 #[test]
 fn all_nodes_stop_together() {
     let nodes = majority(&["--leave-timeout", "600"]);
@@ -217,7 +220,8 @@ fn deadline_stops_children_that_no_node_takes() {
     let (status, log) = n1.ended();
     assert_eq!(status.code(), Some(1), "{log:#?}");
     assert!(has_line(&log, &["not leaving", "n2 drains"]), "{log:#?}");
-    // Only children that were asked to stop are counted in this line.
+    // This log line counts only children that the node asked to stop, so the full count shows that it asked all of
+    // them.
     assert!(has_line(&log, &["ended with this node for good", &format!("children={CHILDREN}")]), "{log:#?}");
 }
 

@@ -39,24 +39,25 @@ fn panic(_: &core::panic::PanicInfo<'_>) -> ! {
     abort()
 }
 
-/// The precompiled `alloc` refers to this function and the next, although panics abort and neither is ever called.
-// SAFETY: no other definition is linked in, since std is not.
+/// The precompiled `alloc` crate refers to `rust_eh_personality` and `_Unwind_Resume`, so the linker needs both. Panics
+/// abort, so neither is ever called.
+// SAFETY: std is not linked in, so this is the only definition of the symbol.
 #[unsafe(no_mangle)]
 extern "C" fn rust_eh_personality() {}
 
-// SAFETY: as above.
+// SAFETY: std is not linked in, so this is the only definition of the symbol.
 #[unsafe(no_mangle)]
 extern "C" fn _Unwind_Resume() -> ! {
     abort()
 }
 
-// SAFETY: the C runtime's entry point, once in the program.
+// SAFETY: this is the entry point that the C runtime calls, and the program defines no other `main`.
 #[unsafe(no_mangle)]
 extern "C" fn main(_: c_int, _: *const *const c_char) -> c_int {
     c_int::from(!story().unwrap_or(false))
 }
 
-/// How many children there are.
+/// The number of children that the scenario starts.
 const CHILDREN: usize = 8;
 
 /// Two nodes, their pending inputs, and the children that run on each.

@@ -11,7 +11,7 @@ use crate::id::{ChildId, Member, NodeId, Pid, Token};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Role};
 
-/// Whether a member joined or left the view of a hub.
+/// Whether a member joined or left a hub's view (the set of members that the hub currently works with).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum TopologyChange {
     /// A member joined.
@@ -25,7 +25,7 @@ pub enum TopologyChange {
 pub struct StartedChild {
     /// The child.
     pub id: ChildId,
-    /// The spec, metadata included, as it was declared; `None` if the child was stopped meanwhile.
+    /// The spec, including metadata, with which the child was started; `None` if the child has been stopped since.
     pub spec: Option<Arc<ChildSpec>>,
     /// The child's instance, or the reason why it did not start.
     pub outcome: Result<Pid, SmolStr>,
@@ -35,34 +35,36 @@ pub struct StartedChild {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum HookEvent {
-    /// A member is about to enter the view.
+    /// A member is about to enter the view (the hub's current set of members).
     PreNodeJoin {
         /// The member.
         node: Member,
     },
-    /// A member has entered the view and redistribution has been planned.
+    /// A member has entered the view (the hub's current set of members), and the resulting moves of children have been
+    /// planned.
     PostNodeJoin {
         /// The member.
         node: Member,
     },
-    /// A member is about to leave the view.
+    /// A member is about to leave the view (the hub's current set of members).
     PreNodeLeave {
         /// The member.
         node: Member,
     },
-    /// A member has left the view and redistribution has been planned.
+    /// A member has left the view (the hub's current set of members), and the resulting moves of children have been
+    /// planned.
     PostNodeLeave {
         /// The member.
         node: Member,
     },
-    /// Children are about to be moved because of a change of the view.
+    /// Children are about to be moved because nodes have joined or left the hub.
     PreRedistribution {
         /// Whether the nodes joined or left.
         event: TopologyChange,
         /// The nodes that joined or left.
         nodes: Vec<NodeId>,
     },
-    /// All moves from or to this node that a view change causes have begun.
+    /// After nodes have joined or left the hub, all resulting moves of children from or to this node have begun.
     PostRedistribution {
         /// Whether the nodes joined or left.
         event: TopologyChange,
@@ -74,7 +76,8 @@ pub enum HookEvent {
         /// The children.
         children: Vec<ChildId>,
     },
-    /// Starts on this node have finished. Each is reported as it finishes, without waiting for the rest of its batch.
+    /// Children have finished starting on this node, successfully or not. Each child is reported as soon as it
+    /// finishes, without waiting for the rest of its batch.
     PostChildrenStart {
         /// The outcomes.
         children: Vec<StartedChild>,
@@ -102,21 +105,21 @@ pub enum HookEvent {
     },
     /// This node's copies of these children are about to be ended, because they belong to another node now.
     PreChildrenRedistribution {
-        /// Whether a member joined or left; `None` if the move is not caused by a change of the view.
+        /// Whether a member joined or left; `None` if the move has another cause.
         event: Option<TopologyChange>,
         /// The new owner.
         node: NodeId,
         /// The children.
         children: Vec<ChildId>,
     },
-    /// These children got another owner before they were up on this node.
+    /// These children were assigned to another node before they had finished starting on this node.
     ChildrenForwarded {
         /// The new owner.
         node: NodeId,
         /// The children.
         children: Vec<ChildId>,
     },
-    /// This node's copies of these children were ended so that their new owners start them.
+    /// This node has stopped its copies of these children, so that their new owners can start them.
     MigrationCompleted {
         /// The target node.
         node: NodeId,
@@ -132,8 +135,8 @@ pub enum HookEvent {
         /// The fencing token of the winning copy, if one runs.
         winner: Option<Token>,
     },
-    /// A child failed to start on this node. It stays declared, and the start is retried unless a request still waits
-    /// for it.
+    /// A child failed to start on this node. If a start request is still waiting for the child, that request receives
+    /// the failure. Otherwise the child stays declared (the hub still wants it to run) and the start is retried.
     ChildStartFailed {
         /// The child.
         id: ChildId,
@@ -147,7 +150,7 @@ pub enum HookEvent {
     },
     /// The state of these children, which ran on this node, has been taken over by their new copies.
     HandoverDelivered {
-        /// Where they run now.
+        /// The node on which the children run now.
         node: NodeId,
         /// The children.
         children: Vec<ChildId>,
@@ -161,8 +164,9 @@ pub enum HookEvent {
         /// The reason for the delay.
         reason: SmolStr,
     },
-    /// A move was aborted: the child stays where it was, and the move is retried. Or this node has dropped the state
-    /// of a copy that has ended, which [`Hub::lost_states`](crate::Hub::lost_states) counts.
+    /// Reports one of two failures. Either a move was aborted, so the child stays where it was and the move is retried.
+    /// Or this node has dropped the state of a stopped copy without handing it over;
+    /// [`Hub::lost_states`](crate::Hub::lost_states) counts these losses.
     MigrationFailed {
         /// The child.
         id: ChildId,
@@ -171,7 +175,7 @@ pub enum HookEvent {
         /// The reason.
         reason: SmolStr,
     },
-    /// A copy's role has changed.
+    /// A copy of a child has changed its role, from active to passive or the reverse.
     ChildRoleChanged {
         /// The child.
         id: ChildId,
@@ -180,35 +184,36 @@ pub enum HookEvent {
         /// The new role.
         role: Role,
     },
-    /// The load of the members was scored again.
+    /// The load balancer has recomputed the members' load scores.
     ScoreboardUpdated {
         /// The node that computed the scores.
         node: NodeId,
-        /// Each member's score: 0 idle, 1,000 full.
+        /// Each member's load score, from 0 (idle) to 1,000 (fully loaded).
         scoreboard: Vec<(NodeId, u32)>,
     },
-    /// This node is leaving the hub, or its node is shut down.
+    /// This node is leaving the hub, or is shutting down.
     CoordinatorShutdown {
         /// The reason.
         reason: SmolStr,
     },
-    /// A member runs this hub with another configuration and is kept out of the view.
+    /// A member runs this hub with an incompatible configuration, so this node does not admit it to the hub.
     ConfigMismatch {
         /// The member.
         node: Member,
         /// The fields that differ, as (name, this node's value, the member's value).
         fields: Vec<(SmolStr, SmolStr, SmolStr)>,
     },
-    /// This node's part of the cluster has lost its quorum: its children are ended, and nothing is started or stopped.
+    /// This node's side of the cluster has lost its quorum. The running children are ended, and requests to start or
+    /// stop children are rejected.
     QuorumLost {
-        /// How many members the view has.
+        /// The number of members that this node currently sees in the hub.
         members: u32,
-        /// How many are needed, if the strategy has a fixed number.
+        /// The number of members needed for a quorum, if the partition strategy has a fixed number.
         needed: Option<u32>,
     },
     /// This node's part of the cluster has a quorum, and the node starts its children.
     QuorumRegained {
-        /// How many members the view has.
+        /// The number of members that this node currently sees in the hub.
         members: u32,
     },
     /// A member was rejected because, with one more node in the hub, both sides of a partition could have a quorum.
@@ -218,10 +223,10 @@ pub enum HookEvent {
         /// How many node names the hub has already admitted.
         names: u32,
     },
-    /// An operator ran `forget` on this node while it was away. If most members have forgotten it, it stays out until
-    /// it is restarted. Otherwise it rejoins as a new incarnation.
+    /// While this node was unreachable, an operator removed it from the hub with `forget`. If most members have
+    /// forgotten this node, it stays out until it is restarted. Otherwise it rejoins as a new incarnation.
     NameForgotten {
-        /// The member that reported it.
+        /// The member that reported having forgotten this node.
         by: NodeId,
     },
     /// New shared settings have taken effect on this node. A joining node also reports the settings that it adopts.
@@ -235,17 +240,17 @@ pub enum HookEvent {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum HookKind {
-    /// A member is about to enter the view.
+    /// A member is about to be added to the hub.
     PreNodeJoin,
-    /// A member has entered the view.
+    /// A member has been added to the hub.
     PostNodeJoin,
-    /// A member is about to leave the view.
+    /// A member is about to be removed from the hub.
     PreNodeLeave,
-    /// A member has left the view.
+    /// A member has been removed from the hub.
     PostNodeLeave,
-    /// Children are about to be moved because of a change of the view.
+    /// Children are about to be moved because nodes have joined or left the hub.
     PreRedistribution,
-    /// The moves that a view change causes here have begun.
+    /// After nodes have joined or left the hub, the resulting moves from or to this node have begun.
     PostRedistribution,
     /// Children are about to move away from this node.
     PreChildrenRedistribution,
@@ -253,7 +258,7 @@ pub enum HookKind {
     PreChildrenStart,
     /// Handlers may alter the spec of a new instance. This is not an event: see [`crate::driver::Effect::Alter`].
     ChildDataAlter,
-    /// Starts on this node have finished.
+    /// Children have finished starting on this node, successfully or not.
     PostChildrenStart,
     /// An instance was added to the registry, or its entry changed.
     ChildRegistered,
@@ -265,29 +270,29 @@ pub enum HookKind {
     ChildrenForwarded,
     /// This node stopped children so that their new owners can start them.
     MigrationCompleted,
-    /// A move is delayed.
+    /// A child's move to another node is delayed.
     MigrationDeferred,
     /// A child's move was aborted.
     MigrationFailed,
     /// New copies have taken over the state of children that ran on this node.
     HandoverDelivered,
-    /// A copy's role has changed.
+    /// A copy of a child has changed its role, from active to passive or the reverse.
     ChildRoleChanged,
     /// This node's copy of a child lost a conflict with another copy.
     ChildSuperseded,
     /// A child could not be started here.
     ChildStartFailed,
-    /// A child failed so often that its next restart waits.
+    /// A child has failed so often that its next restart is delayed.
     RestartIntensityReached,
-    /// The load of the members was scored again.
+    /// The load balancer has recomputed the members' load scores.
     ScoreboardUpdated,
     /// The hub has lost its quorum.
     QuorumLost,
     /// The hub has its quorum again.
     QuorumRegained,
-    /// A member was not admitted.
+    /// A joining member was rejected, because with it both sides of a partition could have a quorum.
     JoinerRefused,
-    /// This node was forgotten while it was away.
+    /// While this node was unreachable, an operator removed it from the hub with `forget`.
     NameForgotten,
     /// A member runs this hub with another configuration.
     ConfigMismatch,
@@ -376,7 +381,7 @@ impl fmt::Display for HookKind {
     }
 }
 
-/// There is no hook of this name. Nothing was changed.
+/// The error for a text that is not the name of any hook.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("there is no hook `{0}`: see the documentation of HookKind for the names")]
 pub struct UnknownHook(pub SmolStr);
@@ -426,7 +431,7 @@ impl HookEvent {
         }
     }
 
-    /// The event's key, as in ProcessHub for Elixir.
+    /// The name of the event's hook, as in ProcessHub for Elixir.
     #[must_use]
     pub fn key(&self) -> &'static str {
         self.kind().key()

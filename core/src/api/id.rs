@@ -9,14 +9,14 @@ use smol_str::SmolStr;
 
 pub use super::token::TokenError;
 
-/// Why a text cannot serve as a name. Nothing was changed.
+/// The reason why a text is not a valid name.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum IdError {
     /// The text has no bytes.
     #[error("a {what} must not be empty: give it 1 to {limit} bytes of UTF-8")]
     Empty {
-        /// The type of name.
+        /// The type of name that was being created, such as "node name".
         what: &'static str,
         /// The maximum length in bytes.
         limit: usize,
@@ -24,7 +24,7 @@ pub enum IdError {
     /// The text has too many bytes.
     #[error("a {what} is at most {limit} bytes long, this one has {len}: shorten it")]
     TooLong {
-        /// The type of name.
+        /// The type of name that was being created, such as "node name".
         what: &'static str,
         /// The maximum length in bytes.
         limit: usize,
@@ -34,7 +34,7 @@ pub enum IdError {
     /// The text holds a control character.
     #[error("a {what} must not hold control characters: remove the one at byte {at}")]
     Control {
-        /// The type of name.
+        /// The type of name that was being created, such as "node name".
         what: &'static str,
         /// The character's byte offset.
         at: usize,
@@ -63,7 +63,7 @@ macro_rules! name {
         }
 
         impl $name {
-            /// The maximum length of such a name, in bytes.
+            /// The maximum length of a name of this type, in bytes.
             pub const MAX_LEN: usize = $limit;
 
             /// Validates `text` and creates a name from it.
@@ -131,8 +131,8 @@ macro_rules! name {
     };
 }
 
-/// Compares two names, testing for equality first. Each step looks up several names in small maps, and for short names
-/// an equality test is much faster than ordering.
+/// Compares two names, testing for equality first as an optimization. Each step of the core looks up several names in
+/// small maps, and for short names an equality test is much faster than `cmp`.
 #[inline]
 fn compare(one: &SmolStr, other: &SmolStr) -> Ordering {
     if one == other { Ordering::Equal } else { one.cmp(other) }
@@ -155,7 +155,8 @@ fn check(what: &'static str, limit: usize, text: &str) -> Result<(), IdError> {
 }
 
 name!(
-    /// The name of a node. It outlives the process; one incarnation of it is a [`Boot`].
+    /// The name of a node. It stays the same across restarts, while a [`Boot`] identifies one incarnation (run) of the
+    /// node.
     NodeId, "node name", 128
 );
 name!(
@@ -171,15 +172,15 @@ name!(
     Kind, "kind", 128
 );
 
-/// One incarnation of a node name. A later incarnation of the same name has the higher boot.
+/// The number of one incarnation (run) of a node. A later incarnation of the same node has a higher number.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Boot(pub u64);
 
 impl Boot {
-    /// The highest boot, 2⁶² - 1. Membership rejects higher ones, so that a peer cannot claim an incarnation that no
-    /// restart can supersede. The driver's boots (milliseconds since 1970, shifted by 20 bits) reach it in the year
-    /// 2109.
+    /// The highest boot number, 2⁶² - 1. The membership protocol rejects higher ones, so that a peer cannot announce an
+    /// incarnation that no restart can supersede. The tokio driver's boot numbers (milliseconds since 1970, shifted
+    /// left by 20 bits) reach this limit in the year 2109.
     pub const MAX: Boot = Boot((1 << 62) - 1);
 }
 
@@ -210,12 +211,13 @@ impl fmt::Debug for Member {
     }
 }
 
-/// One running (or once running) instance of a child: printed as `node/boot/sequence`, never used twice.
+/// Identifies one instance (run) of a child, current or past. A pid is printed as `node/boot/sequence`, and is never
+/// reused.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Pid {
     /// The node that runs it.
     pub node: NodeId,
-    /// The incarnation of that node in which it was started.
+    /// The incarnation of the node in which the instance was started.
     pub boot: Boot,
     /// The instance's number within that incarnation.
     pub sequence: u64,
@@ -259,14 +261,15 @@ impl FromStr for Pid {
 #[error("a pid is written node/boot/sequence, such as n1/1763841600000/7")]
 pub struct PidError;
 
-/// The fencing token of an instance. No two instances have the same one.
+/// The fencing token of an instance: an ordered value with which an external resource can reject a child's former
+/// owner. No two instances have the same token.
 ///
-/// Under a quorum, a later owner of a child holds a greater token, while a node or its disk remembers the earlier ones:
-/// after a restart of all nodes without disks, tokens begin again. Without a quorum (`Partition::Divergence`), an
-/// owner's token is sure to be greater only if it knew of the previous owner.
+/// Under a quorum, a later owner of a child holds a greater token, as long as some node or its disk remembers the
+/// earlier tokens. If all nodes restart without disks, tokens start over. Without a quorum (`Partition::Divergence`),
+/// an owner's token is guaranteed to be greater only if that owner knew of the previous owner.
 ///
-/// Tokens are ordered by lineage, then counter, then node and boot. The text of `Display` does not sort that way: store
-/// [`Token::to_sortable_bytes`] or [`Token::to_sortable_text`].
+/// Tokens are ordered by `lineage`, then `counter`, `node` and `boot`. The text from `Display` does not sort that way,
+/// so to compare stored tokens, use [`Token::to_sortable_bytes`] or [`Token::to_sortable_text`].
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Token {
     /// The most significant part of the token. Under a quorum it rises when the counter cannot be trusted to continue:

@@ -47,17 +47,19 @@ pub enum OnFailure {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StartOptions {
     /// Whether to wait for the outcome. If false, the answer is [`StartOutcome::Initiated`] as soon as the children are
-    /// declared. Default true.
+    /// declared (recorded as children that should run). Default true.
     pub wait: bool,
     /// One deadline for the whole request. Default 10 s.
     pub timeout: Duration,
-    /// Reject the whole batch if any id is already declared. If false, only that child fails. Default true. The check
-    /// is best effort while views differ: two concurrent starts may both succeed, and one of them wins later.
+    /// Whether to reject the whole batch if a child with any of its ids already exists. If false, only that child
+    /// fails. Default true. While nodes disagree about the membership, the check is best effort: two concurrent starts
+    /// of one id may both succeed, and one of them wins later.
     pub check_existing: bool,
     /// How the failure of one child affects the rest of the batch. Default [`OnFailure::Continue`].
     pub on_failure: OnFailure,
-    /// The nodes of each child, one per copy, first owner first. Under [`crate::config::Distribution::Guided`] the
-    /// mapping must name every child of the batch. Under other distributions it must be `None`, the default.
+    /// The nodes on which each child is to run, one per copy, with the primary node first. Under
+    /// [`crate::config::Distribution::Guided`] the mapping must name every child of the batch. Under other
+    /// distributions it must be `None`, the default.
     pub child_mapping: Option<ChildMapping>,
 }
 
@@ -80,7 +82,7 @@ impl Default for StartOptions {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StopOptions {
     /// Whether to wait for the outcome. If false, the answer is [`StopOutcome::Initiated`] as soon as the children are
-    /// no longer declared. Default true.
+    /// no longer declared (recorded as children that should run). Default true.
     pub wait: bool,
     /// One deadline for the whole request. Default 10 s.
     pub timeout: Duration,
@@ -95,7 +97,7 @@ impl Default for StopOptions {
 /// The outcome of a start that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StartOutcome {
-    /// The children are declared. The request did not wait for them to start.
+    /// The hub has recorded that the children should run. The request did not wait for them to start.
     Initiated,
     /// The outcome that the request waited for.
     Done(StartResult),
@@ -104,20 +106,20 @@ pub enum StartOutcome {
 /// The outcome of a stop that was not refused.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum StopOutcome {
-    /// The children are no longer declared. The request did not wait for them to stop.
+    /// The hub has recorded that the children should no longer run. The request did not wait for them to stop.
     Initiated,
     /// The outcome that the request waited for.
     Done(StopResult),
 }
 
-/// A whole start was refused. Except after [`StartError::TimedOut`] nothing changed.
+/// The reason why a start request failed as a whole. Nothing has changed, unless the error is [`StartError::TimedOut`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// The batch is empty.
     #[error("no children were given: name at least one")]
     NoChildren,
-    /// Some ids are declared already and `check_existing` is on.
+    /// Children with these ids already exist, and `check_existing` is on.
     #[error("{} of the children exist already, the first is `{}`: stop them first, or start with check_existing = false", .0.len(), First(.0))]
     AlreadyStarted(Vec<ChildId>),
     /// A spec exceeds a size limit.
@@ -132,10 +134,12 @@ pub enum StartError {
         /// The limit in bytes.
         limit: usize,
     },
-    /// The hub's distribution is guided, and no mapping was given.
+    /// The hub uses guided distribution, in which the caller chooses each child's nodes, but the request has no
+    /// `child_mapping`.
     #[error("hub `{0}` places children by their caller's mapping, and none was given: name each child's nodes")]
     MissingChildMapping(HubId),
-    /// The hub is not guided, or the mapping names a node twice or too many nodes for a child.
+    /// The request has a `child_mapping` although the hub does not use guided distribution, or the mapping names a node
+    /// twice or too many nodes for a child.
     #[error("the mapping is invalid: {0}")]
     InvalidChildMapping(SmolStr),
     /// A child of the batch is not in the mapping.
@@ -163,16 +167,17 @@ pub enum StartError {
     /// The node is leaving.
     #[error("this node is leaving the cluster: ask another one")]
     Leaving,
-    /// Too many requests are open on this node, or its backlog for a member is full.
+    /// Too many requests are open on this node, or its queue of data to send to another member is full.
     #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
-    /// The deadline passed before all children were declared. The remaining ones are declared as the other members
-    /// catch up, unless the hub loses its quorum. With [`OnFailure::Rollback`] the whole start is undone.
+    /// The deadline passed before all children were declared (recorded as children that should run). The remaining ones
+    /// are declared as the other members catch up, unless the hub loses its quorum. With [`OnFailure::Rollback`] the
+    /// whole start is undone.
     #[error("timed out before all children were declared: look them up, and allow more time")]
     TimedOut,
 }
 
-/// A whole stop was refused. Except after [`StopError::TimedOut`] nothing changed.
+/// The reason why a stop request failed as a whole. Nothing has changed, unless the error is [`StopError::TimedOut`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum StopError {
@@ -191,7 +196,7 @@ pub enum StopError {
     /// The node is leaving.
     #[error("this node is leaving the cluster: ask another one")]
     Leaving,
-    /// Too many requests are open on this node, or its backlog for a member is full.
+    /// Too many requests are open on this node, or its queue of data to send to another member is full.
     #[error("this node is overloaded ({0} requests are open): wait for some to be answered, and try again")]
     Overloaded(usize),
     /// The deadline passed before all children were removed. The remaining ones are removed as the other members catch
@@ -206,7 +211,7 @@ pub enum StopError {
 pub enum GetOrStartOutcome {
     /// The child runs, but another request started it, with that request's spec.
     Found,
-    /// This request has started the child. A short job may have ended since.
+    /// This request started the child. A child that finishes quickly may already have ended.
     Started,
 }
 
@@ -220,7 +225,7 @@ pub enum GetOrStartError {
     /// The hub has lost its quorum.
     #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
     Locked(HubId),
-    /// A child of this name is declared with another kind.
+    /// A child with this name already exists, but is of another kind.
     #[error("child `{0}` exists with the kind `{1}`: stop it first, or choose another name")]
     OtherKind(ChildId, Kind),
     /// The start was rejected, or the child failed to start. The text has the reason.
@@ -244,7 +249,7 @@ pub enum ResetError {
     /// The hub's partition strategy does not track a cluster size.
     #[error("hub `{0}` has no quorum of a known size: there is nothing to reset")]
     NoQuorum(HubId),
-    /// The size is 0 or above the limit of members.
+    /// The size is 0, or exceeds the maximum number of members.
     #[error("a cluster of {0} nodes is out of range: name a size from 1 to 1024")]
     OutOfRange(u32),
 }
@@ -262,16 +267,17 @@ pub enum LeaveHubError {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum CallError {
-    /// No such child is declared, or the addressed instance is gone. The message was not handled.
+    /// No such child exists, or the addressed instance is gone. The message was not handled.
     #[error("no child `{0}` runs: start it first, or look it up again")]
     NotFound(ChildId),
     /// The hub is not open on this node. The message was not handled.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// Too many messages are queued, for this child's next instance or on this node. The message was not handled.
+    /// Too many messages are queued, either waiting for this child's next instance to start or on this node as a whole.
+    /// The message was not handled.
     #[error("too many messages wait for child `{0}`: try again later")]
     Overloaded(ChildId),
-    /// The message is larger than a frame allows. It was not handled.
+    /// The message does not fit into one frame of the protocol between nodes. It was not handled.
     #[error("the message has {len} bytes, the limit is {limit}: make it smaller")]
     TooLarge {
         /// Its size in bytes.
@@ -282,8 +288,8 @@ pub enum CallError {
     /// No reply arrived in time. The child may or may not have handled the message.
     #[error("child `{0}` did not reply in time; it may or may not have handled the message")]
     Timeout(ChildId),
-    /// The instance ended before it replied, or its node or its reply was lost. It may or may not have handled the
-    /// message.
+    /// The instance ended before it replied, or its node or its reply was lost. The child may or may not have handled
+    /// the message.
     #[error("child `{0}` ended before it replied; it may or may not have handled the message")]
     Gone(ChildId),
     /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
@@ -321,27 +327,27 @@ pub enum Status {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChildFailure {
-    /// The child is already declared, or occurs twice in the batch.
+    /// The child already exists, or occurs twice in the batch.
     #[error("already_started")]
     AlreadyStarted,
     /// The child's start failed. The text is the child's error message.
     #[error("start_failed: {0}")]
     StartFailed(SmolStr),
-    /// The deadline passed. After a start, the child stays declared and may still come up. After a stop, it is no
-    /// longer declared but may still run.
+    /// The deadline passed. After a start request, the hub keeps trying to run the child, so it may still come up.
+    /// After a stop request, the hub has removed the child, but its instance may still be running.
     #[error("timeout")]
     Timeout,
     /// Another request stopped the child in the meantime.
     #[error("stopped")]
     Stopped,
-    /// A concurrent start of the same id won. If that start fails, this one takes effect: look the child up to see
-    /// which runs.
+    /// A concurrent request to start the same id won. If the winning start fails, this request's start takes effect
+    /// instead, so look the child up to see which one runs.
     #[error("superseded")]
     Superseded,
-    /// No such child is declared.
+    /// No such child exists in the hub.
     #[error("not_found")]
     NotFound,
-    /// A node left the view before it confirmed the stop. It may still run the child, or start it.
+    /// A node left the hub or was lost before it confirmed the stop. That node may still run the child, or start it.
     #[error("node_down")]
     NodeDown,
 }
@@ -428,7 +434,8 @@ pub type Started = Vec<(ChildId, Vec<Pid>)>;
 pub struct StopResult {
     /// [`Status::Ok`] when there are no errors.
     pub status: Status,
-    /// The children that no longer run, and the nodes that confirmed it (none when it ran nowhere).
+    /// The children that no longer run, each with the nodes that confirmed its stop. The list of nodes is empty for a
+    /// child that was not running anywhere.
     pub stopped: Vec<(ChildId, Vec<NodeId>)>,
     /// The children that could not be stopped, or whose stop was not confirmed.
     pub errors: Vec<Failure>,

@@ -1,4 +1,5 @@
-//! A hub's declared children, in parts that a driver can save and restore.
+//! Snapshots of a hub's declared children (those that should be running), split into parts that a driver can save and
+//! restore.
 //!
 //! The hub merges a snapshot in the same way as data from a member that had stalled. A snapshot may therefore be old,
 //! and any node of the hub may restore it at any time. Children that any member knows to be stopped stay stopped.
@@ -14,30 +15,31 @@ use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
-/// One part of a snapshot of a hub's declared children. Its bytes ([`SavedPart::encode`]) do not depend on the
+/// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the
 /// protocol version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SavedPart {
     /// The hub.
     pub(crate) hub: HubId,
-    /// The member that saved the part. Its boot is the one that appears in the ids of the starts that it has issued.
+    /// The member that saved the part. Its boot (incarnation number) is the one that it puts into the unique id of each
+    /// child start that it issues.
     pub(crate) by: Member,
     /// The highest fencing token counter that the saving member knew.
     pub(crate) token: u64,
-    /// The lineage of fencing tokens that the saving member knew.
+    /// The `lineage` (the most significant part of a fencing token) that the saving member knew.
     pub(crate) lineage: u32,
     /// The inclusive range of child hashes that this part covers. Parts are restored in ascending order of ranges.
     pub(crate) range: (u64, u64),
-    /// The causal context: the ids of all starts that the member had seen when the save began, including those that
-    /// were stopped. A context too large for one part is split across the first parts.
+    /// The causal context: the ids of all child starts that the member had seen when the save began, including those of
+    /// children that have been stopped. A context too large for one part is split across the first parts.
     pub(crate) context: WireContext,
     /// The members that `entries` and `assigns` refer to.
     #[serde(with = "bounded::list")]
     pub(crate) origins: Vec<Member>,
-    /// The starts.
+    /// The saved starts. Each records that a child should run, and holds its spec.
     #[serde(with = "bounded::list")]
     pub(crate) entries: Vec<WireEntry>,
-    /// The explicit assignments (pins) of these starts to nodes.
+    /// The explicit assignments (pins) of the children in `entries` to nodes.
     #[serde(with = "bounded::list")]
     pub(crate) assigns: Vec<WireAssign>,
 }
@@ -49,7 +51,7 @@ impl SavedPart {
         &self.hub
     }
 
-    /// The member that saved this part, in the incarnation that issued its starts.
+    /// The member that saved this part, with the boot (incarnation number) under which it started children.
     #[must_use]
     pub fn by(&self) -> &Member {
         &self.by
@@ -60,13 +62,13 @@ impl SavedPart {
         self.entries.iter().map(|entry| &*entry.spec)
     }
 
-    /// The number of starts in this part.
+    /// The number of starts (records that a child should run) in this part.
     #[must_use]
     pub fn len(&self) -> usize {
         self.entries.len()
     }
 
-    /// Whether it has no starts. An empty part still records which starts the node had seen.
+    /// Whether this part holds no children. An empty part still records which child starts the saving node had seen.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -115,12 +117,13 @@ impl SavedPart {
 /// The progress of a save. [`crate::Hub::begin_saving`] creates it, and [`crate::Hub::save_part`] advances it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saving {
-    /// The saving member. Its boot may change before the last part is saved. That is safe: a start issued under the
-    /// later boot is either missing from the snapshot, or treated as new when the snapshot is restored.
+    /// The member that is saving. Its boot (incarnation number) may change before the last part is saved. That is safe:
+    /// a child started under the later boot is either missing from the snapshot, or treated as new when the snapshot is
+    /// restored.
     pub(crate) by: Member,
-    /// The starts seen when the save began, split into one chunk per part. All remaining parts repeat the last chunk.
-    /// Later starts are missing, which is safe: a restore treats a start as stopped only if it is listed here and
-    /// absent from the part.
+    /// The ids of the child starts seen when the save began, split into one chunk per part. If there are more parts
+    /// than chunks, the last chunk is repeated. Later starts are missing, which is safe: a restore treats a start as
+    /// stopped only if it is listed here and absent from the part.
     pub(crate) contexts: VecDeque<WireContext>,
     /// The hash at which the next part begins; `None` after the last part.
     pub(crate) next: Option<u64>,

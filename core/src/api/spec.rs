@@ -34,7 +34,7 @@ pub enum MetaValue {
     Json(SmolStr),
 }
 
-/// User data that is replicated with a child's spec. The key `tag` can be queried.
+/// User data that is replicated with a child's spec. Children can be looked up by the value under the key `tag`.
 ///
 /// Empty metadata takes one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -171,8 +171,8 @@ impl Labels {
         self.len() <= limits::LABELS && self.iter().all(|label| label.len() <= limits::LABEL)
     }
 
-    /// The size in bytes that counts against [`crate::config::limits::SPEC`]. Each label counts 15 extra bytes, which
-    /// keeps the number of labels within the limit for lists on the wire.
+    /// The size in bytes that counts against [`crate::config::limits::SPEC`]. Each label counts as 15 bytes more than
+    /// its length, so that a spec within that limit cannot have more labels than a list in a network message may hold.
     #[must_use]
     pub fn size(&self) -> usize {
         self.iter().map(|label| label.len() + 15).sum()

@@ -1,4 +1,4 @@
-//! Operator commands and queries about placement.
+//! Operator commands and queries about which nodes children run on.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -14,7 +14,7 @@ use crate::id::{ChildId, HubId, NodeId, Pid};
 use crate::settings::Difference;
 use crate::spec::{Labels, Role};
 
-/// An operator's command about placement.
+/// An operator's command to a hub, mostly about which nodes its children run on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Steer {
@@ -50,14 +50,16 @@ pub enum Steer {
     Pause,
     /// Resume rebalancing.
     Resume,
-    /// Remove a node that is gone for good, so that the hub can compact the history kept for it. Once no hub of a node
-    /// knows the name, that node neither lists nor dials it. If the same incarnation returns, members ignore it until
-    /// it is restarted. Under a quorum the name stops counting as soon as the view is complete.
+    /// Remove a node that is gone for good, so that the hub can compact the history kept for it. A remaining node stops
+    /// listing and dialling the removed node once all of its hubs have forgotten it. If the removed node returns
+    /// without having restarted, members ignore it until it is restarted. Under a quorum, the removed node stops
+    /// counting towards the quorum's size as soon as all members have confirmed the current membership.
     Forget {
-        /// Its name.
+        /// The name of the node to forget.
         node: NodeId,
     },
-    /// [`Input::Unreadable`](crate::driver::Input::Unreadable) as a request.
+    /// The deprecated way to send [`Input::Unreadable`](crate::driver::Input::Unreadable), which reports that this node
+    /// cannot read a child's spec.
     #[doc(hidden)]
     #[deprecated(note = "use `driver::Input::Unreadable`")]
     Unreadable {
@@ -66,7 +68,8 @@ pub enum Steer {
         /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
-    /// [`Input::DeferMove`](crate::driver::Input::DeferMove) as a request.
+    /// The deprecated way to send [`Input::DeferMove`](crate::driver::Input::DeferMove), which delays an instance's
+    /// move to another node.
     #[doc(hidden)]
     #[deprecated(note = "use `driver::Input::DeferMove`")]
     DeferMove {
@@ -75,8 +78,8 @@ pub enum Steer {
         /// How long the instance may keep serving before it moves. Replaces an earlier limit; zero lets it move now.
         limit: Duration,
     },
-    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. The order
-    /// overrides the values that the members are now configured with, also after they restart. Answered once this node
+    /// Change one of the [shared settings](crate::config::HubConfig::shared_fields) on all members. The new value
+    /// overrides the values that the members are now configured with, even after they restart. Answered once this node
     /// has applied and saved the change; [`SharedSettings::behind`] lists the members that have not applied it.
     Set {
         /// The setting.
@@ -84,7 +87,8 @@ pub enum Steer {
         /// Its value, as for [`HubConfig::set`](crate::config::HubConfig::set).
         value: SmolStr,
     },
-    /// Withdraw a [`Steer::Set`]. The configured value takes effect once all members are configured with the same one.
+    /// Withdraw a [`Steer::Set`]. The setting returns to its configured value once all members are configured with the
+    /// same value.
     Unset {
         /// The setting.
         name: SmolStr,
@@ -94,7 +98,7 @@ pub enum Steer {
     Offer {
         /// The labels.
         labels: Labels,
-        /// Whether the node has them from now on.
+        /// True to add the labels to this node, false to remove them.
         on: bool,
     },
 }
@@ -111,23 +115,24 @@ pub enum Steered {
     Drained(u64),
 }
 
-/// A steering command was rejected or did not finish.
+/// The reason why an operator's `Steer` command was rejected or did not finish.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 #[non_exhaustive]
 pub enum SteerError {
     /// The hub is not open on this node. Nothing changed.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// No such child is declared. Nothing changed.
+    /// No such child exists in the hub. Nothing changed.
     #[error("no child `{0}` is declared: start it first")]
     NotFound(ChildId),
-    /// The node is not in the view, is draining or leaving, or lacks a required label. Nothing changed.
+    /// The target node is not a current member of the hub, is draining or leaving, or lacks a required label. Nothing
+    /// changed.
     #[error(
         "node `{0}` is not a member that can own the child: name one that is up, does not drain or leave, and has the \
          required labels"
     )]
     NotAMember(NodeId),
-    /// The child belongs to that node already. Nothing changed.
+    /// The child is already assigned to the target node. Nothing changed.
     #[error("child `{id}` belongs to node `{node}` already: name another one")]
     SameNode {
         /// The child.
@@ -156,16 +161,16 @@ pub enum SteerError {
     /// Not all members have agreed to the move in time: the child stays where it is. Nothing changed.
     #[error("child `{0}` stays where it is: not every member answered in time; try again, or wait until all do")]
     Unanswered(ChildId),
-    /// The weight is out of its range. Nothing changed.
+    /// The weight exceeds `MAX_WEIGHT`. Nothing changed.
     #[error("a weight of {0} is out of range: name one from 0 to {MAX_WEIGHT}")]
     TooHeavy(u32),
-    /// The labels are out of their limits. Nothing changed.
+    /// There are too many labels, or a label is too long. Nothing changed.
     #[error("too many labels, or too long ones: give at most {} of 1 to {} bytes", limits::LABELS, limits::LABEL)]
     BadLabels,
     /// Another request moved or stopped the child meanwhile.
     #[error("child `{0}` was moved or stopped by another request: look it up before you try again")]
     Superseded(ChildId),
-    /// The node is a member and up. Nothing changed.
+    /// The node to be forgotten is still a member and is up. Nothing changed.
     #[error("node `{0}` is up: stop it, and forget it when it is down")]
     StillHere(NodeId),
     /// No node of this name ever joined the hub, or it is forgotten already. Nothing changed.
@@ -174,14 +179,15 @@ pub enum SteerError {
     /// Too many requests are open on this node. Nothing changed.
     #[error("{0} requests are open on this node already: wait for some to be answered")]
     Overloaded(usize),
-    /// The node's release lacks the child's kind, or has other types for its arguments. Nothing changed.
+    /// The program on the target node lacks the child's kind, or uses different types for its arguments. Nothing
+    /// changed.
     #[error("node `{node}` cannot run child `{id}` ({reason}): name another node, or give that one a release that can")]
     Unreadable {
         /// The child.
         id: ChildId,
         /// The node.
         node: NodeId,
-        /// The node's report.
+        /// The reason that the node gave for being unable to run the child.
         reason: SmolStr,
     },
     /// The setting is unknown or not shared, or its value is wrong. Nothing changed.
@@ -204,8 +210,8 @@ pub enum SteerError {
 pub struct SharedSettings {
     /// The names and values that are in effect.
     pub effective: Vec<(SmolStr, SmolStr)>,
-    /// The members, this node included, that are configured with different settings. Each difference is (name,
-    /// effective value, desired value).
+    /// The members, this node included, whose configured settings differ from those in effect. Each difference is
+    /// (name, effective value, desired value).
     pub waiting: BTreeMap<NodeId, Vec<Difference>>,
     /// If this node is configured with settings that are not in effect yet, the reason why.
     pub hindrance: Option<Hindrance>,
@@ -232,9 +238,9 @@ pub enum Hindrance {
     /// members, or if one of them uses a protocol version that cannot change settings.
     #[error("members were lost that may still run ({}): bring them back, or change the setting for all", names(.0))]
     MembersLost(Vec<NodeId>),
-    /// The hub would switch to guided distribution, which ties children to their nodes for good, while some nodes take
-    /// no children. The `u32` counts those nodes: the most members that the hub has had under its current settings,
-    /// minus the members that can own children now.
+    /// The change would switch the hub to guided distribution, which ties children to their nodes for good, while some
+    /// nodes are absent or accept no children. The `u32` counts those nodes: the most members that the hub has had
+    /// under its current settings, minus the members that can own children now.
     #[error(
         "the hub has had {0} more nodes than take children now: bring them back or undrain them. If they are gone for good, change the setting for all"
     )]
@@ -250,7 +256,7 @@ pub enum Hindrance {
     NoQuorum {
         /// The current number of members.
         members: u32,
-        /// How many are needed, if the strategy has a fixed number.
+        /// The number of members needed for a quorum, if the new partition strategy has a fixed number.
         needed: Option<u32>,
     },
     /// The hub knows more node names than the new partition strategy admits.
@@ -270,16 +276,16 @@ fn names(nodes: &[NodeId]) -> String {
     nodes.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// A hub's steering settings, as one node knows them.
+/// The operator's settings that control where a hub's children run, as one node knows them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Steering {
     /// Whether rebalancing is paused.
     pub paused: bool,
-    /// Every member of the view.
+    /// The settings of each current member of the hub.
     pub nodes: BTreeMap<NodeId, NodeSteering>,
 }
 
-/// One member's steering settings.
+/// The operator's settings that control which children one member runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSteering {
     /// Its relative share under consistent hashing.
@@ -297,9 +303,9 @@ pub struct NodeSteering {
 pub struct Explanation {
     /// The child.
     pub id: ChildId,
-    /// The rule that determines the child's owners.
+    /// The rule that determines the child's owners (the nodes on which it should run).
     pub rule: Rule,
-    /// The nodes on which the child should run, first owner first.
+    /// The nodes on which the child should run, with the primary node first.
     pub owners: Vec<NodeId>,
     /// The copies that this node knows of, including those that are starting or stopping.
     pub copies: Vec<Copy>,
@@ -308,21 +314,21 @@ pub struct Explanation {
     pub obstacles: Vec<Obstacle>,
 }
 
-/// The rule that determines a child's owners.
+/// The rule that determines a child's owners (the nodes on which it should run).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Rule {
-    /// Consistent hashing: the hash of its id and the members of the view.
+    /// Consistent hashing chooses the owners, from the hash of the child's id and the hub's current members.
     Ring {
-        /// The hash.
+        /// The hash of the child's id.
         hash: u64,
     },
     /// The caller that started the child named these nodes.
     Mapping(Vec<NodeId>),
-    /// The load balancer chose its nodes.
+    /// The load balancer chose these nodes for the child.
     Balancer(Vec<NodeId>),
-    /// An operator or a cordon assigned it to these nodes. If none of them is available, the hub's distribution
-    /// decides.
+    /// The child was assigned to these nodes by an operator, or by a cordon (which keeps a node's current children on
+    /// it). If none of the nodes is available, the hub's distribution strategy decides.
     Assigned {
         /// The nodes.
         nodes: Vec<NodeId>,
@@ -346,15 +352,15 @@ pub struct Copy {
     pub serves: bool,
 }
 
-/// A reason why a child does not run on its owners.
+/// A reason why a child does not run on its owners (the nodes on which it should run).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Obstacle {
-    /// The hub is locked on this node, which cannot know what runs elsewhere.
+    /// This node has lost the hub's quorum, so it cannot know which children run elsewhere.
     Locked,
     /// No eligible node is up and has the required labels.
     NoOwner,
-    /// These members have not yet confirmed that they have the same view as this node.
+    /// These members have not yet confirmed that they see the same set of members as this node.
     ViewIncomplete(Vec<NodeId>),
     /// Rebalancing is paused in the hub.
     Paused,
@@ -368,7 +374,7 @@ pub enum Obstacle {
     Deferred,
     /// The move is queued behind the limit on concurrent moves from or to this node.
     Queued,
-    /// This owner has not started the child yet.
+    /// The named node should run the child, but has not started it yet.
     Starting(NodeId),
     /// The child failed on `node` and has not come up since, or `node` cannot read its spec.
     Failed {
@@ -377,14 +383,16 @@ pub enum Obstacle {
         /// The reason: the child's own error, if there is one.
         reason: SmolStr,
     },
-    /// A member runs the hub with incompatible settings. It is not in this node's view and may run separate copies.
+    /// A member runs the hub with incompatible settings. This node does not admit it to the hub, so that member may run
+    /// separate copies of the child.
     OtherSettings {
         /// The member.
         node: NodeId,
         /// The settings that differ.
         fields: Vec<Difference>,
     },
-    /// This node delays the child's start to give the named lost node time to return. Only a driver reports this.
+    /// This node delays the child's start to give the named lost node time to return. The core never reports this
+    /// obstacle; the driver (the runtime around the core) adds it.
     AwaitsNode(NodeId),
 }
 
@@ -392,18 +400,18 @@ pub enum Obstacle {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Change {
-    /// A node joins, with this share of the ring and these labels.
+    /// A node joins, with this weight (its relative share of the children) and these labels.
     Join {
         /// Its name.
         node: NodeId,
-        /// Its weight, 1 is normal.
+        /// The node's weight. The default weight is 1.
         weight: u32,
         /// Its labels.
         labels: Vec<SmolStr>,
     },
     /// A node leaves, drains or is lost.
     Leave(NodeId),
-    /// A node's share of the ring changes.
+    /// A node's weight (its relative share of the children) changes.
     Weight {
         /// Its name.
         node: NodeId,
@@ -433,6 +441,7 @@ pub struct Move {
     pub id: ChildId,
     /// Its current owners.
     pub from: Vec<NodeId>,
-    /// Its new owners. Fewer or none if it would wait for a node or for the load balancer.
+    /// The child's owners after the change. The list is shorter or empty if the child would have to wait for a suitable
+    /// node or for the load balancer's choice.
     pub to: Vec<NodeId>,
 }

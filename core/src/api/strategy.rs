@@ -3,8 +3,8 @@
 //! A strategy must be a pure function of its arguments: every node calls it repeatedly, and all must get the same
 //! result. Nodes compare strategies by name and version, so raise the version when the results change.
 //!
-//! A strategy must not panic. The crate `process-hub` catches and logs a panic, with the fallback that each method
-//! names. The core alone does not catch it.
+//! A strategy must not panic. If it does, the crate `process-hub` catches and logs the panic, and uses the fallback
+//! documented on the method. The core alone does not catch panics.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -20,7 +20,7 @@ use crate::spec::{ChildSpec, Labels};
 pub struct Candidate {
     /// Its name.
     pub node: NodeId,
-    /// Its share relative to the others': 1 is normal.
+    /// Its share of the children, relative to other members. The normal weight is 1.
     pub weight: u32,
     /// Its labels.
     pub labels: Labels,
@@ -36,9 +36,9 @@ pub trait Distribute: Send + Sync {
         1
     }
 
-    /// Chooses a child's owners from `members`, which are sorted by name. The first `copies` entries count, first owner
-    /// first. Duplicates, non-members and nodes without a required label are skipped. If no entry remains, or after a
-    /// panic, the child waits.
+    /// Chooses a child's owners from `members`, which are sorted by name. The first `copies` entries of the result are
+    /// used, and the first of them is the primary owner. Duplicates, non-members and nodes without a required label are
+    /// skipped. If no entry remains, or if this method panics, the child waits for an owner.
     fn owners(&self, child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId>;
 }
 
@@ -52,8 +52,8 @@ pub trait Replicate: Send + Sync {
         1
     }
 
-    /// The number of copies, given how many members can own children. It is clamped to between 1 and `members`. After a
-    /// panic one copy runs.
+    /// The number of copies to run, given how many members can own children. The result is clamped to between 1 and
+    /// `members`. If this method panics, one copy runs.
     fn copies(&self, members: usize) -> usize;
 
     /// Which copies serve. Default all.
@@ -61,7 +61,7 @@ pub trait Replicate: Send + Sync {
         Model::ActiveActive
     }
 
-    /// Which copies are notified of their role when they start. Default none.
+    /// Which copies are notified of their role (active or passive) when they start. Default none.
     fn signal(&self) -> Signal {
         Signal::None
     }
@@ -87,9 +87,9 @@ pub trait Tolerate: Send + Sync {
 
 /// A custom synchronization strategy: chooses how changes reach the other members.
 ///
-/// A node sends each batch of changes to some members, which forward it. The origin later resends it to members that
-/// missed it, and members periodically compare and repair their registries (anti-entropy). A strategy can therefore
-/// delay changes but not lose them.
+/// A node sends each batch of changes to some members, which forward it. The first sender later resends the batch to
+/// members that missed it, and members periodically compare and repair their registries (anti-entropy). A strategy can
+/// therefore delay changes but not lose them.
 pub trait Synchronize: Send + Sync {
     /// Its name. Nodes compare strategies by name and version.
     fn name(&self) -> &str;
@@ -99,14 +99,15 @@ pub trait Synchronize: Send + Sync {
         1
     }
 
-    /// The interval of anti-entropy: constant and above zero. Default 15 s.
+    /// How often members compare and repair their registries (anti-entropy). Must be constant and above zero. Default
+    /// 15 s.
     fn sync_interval(&self) -> Duration {
         Duration::from_secs(15)
     }
 
-    /// Chooses the members to which this node, `teller`, sends a change. `open` lists, by name, the members not known
-    /// to have it. `change` is a number that differs for each change that a node makes. Duplicates and nodes outside
-    /// `open` are skipped. After a panic the node sends to no member.
+    /// Chooses the members to which this node, `teller`, sends a change. `open` lists the members not known to have the
+    /// change, sorted by name. `change` is a number that differs for each change that a node makes. Duplicates and
+    /// nodes outside `open` are skipped. If this method panics, the node sends to no member.
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId>;
 }
 

@@ -1,4 +1,5 @@
-//! Time as the core sees it: microseconds on a clock of the driver's choosing, of which only differences matter.
+//! Time in the core: microseconds on a clock chosen by the driver (the event loop that runs the core). Only differences
+//! between times matter.
 
 use core::fmt;
 use core::hash::{Hash, Hasher};
@@ -9,12 +10,13 @@ use serde::{Deserialize, Serialize};
 
 /// A point on the driver's monotonic clock, in microseconds since an arbitrary origin.
 ///
-/// Two nodes' times are never compared; one node's must not go backwards (a step back is treated as no step).
+/// Times from different nodes are never compared. A node's time must not go backwards; if it does, the node treats the
+/// clock as unchanged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Time(pub u64);
 
-/// The earlier of two deadlines. Drivers ask for the next timeout after every input, and this is cheaper than
-/// iterators.
+/// Returns the earlier of two optional deadlines. It is cheaper than `min` over an iterator, which matters because
+/// drivers ask for the next timeout after every input.
 #[inline]
 pub(crate) fn earlier(one: Option<Time>, other: Option<Time>) -> Option<Time> {
     match (one, other) {
@@ -33,15 +35,15 @@ impl Time {
         Time(millis.saturating_mul(1_000))
     }
 
-    /// How long after `earlier` this is; zero when it is not after it.
+    /// The time elapsed from `earlier` to `self`, or zero if `self` is not later.
     #[must_use]
     pub const fn since(self, earlier: Time) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
     }
 }
 
-/// Hashes as a signed number, unlike any other field of a hub. A model checker's hasher can thus recognise times and
-/// make them relative to the present.
+/// Hashes a time as a signed number, which no other field of a hub does. A model checker's hasher can thus recognise
+/// times and make them relative to the current time.
 impl Hash for Time {
     fn hash<H: Hasher>(&self, state: &mut H) {
         state.write_i64(self.0.cast_signed());

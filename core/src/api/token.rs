@@ -1,4 +1,5 @@
-//! Forms of a fencing token that sort as the token does, for resources that compare only bytes or text.
+//! Order-preserving encodings of a fencing token (the value by which an external resource rejects a child's former
+//! owner), for resources that can compare only bytes or text.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,9 +14,9 @@ const DIGITS: &[u8; 16] = b"0123456789abcdef";
 pub struct TokenError(&'static str);
 
 impl Token {
-    /// The token as at most 149 bytes. They compare byte by byte as the tokens do, as in PostgreSQL's `bytea`. The form
-    /// never changes: lineage, counter, the node's name, a zero byte and the boot, with the numbers in big-endian
-    /// order.
+    /// Encodes the token in at most 149 bytes. Comparing encodings byte by byte, as PostgreSQL's `bytea` does, gives
+    /// the same order as comparing tokens. The format never changes: the fields `lineage`, `counter` and `node`, a zero
+    /// byte, then `boot`, with the numbers in big-endian order.
     #[must_use]
     pub fn to_sortable_bytes(&self) -> Vec<u8> {
         // A name has no control characters, so the zero byte sorts a name before all longer names that begin with it.
@@ -27,7 +28,7 @@ impl Token {
     /// The inverse of [`Token::to_sortable_bytes`].
     ///
     /// # Errors
-    /// When no token has these bytes.
+    /// When `bytes` is not a valid encoding of a token.
     pub fn from_sortable_bytes(bytes: &[u8]) -> Result<Token, TokenError> {
         let short = TokenError("it is too short");
         let (lineage, rest) = bytes.split_first_chunk().ok_or(short)?;
@@ -39,8 +40,8 @@ impl Token {
         Ok(Token { lineage, counter, node, boot: Boot(u64::from_be_bytes(*boot)) })
     }
 
-    /// [`Token::to_sortable_bytes`] in lowercase hexadecimal. These texts compare as the tokens do, which the result of
-    /// `Display` does not.
+    /// Returns [`Token::to_sortable_bytes`] in lowercase hexadecimal. Unlike the output of `Display`, this text sorts
+    /// in the same order as the tokens.
     ///
     /// ```
     /// # use process_hub_core::id::{Boot, NodeId, Token};
@@ -59,7 +60,7 @@ impl Token {
     /// The inverse of [`Token::to_sortable_text`].
     ///
     /// # Errors
-    /// When no token has this text.
+    /// When `text` is not a valid encoding of a token.
     pub fn from_sortable_text(text: &str) -> Result<Token, TokenError> {
         let half = |digit: &u8| (0u8..).zip(DIGITS).find(|(_, known)| *known == digit).map(|(value, _)| value);
         let byte = |pair: &[u8]| Some(half(pair.first()?)? << 4 | half(pair.get(1)?)?);

@@ -1,7 +1,8 @@
-//! The frozen [`Batch`].
+//! The [`Batch`] of registry changes in the frozen (deprecated) driver interface.
 //!
-//! It has no fields for grants and unreadable specs. In memory it packs them into the last entry of `failures`, under a
-//! start that cannot exist. On the wire they are typed lists like any other change.
+//! The frozen struct has no fields for grants (orders to run or end a child) or for reports of unreadable child specs.
+//! In memory, both are packed into a dummy last entry of `failures`, identified by `NO_START`. On the wire they are
+//! typed lists like any other change.
 
 #![deprecated(note = "use the opaque `driver::Packet`; the feature `internals` has the current message types")]
 
@@ -137,7 +138,8 @@ impl<'de> Deserialize<'de> for Batch {
     }
 }
 
-/// The id of a start that cannot exist: no node's counter gets this high.
+/// Identifies the dummy entry of `failures` that holds a packed `Extension`. No real start of a child has this id,
+/// because no node's counter gets this high.
 const NO_START: WireDot = WireDot { origin: 0, counter: u64::MAX };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]

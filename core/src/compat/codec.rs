@@ -1,4 +1,4 @@
-//! The codec for frozen messages.
+//! Encodes and decodes the messages of the frozen (deprecated) driver interface.
 
 use alloc::vec::Vec;
 
@@ -8,7 +8,7 @@ use crate::wire::codec::{decode_body, encode_versioned, framed};
 use crate::wire::version::OLDEST;
 use crate::wire::{DecodeError, EncodeError, PROTOCOL, VERSIONS};
 
-/// The protocol version whose messages were frozen.
+/// The protocol version that the frozen (deprecated) message types represent.
 const FROZEN: u16 = 3;
 
 #[deprecated(note = "use `Packet::encode`")]
@@ -18,7 +18,8 @@ pub fn encode(message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
 
 #[deprecated(note = "use `Packet::encode`")]
 pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(), EncodeError> {
-    // Direct encoding keeps the fields of a hello in the order in which the caller gave them.
+    // Encode directly where possible, without converting to `Packet`, so that the fields of a `Hello` message stay in
+    // the order in which the caller gave them.
     if version >= FROZEN && VERSIONS.contains(&version) && message.open().is_none() {
         return encode_versioned(version, message, out);
     }
@@ -40,7 +41,7 @@ pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
 impl Message {
     #[must_use]
     pub fn is_urgent(&self) -> bool {
-        // Hub messages are never urgent, so they need no conversion.
+        // Hub messages are never urgent, so skip the conversion to `Packet` for them.
         let is_of_hub = matches!(self, Self::Hub { .. } | Self::Relay { .. } | Self::Relayed { .. });
         !is_of_hub && Packet::try_from(self).is_ok_and(|packet| packet.is_urgent())
     }

@@ -1,4 +1,4 @@
-//! The frozen effects and replies, and their conversions.
+//! The effects and replies of the frozen (deprecated) driver interface, and their conversions.
 
 use alloc::sync::Arc;
 use alloc::vec::{self, Vec};
@@ -89,7 +89,8 @@ convert! {
     down: {}
 }
 
-/// Drops the effects that have no frozen form. A driver may ignore those: see [`driver::Effect`].
+/// Drops the effects that the frozen (deprecated) `Effect` cannot represent. This is safe because a driver may ignore
+/// effects that it does not know: see [`driver::Effect`].
 impl Extend<driver::Effect> for Effects {
     fn extend<I: IntoIterator<Item = driver::Effect>>(&mut self, effects: I) {
         self.0.extend(effects.into_iter().filter_map(|effect| Effect::try_from(effect).ok()));
@@ -161,7 +162,8 @@ impl Fingerprint {
         for effect in effects {
             match effect {
                 Effect::Send { to, lane, message } => (to, lane, message).hash(&mut self.0),
-                // Flight records hold hashes of this text. Writing into a hash cannot fail.
+                // Hash the `Debug` text, because flight records (recordings of a node, for replay) hold hashes of it.
+                // The result is dropped because writing into a hash cannot fail.
                 other => drop(write!(Words(&mut self.0), "{other:?}")),
             }
         }

@@ -1,4 +1,5 @@
-//! Envelopes: newer messages and inputs in the shape of frozen ones.
+//! Envelopes: wrappers that carry newer messages and inputs inside the types of the frozen (deprecated) driver
+//! interface.
 //!
 //! An envelope exists only between a node and an old driver. The frozen codec unwraps it, so the wire has the real
 //! message.
@@ -16,9 +17,11 @@ use crate::request::Target;
 use crate::wire::codec::{decode_body, encode_body};
 use crate::wire::{EncodeError, record};
 
-/// The first bytes of an envelope. A membership datagram begins with the length of a name, which is never 0.
+/// The first bytes of an envelope. They distinguish it from a real membership datagram, which begins with the length of
+/// a name and therefore never with 0.
 const MARK: &[u8] = b"\0envelope";
-/// The envelope of an input is a cast. This is the hub name and the child id to which it is addressed.
+/// The hub name and child id to which an input's envelope is addressed. That envelope is a cast (a one-way message to a
+/// child), so it needs an address.
 const ADDRESS: &str = "envelope";
 
 /// Converts between two types with the same encoding: encodes `value`, and decodes the bytes as `T`.
@@ -35,8 +38,8 @@ impl Message {
         decode_body(bytes.strip_prefix(MARK)?).ok()
     }
 
-    /// Returns `plain`, the frozen form of `packet`. If there is none, or it would be mistaken for an envelope, wraps
-    /// `packet` in an envelope instead.
+    /// Returns `plain`, which is `packet` converted to the frozen (deprecated) type. If `plain` is `None` or would be
+    /// mistaken for an envelope, wraps `packet` in an envelope instead.
     pub(super) fn or_envelope(plain: Option<Self>, packet: &Packet) -> Self {
         plain.filter(|plain| plain.open().is_none()).unwrap_or_else(|| {
             let mut bytes = MARK.to_vec();
@@ -74,8 +77,9 @@ impl HubMessage {
 }
 
 impl Input {
-    /// Converts an input to its frozen form. An input without one is wrapped in an envelope, which is a cast request.
-    /// Peers cannot forge that, because requests come only from the node's own driver.
+    /// Converts an input to the frozen (deprecated) type. An input that this type cannot represent is wrapped in an
+    /// envelope: a `Request::Cast` with the encoded input as its payload. Peers cannot forge an envelope, because
+    /// requests come only from the node's own driver.
     pub(super) fn carrying(input: driver::Input) -> Self {
         Self::try_from(input).unwrap_or_else(|input| {
             let mut payload = MARK.to_vec();
@@ -89,7 +93,7 @@ impl Input {
     }
 }
 
-/// The input in this envelope; `None` if this is an ordinary request.
+/// Returns the input wrapped in `request` if that is an envelope; `None` for an ordinary request.
 pub(super) fn open_input(request: &Request) -> Option<driver::Input> {
     match request {
         Request::Cast { hub, to, payload } if hub.as_str() == ADDRESS && to.id().as_str() == ADDRESS => {
@@ -99,7 +103,8 @@ pub(super) fn open_input(request: &Request) -> Option<driver::Input> {
     }
 }
 
-/// Whether this is an envelope that could not be opened, because its input is unknown or exceeds a limit.
+/// Whether `input` is an envelope that could not be opened, because the input wrapped in it is unknown or exceeds a
+/// limit.
 pub(crate) fn is_envelope(input: &driver::Input) -> bool {
     matches!(input, driver::Input::Request { request: driver::Request::Cast { hub, payload, .. }, .. }
         if hub.as_str() == ADDRESS && payload.starts_with(MARK))

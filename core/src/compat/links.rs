@@ -1,4 +1,5 @@
-//! The frozen methods of [`Links`] and [`SendQueue`], and calls to a peer's driver.
+//! The frozen (deprecated) methods of [`Links`] and [`SendQueue`], and the special `Pid` that addresses a peer's driver
+//! instead of a child.
 
 use alloc::vec::Vec;
 
@@ -12,14 +13,14 @@ use crate::node::Node;
 use crate::time::Time;
 
 impl Links {
-    /// [`Links::next_input`] with the frozen types.
+    /// Like [`Links::next_input`], but returns the deprecated `Input` type.
     #[doc(hidden)]
     #[deprecated(note = "use `Links::next_input`")]
     pub fn input(&mut self) -> Option<Input> {
         self.next_input().map(Input::carrying)
     }
 
-    /// [`Links::apply`] with the frozen types.
+    /// Like [`Links::apply`], but with the deprecated `Effect` type.
     #[doc(hidden)]
     #[deprecated(note = "use `Links::apply`")]
     pub fn carry_out(&mut self, now: Time, node: &Node, effect: Effect) -> Option<Effect> {
@@ -28,14 +29,14 @@ impl Links {
 }
 
 impl SendQueue {
-    /// [`SendQueue::enqueue`] with the frozen types.
+    /// Like [`SendQueue::enqueue`], but takes the deprecated `Message` type.
     #[doc(hidden)]
     #[deprecated(note = "use `SendQueue::enqueue`")]
     pub fn push(&mut self, lane: Lane, message: Message) -> Pushed {
         Packet::try_from(&message).map_or(Pushed::Dropped, |packet| self.enqueue(lane, packet))
     }
 
-    /// [`SendQueue::dequeue`] with the frozen types.
+    /// Like [`SendQueue::dequeue`], but yields the deprecated `Message` type.
     #[doc(hidden)]
     #[deprecated(note = "use `SendQueue::dequeue`")]
     pub fn take(&mut self, room: usize, into: &mut Vec<Message>) -> bool {
@@ -53,7 +54,7 @@ impl Pid {
     #[deprecated(note = "use `Request::GetOrStart`")]
     pub const DRIVER: u64 = u64::MAX;
 
-    /// The member whose driver this pid addresses, if it does.
+    /// The member whose driver this pid addresses; `None` for the pid of an ordinary instance.
     pub(crate) fn driver(&self) -> Option<Member> {
         (self.sequence == Self::DRIVER).then(|| self.member())
     }

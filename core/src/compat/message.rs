@@ -1,5 +1,5 @@
-//! The messages of protocol version 3, frozen. For their meaning, see the current types of the same names in
-//! `protocol`.
+//! The messages of protocol version 3, frozen so that old drivers still compile. For their meaning, see the current
+//! types of the same names in `protocol`.
 
 #![deprecated(note = "use the opaque `driver::Packet`; the feature `internals` has the current message types")]
 

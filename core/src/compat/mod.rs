@@ -1,4 +1,5 @@
-//! The first driver interface, frozen, as an adapter over [`driver`](crate::driver).
+//! The original, deprecated interface between a node and its driver (the event loop that runs it). It is frozen,
+//! meaning that its types never change, and is implemented as an adapter over [`driver`](crate::driver).
 //!
 //! Old programs match these enums exhaustively and write literals of these structs, so no type here may change. They
 //! are exported under their old paths, and no other module of the core depends on their shape.
@@ -11,8 +12,9 @@
 
 #![allow(deprecated, missing_docs, reason = "the successors of these items are documented")]
 
-/// Converts between a frozen enum and its successor. `same` lists the variants that are equal in both; `up` and `down`
-/// are the match arms for the others. A variant that only the successor has is returned as the error.
+/// Implements conversions between a frozen (deprecated) enum and its successor. `same` lists the variants that are
+/// equal in both. The match arms for the remaining variants are in `up` (old to new) and `down` (new to old). A variant
+/// that only the successor has is returned as the error.
 macro_rules! convert {
     (
         $old:ident, $new:ty;

@@ -1,4 +1,5 @@
-//! The frozen step of a flight record. Records hold its bytes.
+//! One step of a flight record (a recording of a node's inputs, for replay), using the frozen (deprecated) types.
+//! Records store steps in this encoding.
 
 use alloc::vec::Vec;
 
@@ -49,7 +50,7 @@ impl From<Entry> for RecordedStep {
     }
 }
 
-/// Appends the time and the input of a step, in the frozen form.
+/// Appends the time and the input of a step to `out`, encoded as the frozen (deprecated) `Input` type.
 pub(crate) fn encode_step(now: Time, input: &driver::Input, out: &mut Vec<u8>) -> Result<(), EncodeError> {
     Entry::open(now, &Input::carrying(input.clone()), out)
 }

@@ -1,4 +1,4 @@
-//! The frozen entry points of a node and of a hub.
+//! The frozen (deprecated) methods that feed inputs to a node or a hub.
 
 use alloc::format;
 use alloc::vec::Vec;
@@ -60,7 +60,7 @@ impl HubInput {
 }
 
 impl Node {
-    /// [`Node::step`] with the frozen types.
+    /// Like [`Node::step`], but with the deprecated `Input` and `Effects` types.
     #[doc(hidden)]
     #[deprecated(note = "use `Node::step`")]
     pub fn handle(&mut self, now: Time, input: Input, effects: &mut Effects) {
@@ -71,14 +71,14 @@ impl Node {
 }
 
 impl Hub {
-    /// One step of the hub, with the frozen types.
+    /// Processes one input in one step of the hub, using the deprecated input and effect types.
     #[doc(hidden)]
     #[deprecated(note = "use `Hub::step`")]
     pub fn handle(&mut self, now: Time, input: HubInput, effects: &mut Effects) {
         self.handle_all(now, [input], effects);
     }
 
-    /// Several inputs in one step of the hub, with the frozen types.
+    /// Processes several inputs in one step of the hub, using the deprecated input and effect types.
     #[doc(hidden)]
     #[deprecated(note = "use `Hub::step_all`")]
     pub fn handle_all(&mut self, now: Time, inputs: impl IntoIterator<Item = HubInput>, effects: &mut Effects) {
@@ -89,8 +89,8 @@ impl Hub {
 }
 
 impl Input {
-    /// Limits the protocol version of the hubs that the node `me` opens afterwards. The input is a keep-alive in that
-    /// version from the node to itself.
+    /// Builds an input that limits the protocol version of the hubs that the node `me` opens afterwards. The input is a
+    /// keep-alive from the node to itself, encoded in version `max_protocol`.
     #[deprecated(note = "use `HubOptions::max_protocol`")]
     pub fn max_protocol(me: Member, max_protocol: u16) -> Result<Input, ConfigError> {
         versions_up_to(max_protocol)?;
@@ -102,7 +102,8 @@ impl Input {
     }
 }
 
-/// The version in a frame that [`Input::max_protocol`] has made for the node `me`.
+/// Returns the protocol version in `frame` if [`Input::max_protocol`] made that frame for the node `me`; otherwise
+/// `None`.
 pub(crate) fn max_protocol(me: &Member, from: &Member, frame: &[u8]) -> Option<u16> {
     match frame {
         [first, 0] if from == me => crate::wire::version::of_first_byte(*first),

@@ -1,4 +1,4 @@
-//! [`driver::testing`] with the frozen types.
+//! The helpers of [`driver::testing`], adapted to the frozen (deprecated) driver types.
 
 use alloc::vec::Vec;
 
@@ -86,8 +86,9 @@ impl Machine for Host {
     }
 }
 
-/// Calls `draw` until it generates a value that the frozen types can represent. The loop ends: once the fuzzer's bytes
-/// are used up, each draw gives the first variant, which they have.
+/// Calls `draw` until it generates a value that the frozen (deprecated) types can represent. The loop terminates
+/// because, once the fuzzer's bytes are used up, each draw yields the first enum variant, which the frozen types also
+/// have.
 fn frozen<T>(mut draw: impl FnMut() -> Option<T>) -> T {
     loop {
         if let Some(value) = draw() {

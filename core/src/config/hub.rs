@@ -13,9 +13,9 @@ use super::{ConfigError, as_text, limits, positive};
 use crate::hashing::stable_hash;
 use crate::id::HubId;
 
-/// The configuration of a hub. The [`HubConfig::shared_fields`] are only this node's desired values, its *wish*: the
-/// node joins under the hub's current values, which change once all members want the same. All other fields are local
-/// to each node.
+/// The configuration of a hub. For the [`HubConfig::shared_fields`], it holds only the values that this node would like
+/// (its *wish*). The node joins with the hub's current values, which change once all members want the same new ones.
+/// All other fields are local to each node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct HubConfig {
     /// Its name.
@@ -42,15 +42,17 @@ pub struct HubConfig {
     pub max_restarts: u32,
     /// The period over which `max_restarts` counts the restarts of a child. Default 4 s.
     pub restart_window: Duration,
-    /// The first restart of a child is immediate; later ones within the window wait this long, doubling. Default 10 ms.
+    /// The delay before a child's second restart within `restart_window`; it doubles for each further restart. The
+    /// first restart is immediate. Default 10 ms.
     pub restart_backoff: Duration,
     /// How long an instance may take to stop. Default 5 s.
     pub stop_timeout: Duration,
-    /// How long the hub waits for a member to confirm a new view. After that, the member is left out of this hub's view
-    /// until it answers again. Default 5 s.
+    /// How long the hub waits for a member to confirm a new view (the hub's list of members). After that, the member is
+    /// left out of the view until it answers again. Default 5 s.
     pub barrier_timeout: Duration,
-    /// The duration of a quorum's lease, counted from when it was requested. Default 3 s. A network round trip must fit
-    /// into a third of it. A lost member is replaced after `lease` + `stop_timeout` + `pause_bound`.
+    /// How long a lease (a quorum's permission for a node to serve) lasts, counted from when it was requested. Default
+    /// 3 s. A network round trip must fit into a third of this time. A lost member's children are taken over after
+    /// `lease` + `stop_timeout` + `pause_bound`.
     pub lease: Duration,
     /// The longest pause of a node's process that the hub tolerates. After a longer pause, two nodes may serve the same
     /// child. Default 1 s.
@@ -59,19 +61,21 @@ pub struct HubConfig {
     pub clock_drift_ppm: u32,
     /// Declares that no node of this name was ever a member of the hub. Default false.
     ///
-    /// If false, the node counts in a quorum only after old leases have expired and it has recovered the quorum's
-    /// state. If it has no addresses to join, it also waits for other nodes to find it. Nor does it create a new
-    /// cluster while a running node rejects it, or while a host name to join is unresolved.
+    /// If false, the node counts in a quorum only after old leases (time-limited permissions to serve) have expired and
+    /// it has recovered the quorum's state. If it has no addresses to join, it also waits for other nodes to find it.
+    /// It does not create a new cluster while a running node rejects it, or while a host name to join is unresolved.
     pub first_start: bool,
-    /// For how many past incarnations of each node the hub remembers individual starts (about 30 bytes each). Only
-    /// incarnations that declared children count, and older ones are compacted to one number. If the only nodes that
-    /// know a start are cut off from the others for more incarnations than this, that start is lost. Default 8.
+    /// For how many past incarnations (runs between restarts) of each node the hub remembers the individual child
+    /// starts made by that node, at about 30 bytes each. Only incarnations that started children count, and older ones
+    /// are compacted to one number. A start is lost if the only nodes that know of it stay cut off for more
+    /// incarnations than this. Default 8.
     pub past_lives: u32,
-    /// How long a node that has restored children waits for other nodes before it starts those children. The wait ends
-    /// when it finds an active member, or when all nodes recorded on the disks are back. Default 10 s.
+    /// How long a node that has restored children from disk waits for other nodes before it starts those children. The
+    /// wait ends early when the node finds an active member, or when all nodes recorded on the disks are back. Default
+    /// 10 s.
     ///
-    /// After an outage that locked all members, children with handover wait equally long for the nodes that hold their
-    /// states.
+    /// After an outage in which all members lost the quorum, children with handover wait equally long for the nodes
+    /// that hold their states.
     pub recovery_grace: Duration,
     /// Overrides [`limits::WINDOW`] and shrinks batches, so that small simulations reach the limit.
     #[cfg(feature = "buggify")]
@@ -81,11 +85,11 @@ pub struct HubConfig {
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
-    /// Overrides how many starts go into each part of the state that is saved to disk, normally a few thousand.
+    /// Overrides how many child starts are saved in each part of the on-disk state, normally a few thousand.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub part: Option<usize>,
-    /// A deliberate defect.
+    /// A defect to inject on purpose, to show that tests catch it.
     #[cfg(feature = "sabotage")]
     #[serde(skip)]
     pub sabotage: Option<Sabotage>,
@@ -95,22 +99,24 @@ pub struct HubConfig {
 #[cfg(feature = "sabotage")]
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Sabotage {
-    /// Merging with a peer forgets that a start was removed.
+    /// When a node merges a peer's registry into its own, it forgets which children were stopped.
     ForgetRemoval,
     /// A child's owner depends on the order in which this node met the members.
     RingInJoinOrder,
-    /// Batches from a member's earlier incarnation are applied as if its current one had sent them.
+    /// Batches of changes that a member sent before it restarted are applied as if it had sent them afterwards.
     AcceptOldBoot,
-    /// The rows of a member that is considered down are deleted instead of hidden, yet its stream resumes at the old
-    /// position when it returns.
+    /// The registry entries of a member that is considered down are deleted instead of hidden. When the member returns,
+    /// its stream of changes resumes at the old position, so the entries are not sent again.
     RetractInsteadOfFilter,
-    /// The context of an incarnation that has ended is compacted although others may have seen more of it.
+    /// The record of which child starts a node made before it restarted is compacted too early, while other members may
+    /// have seen more of those starts.
     CompactEarly,
     /// A copy keeps handling messages after its snapshot was taken.
     SnapshotBeforeFreeze,
     /// The old copy is stopped when its move times out, even if the state of the new copy is unknown.
     EndOnUnknownOutcome,
-    /// The standby of an aborted move is kept and receives the state of the next move.
+    /// The standby (the new copy that waits for the state) of an aborted move is kept, and receives the state of the
+    /// next move.
     ReuseStandby,
     /// The state of a copy that has ended is discarded instead of kept for its successor.
     ForgetState,
@@ -119,37 +125,38 @@ pub enum Sabotage {
     FlipFlop,
     /// A child is started twice on its node.
     StartTwice,
-    /// An owner starts its copy without regard to other members' claims.
+    /// A child's owner starts a copy even if other members report that they already have one.
     IgnoreClaims,
-    /// A copy that belongs elsewhere is never ended.
+    /// A copy that belongs on another node is never stopped.
     NeverYield,
-    /// A temporary child is restarted.
+    /// A child with `Restart::Temporary`, which must never be restarted, is restarted.
     RestartTemporary,
-    /// Half of a quorum is enough.
+    /// A side of a partition serves with only half of the members that a quorum requires.
     HalfAQuorum,
-    /// A hub stays locked after it regains its quorum.
+    /// A hub that stopped serving when it lost its quorum does not resume after regaining it.
     NeverUnlock,
     /// Each copy gets the same fencing token as its predecessor.
     RepeatTokens,
-    /// A child's first owner promotes its copy while another copy is still active.
+    /// A child's primary owner makes its passive copy active while another copy is still active.
     PromoteEarly,
-    /// No copy is ever promoted.
+    /// No passive copy is ever made active.
     NeverPromote,
-    /// The hash ring places a child even though the caller mapped it to nodes.
+    /// A child is placed by consistent hashing even though the caller assigned it to specific nodes.
     IgnoreMapping,
     /// A node does not report that a copy has ended.
     SilentEnd,
-    /// Lookups return rows of departed members until those rows are swept.
+    /// Lookups return the registry entries of departed members until those entries are cleaned up.
     ShowGone,
-    /// The initial listing of a stream overwrites newer rows.
+    /// The full list of instances that a member sends at the start of its stream of changes overwrites newer registry
+    /// entries.
     OlderRowsWin,
-    /// A node broadcasts other members' rows as if they were its own.
+    /// A node broadcasts other members' instances as if they were its own.
     Parrot,
-    /// A stop removes all starts of a child, including starts that its node cannot have seen.
+    /// A stop request cancels every start of a child, including starts that the requesting node cannot have seen.
     StopUnseen,
     /// A request is answered twice.
     AnswerTwice,
-    /// A start is answered as soon as the child is about to start.
+    /// A start request is answered as soon as the child is about to start, instead of once it runs.
     AnswerEarly,
     /// Emits `PreChildrenStart` after the children were started.
     HookLate,
@@ -159,7 +166,7 @@ pub enum Sabotage {
     NeverStop,
     /// A message is handed to its child twice.
     DeliverTwice,
-    /// On every tick, a node broadcasts what it remembers about the quorum.
+    /// On every tick, a node needlessly broadcasts its record of the quorum.
     Chatter,
     /// A tick reports the same registry change thousands of times.
     Shout,
@@ -169,25 +176,28 @@ pub enum Sabotage {
     LookAround,
     /// Duplicate batches are applied again.
     ApplyAgain,
-    /// A node does not wait out the leases that it granted to departed members.
+    /// A node does not wait for the leases (time-limited permissions to serve) that it granted to departed members to
+    /// expire.
     ForgetGrants,
-    /// A standby keeps standing by after its move was aborted.
+    /// A standby (the new copy that waits for the state) is not stopped after its move was aborted.
     KeepStandby,
-    /// A standby starts serving with data that it read while its predecessor was still running.
+    /// A standby (the new copy in a move) starts serving with possibly stale data, which it read while the old copy was
+    /// still running.
     ServeUnread,
-    /// Instances keep running after the lease has expired.
+    /// Instances keep running after their node's lease (its time-limited permission to serve) has expired.
     NeverLock,
-    /// A frozen copy is not resumed after its move has failed.
+    /// A copy that was paused for a move is not resumed after the move has failed.
     StayFrozen,
     /// A node occasionally restarts a child although nothing has changed.
     Unrest,
     /// A node keeps every message that it receives, which leaks memory.
     Hoard,
-    /// A start is answered before another member knows of it.
+    /// A start request is answered before any other member knows of the start.
     AnswerAlone,
-    /// The timing of anti-entropy depends on global state shared by all nodes in the process.
+    /// The timing of the periodic registry comparison (anti-entropy) depends on global state shared by all nodes in the
+    /// process.
     OutsideState,
-    /// A member whose shared settings differ from the hub's is counted in a complete view.
+    /// A member is admitted to the hub although it differs in the settings that all members must agree on.
     LetIn,
     /// Lost chunks of a state transfer are not retransmitted.
     SayOnce,
@@ -195,17 +205,17 @@ pub enum Sabotage {
     KeepWaiting,
     /// Some calls are dropped as if they were duplicates.
     Deaf,
-    /// Swept rows still count as instances of their starts.
+    /// Registry entries of departed members are still counted as instances after they have been cleaned up.
     Miscount,
-    /// A copy is ended although no node can take it.
+    /// A copy is stopped although no other node can take the child over.
     EndUntaken,
-    /// A stop is not answered when its copy has ended.
+    /// A stop request stays unanswered after the child's copy has ended.
     KeepStopsOpen,
     /// One change in eight is not acknowledged the first time.
     AnswerLate,
-    /// A node that drains keeps its children.
+    /// A draining node keeps its children instead of moving them to other nodes.
     KeepDrained,
-    /// A cordoned node starts new children.
+    /// A cordoned node (one that an operator has closed to new children) still starts new children.
     IgnoreCordon,
     /// A node waits a fifth of `lease` too little before it considers a granted lease expired.
     ShortLease,
@@ -221,15 +231,18 @@ pub enum Sabotage {
     MissLeader,
     /// A node ignores the fencing tokens that other nodes issue.
     IgnoreTokens,
-    /// Only the first of the nodes mapped to a child counts.
+    /// When the caller assigns a child to several nodes, only the first node is used.
     OneOfMapping,
-    /// Saved parts carry the current causal context instead of the context from when the save began.
+    /// The state saved to disk carries the current causal context (the set of child starts that the node has seen),
+    /// instead of the context from when the save began.
     ClaimLater,
-    /// The causal context of a member that is lost during anti-entropy is merged as if the round had finished.
+    /// When a member is lost in the middle of a registry comparison, its causal context (the set of child starts that
+    /// it has seen) is merged as if the comparison had finished.
     CountBrokenOff,
-    /// Every node declares the child of a get-or-start itself, instead of forwarding the start to one node.
+    /// Every node that receives a get-or-start request starts the child itself, instead of forwarding the request to a
+    /// single node.
     EveryStarter,
-    /// A get-or-start reports a child as found when it is declared but not running.
+    /// A get-or-start request reports a child as found when the child is in the registry but not running.
     FindEarly,
 }
 
@@ -316,7 +329,8 @@ impl HubConfig {
         limits::WINDOW
     }
 
-    /// How many children one step processes for requests, and how many it lists when it sends its rows to a member.
+    /// The most children that one step processes for start and stop requests, or includes when it sends the list of
+    /// this node's instances to a member.
     pub(crate) fn slice(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::SLICE);
@@ -324,7 +338,7 @@ impl HubConfig {
         limits::SLICE
     }
 
-    /// How many starts go into each part of the state that is saved to disk.
+    /// How many child starts are saved in each part of the on-disk state.
     pub(crate) fn part(&self) -> usize {
         let usual = self.slice().div_ceil(2);
         #[cfg(feature = "buggify")]
@@ -333,7 +347,8 @@ impl HubConfig {
         usual
     }
 
-    /// Up to this number of children, a view change checks each child instead of comparing rings.
+    /// Up to this number of children, a change of members checks each child's placement instead of comparing the old
+    /// and new hash rings.
     pub(crate) fn few(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::FEW);
@@ -341,7 +356,7 @@ impl HubConfig {
         limits::FEW
     }
 
-    /// How many children one step reconciles after a view change.
+    /// The most children whose placement one step rechecks after a change of members.
     pub(crate) fn pass(&self) -> usize {
         #[cfg(feature = "buggify")]
         return self.slice.unwrap_or(limits::PASS);
@@ -411,7 +426,8 @@ impl HubConfig {
         Ok(())
     }
 
-    /// The fields that nodes exchange, as names and text. Only the [`HubConfig::shared_fields`] must be equal.
+    /// The settings that nodes send to each other, as (field name, value as text). Only the
+    /// [`HubConfig::shared_fields`] must be equal on all nodes.
     #[must_use]
     pub fn fields(&self) -> Vec<(SmolStr, SmolStr)> {
         let field = |name: &str, value: alloc::string::String| (SmolStr::new(name), SmolStr::new(value));

@@ -42,12 +42,13 @@ pub mod limits {
     pub const CHUNK: usize = 256 << 10;
     /// The maximum number of entries in one list of a wire message. Requests may be larger: they are split.
     pub const BATCH: usize = 4_096;
-    /// The most children that one step processes for start and stop requests, or puts into a listing for a member. The
-    /// rest wait for the next step.
+    /// The most children that one step processes for start and stop requests, or includes when it sends the list of
+    /// this node's instances to a member. Further children wait for the next step.
     pub const SLICE: usize = 4_096;
-    /// The most children that one step reconciles after a view change: about two milliseconds of work.
+    /// The most children whose placement one step rechecks after a change of members: about two milliseconds of work.
     pub const PASS: usize = 1_024;
-    /// Up to this many children, a view change checks each child, which is cheaper than comparing two rings.
+    /// Up to this many children, a change of members checks each child's placement, which is cheaper than comparing the
+    /// old and new hash rings.
     pub const FEW: usize = 256;
     /// The maximum number of labels on a node.
     pub const LABELS: usize = 64;
@@ -65,7 +66,8 @@ pub mod limits {
     /// The maximum number of messages that wait for one child to come up.
     pub const WAITING_MESSAGES: usize = 1_024;
     /// The budget for unacknowledged bytes sent to one member, per hub. New work waits once half of it is used. At
-    /// twice the budget, the node stops queuing changes for that member, and later sends it a full listing instead.
+    /// twice the budget, the node stops queuing changes for that member, and later sends it the full list of this
+    /// node's instances instead.
     pub const WINDOW: usize = 4 << 20;
 }
 

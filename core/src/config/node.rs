@@ -19,8 +19,8 @@ pub struct NodeConfig {
     pub name: NodeId,
     /// The address at which other nodes reach this node.
     pub advertise: Addr,
-    /// Addresses of other nodes, retried forever at a bounded rate. The node skips its own address. If that is the only
-    /// one, it waits for nodes that knew it before a restart to find it.
+    /// The addresses of other nodes to join, retried forever at a bounded rate. The node skips its own address. If the
+    /// list has no other address, the node waits to be found by nodes that knew it before it restarted.
     pub join: Vec<Addr>,
     /// The timing of failure detection.
     pub membership: MembershipConfig,
@@ -65,14 +65,16 @@ impl NodeConfig {
 /// half a second, a silent machine in four seconds, and a healed partition in five.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MembershipConfig {
-    /// One member is probed in each such period. Raise it on slow networks: detection slows in proportion.
+    /// The interval between probes, each of which checks that one member is alive. Raising it suits slow networks, but
+    /// slows failure detection in proportion.
     pub probe_period: Duration,
     /// How long a probed member has to answer before others are asked to probe it. At most half the period.
     pub probe_rtt: Duration,
     /// How long a suspected member has to prove that it is alive before it is declared down. Raise it if nodes stall
     /// (overload, long pauses).
     pub suspicion: Duration,
-    /// Each link carries at least one frame per period. A link is closed after three periods without a frame.
+    /// The keep-alive interval: each link carries at least one frame per interval. A link is closed after three
+    /// intervals without a frame.
     pub keepalive: Duration,
     /// The first wait before a failed dial is tried again; doubles, with jitter, up to `redial_max`.
     pub redial_min: Duration,

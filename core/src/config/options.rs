@@ -35,7 +35,8 @@ impl HubOptions {
         versions_up_to(self.max_protocol).map(drop)
     }
 
-    /// The options as names and text. Flight records hold this form, so a new option does not change their format.
+    /// The options as (name, value as text). Flight records (recordings of a node, for replay) store this form, so
+    /// adding an option does not change the record format.
     fn fields(&self) -> Vec<(&'static str, SmolStr)> {
         vec![("max_protocol", self.max_protocol.to_smolstr())]
     }

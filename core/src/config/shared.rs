@@ -18,8 +18,9 @@ impl HubConfig {
     /// many copies run, how they move, how changes spread, and which side serves during a partition. The text of a
     /// strategy includes only the options that affect these decisions.
     ///
-    /// Under a quorum with leases, a node that takes over children relies on the timeouts of their previous node. These
-    /// timeouts are therefore shared too, but only under such a quorum.
+    /// Under a quorum with leases (time-limited permissions to serve), a node that takes over children relies on the
+    /// timeouts of the node that ran them before. Members must therefore agree on those timeouts too, but only under
+    /// such a quorum.
     #[must_use]
     pub fn shared_fields(&self) -> Vec<(SmolStr, SmolStr)> {
         let field = |name: &str, value: String| (SmolStr::new(name), SmolStr::new(value));
@@ -80,8 +81,8 @@ impl HubConfig {
 
 /// Each strategy's `shared` method resets the node-local options to their defaults, which the text form omits.
 impl Distribution {
-    /// The load balancer's options are local: each node picks its reporting interval, and the leader scores by its own
-    /// options.
+    /// Resets the load balancer's options, which may differ between nodes: each node picks its own reporting interval,
+    /// and the leader scores the nodes' load with its own options.
     fn shared(&self) -> Self {
         match self {
             Distribution::CentralizedLoadBalancer(_) => Distribution::CentralizedLoadBalancer(LoadBalancer::default()),
@@ -91,7 +92,7 @@ impl Distribution {
 }
 
 impl Redundancy {
-    /// `signal` is local: each node decides whether to notify its copies of their roles.
+    /// Resets `signal`, which may differ between nodes: each node decides whether to notify its copies of their roles.
     fn shared(&self) -> Self {
         match self {
             Redundancy::Replication { factor, model, .. } => {
@@ -103,7 +104,8 @@ impl Redundancy {
 }
 
 impl Migration {
-    /// Timeouts are local: when one end of a move gives up, it notifies the other.
+    /// Resets the timeouts. They may differ between nodes, because a node that gives up on a move notifies the other
+    /// node involved.
     fn shared(&self) -> Self {
         let usual = match self {
             Migration::ColdSwap { .. } => Migration::cold_swap(),
@@ -122,7 +124,7 @@ impl Synchronization {
         }
     }
 
-    /// The anti-entropy interval and the number of gossip recipients are local to each node.
+    /// Resets `sync_interval` and the number of gossip recipients, which may differ between nodes.
     fn shared(&self) -> Self {
         match self {
             Synchronization::PubSub { .. } => Synchronization::default(),
@@ -133,7 +135,8 @@ impl Synchronization {
 }
 
 impl Partition {
-    /// `threshold_time` is local: nodes send the age of each loss, so every node can expire losses by its own setting.
+    /// Resets `threshold_time`, which may differ between nodes: nodes report how long ago each member was lost, so
+    /// every node can apply its own threshold.
     fn shared(&self) -> Self {
         match self {
             Partition::DynamicQuorum { quorum_size, .. } => {
@@ -155,7 +158,7 @@ pub(crate) struct Shared {
 
 type Field = (SmolStr, SmolStr);
 
-/// The timing fields that are shared only under a quorum with leases.
+/// The timing fields that members must agree on only under a quorum with leases (time-limited permissions to serve).
 const TIMES: [&str; 4] = ["lease", "stop_timeout", "pause_bound", "clock_drift_ppm"];
 
 impl Shared {
@@ -163,8 +166,8 @@ impl Shared {
         Self::from_fields(config.shared_fields()).unwrap_or_default()
     }
 
-    /// Returns `None` for an empty list. Takes at most 64 fields, which bounds hostile input but leaves room for later
-    /// releases.
+    /// Builds the settings from (name, value) pairs; `None` if there are none. Only the first 64 fields are kept, which
+    /// bounds hostile input but leaves room for later releases.
     pub(crate) fn from_fields(fields: impl IntoIterator<Item = Field>) -> Option<Self> {
         let fields: Arc<[Field]> = fields.into_iter().take(64).collect();
         let digest = |counts: fn(&str) -> bool| {
@@ -192,13 +195,13 @@ impl Shared {
         self.digests.1 == other.digests.1
     }
 
-    /// The fields that name custom strategies. These are code, so a node cannot construct one from its name.
+    /// The fields that name custom strategies. A custom strategy is code, so a node cannot construct it from its name.
     pub(crate) fn custom(&self) -> impl Iterator<Item = &Field> {
         self.fields.iter().filter(|(_, value)| value.starts_with("custom "))
     }
 
-    /// The fields whose values differ, as (name, value in `self`, value in `theirs`). Fields that only one side has are
-    /// skipped: each depends on another field, which then differs too.
+    /// The fields whose values differ, as (name, value in `self`, value in `theirs`). A field that only one side has is
+    /// skipped: its presence depends on another field, and that field's difference is reported.
     pub(crate) fn differences(&self, theirs: &Self) -> Vec<Difference> {
         theirs.differences_from(&self.fields)
     }

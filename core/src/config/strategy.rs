@@ -11,14 +11,15 @@ use crate::strategy::{Distribute, Migrate, Replicate, Synchronize, Tolerate};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Distribution {
-    /// A pure function of the child's id and the set of members, with minimal movement.
+    /// The node is a pure function of the child's id and the set of members. As few children as possible move when the
+    /// members change.
     #[default]
     ConsistentHashing,
-    /// The caller of a start names the nodes of each child. A child runs there or nowhere: it waits for its node and
-    /// comes back with it.
+    /// The caller that starts a child names its nodes, and the child runs only there. If its node is down, the child
+    /// waits and starts again when the node returns.
     Guided,
-    /// The member that has been in the hub longest scores the load of all members. It assigns each child when the child
-    /// is declared, and again when the child loses its node.
+    /// The member that has been in the hub longest scores the load of all members. It picks a node for each child when
+    /// the child is first started, and again when the child loses its node.
     CentralizedLoadBalancer(LoadBalancer),
     /// A custom strategy.
     Custom(Arc<dyn Distribute>),
@@ -27,9 +28,9 @@ pub enum Distribution {
 /// The options of [`Distribution::CentralizedLoadBalancer`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct LoadBalancer {
-    /// How many samples are kept per node. Default 30.
+    /// How many load samples are kept per node. Default 30.
     pub max_history_size: u32,
-    /// The weight of a sample relative to the one after it, in thousandths. Default 900.
+    /// The weight of a load sample relative to the next newer sample, in thousandths. Default 900.
     pub weight_decay_permille: u32,
     /// How often each node reports its load. Default 10 s.
     ///
@@ -72,7 +73,8 @@ pub enum Redundancy {
         factor: Factor,
         /// Which copies serve. Default all.
         model: Model,
-        /// Which copies are notified of their role when they start. Default none. Role changes are always reported.
+        /// Which copies are notified of their role (active or passive) when they start. Default none. Role changes are
+        /// always reported.
         signal: Signal,
     },
     /// A custom strategy.
@@ -98,7 +100,7 @@ pub enum Model {
     ActivePassive,
 }
 
-/// Which copies are notified of their role when they start.
+/// Which copies are notified of their role (active or passive) when they start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Signal {
     /// No copies.
@@ -119,7 +121,7 @@ impl Redundancy {
         Redundancy::Replication { factor: Factor::Copies(copies), model: Model::default(), signal: Signal::default() }
     }
 
-    /// How many copies of a child run when `members` members of the view can own children.
+    /// How many copies of a child run when `members` members of the hub can own children.
     #[must_use]
     pub fn copies(&self, members: usize) -> usize {
         match self {
@@ -146,7 +148,7 @@ impl Redundancy {
         }
     }
 
-    /// The role of a copy that starts.
+    /// The role, active or passive, in which a new copy starts.
     #[must_use]
     pub fn first_role(&self) -> Role {
         match self.model() {
@@ -155,7 +157,7 @@ impl Redundancy {
         }
     }
 
-    /// Whether a copy that starts in this role is notified.
+    /// Whether a copy that starts in `role` is notified of that role.
     #[must_use]
     pub fn signals(&self, role: Role) -> bool {
         let signal = match self {
@@ -195,7 +197,8 @@ pub enum Migration {
         handover: bool,
         /// How long the state of an ended copy is kept for a new owner to take it. Default 30 s.
         state_ttl: Duration,
-        /// How long a copy may take to provide its state. After that it stays, and the move is retried. Default 5 s.
+        /// How long a copy may take to provide its state. After that the copy stays on its node, and the move is
+        /// retried. Default 5 s.
         state_query_timeout: Duration,
     },
     /// The new copy is up before the old one stops.
@@ -214,7 +217,7 @@ pub enum Migration {
     /// Each node starts the children that it owns and stops the others, without coordination. A child may briefly have
     /// no copy, or two.
     Autonomous,
-    /// A custom strategy, which chooses for each child.
+    /// A custom strategy, which chooses cold or hot swap for each child.
     Custom(Arc<dyn Migrate>),
 }
 
@@ -271,7 +274,7 @@ impl Migration {
         self
     }
 
-    /// Whether every child's state moves with it. A custom strategy decides for each child.
+    /// Whether every child's state moves with it. False for a custom strategy, which decides for each child.
     #[must_use]
     pub fn hands_over(&self) -> bool {
         matches!(self, Migration::ColdSwap { handover: true, .. } | Migration::HotSwap { handover: true, .. })
@@ -351,20 +354,21 @@ impl Way {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Synchronization {
-    /// Every change is broadcast. Periodic anti-entropy repairs losses.
+    /// Every change is broadcast. Members periodically compare their registries (anti-entropy) to recover lost changes.
     PubSub {
-        /// The interval of anti-entropy. Default 15 s.
+        /// How often members compare and repair their registries (anti-entropy). Default 15 s.
         sync_interval: Duration,
     },
-    /// A change goes to some members, which forward it. Each member periodically compares with some others and repairs
-    /// losses.
+    /// A change goes to some members, which forward it. Each member periodically compares its registry with those of a
+    /// few other members to recover lost changes.
     Gossip {
-        /// The interval of anti-entropy. Default 15 s.
+        /// How often members compare and repair their registries (anti-entropy). Default 15 s.
         sync_interval: Duration,
         /// To how many members each member sends a change. Default 3.
         recipients: u32,
     },
-    /// A custom strategy chooses the recipients of each change. Each member periodically compares with all others.
+    /// A custom strategy chooses the recipients of each change. Each member periodically compares its registry with
+    /// those of all other members.
     Custom(Arc<dyn Synchronize>),
 }
 
@@ -381,7 +385,7 @@ impl Synchronization {
         Synchronization::Gossip { sync_interval: Duration::from_secs(15), recipients: 3 }
     }
 
-    /// The gossip fan-out: how many members each member sends changes to and compares with. `None` for
+    /// The gossip fan-out: how many members each member sends changes to and compares registries with. `None` for
     /// [`Synchronization::PubSub`] and custom strategies.
     #[must_use]
     pub fn recipients(&self) -> Option<usize> {
@@ -397,7 +401,7 @@ impl Synchronization {
         !matches!(self, Synchronization::PubSub { .. })
     }
 
-    /// The interval of anti-entropy.
+    /// How often members compare and repair their registries (anti-entropy).
     #[must_use]
     pub fn sync_interval(&self) -> Duration {
         match self {
@@ -438,14 +442,15 @@ pub enum Partition {
     DynamicQuorum {
         /// The share of members, in percent, that must be connected.
         quorum_size: u32,
-        /// How long a lost member counts as lost. Default 30 s.
+        /// How long a lost member still counts toward the cluster's size. Default 30 s.
         threshold_time: Duration,
     },
     /// A side stops serving unless it has a majority of the largest cluster size ever seen.
     MajorityQuorum {
         /// The minimum assumed cluster size. Safe only if it is the true size. Default 1.
         initial_cluster_size: u32,
-        /// Whether the size grows with the cluster. If not, further members are not admitted. Default true.
+        /// Whether the assumed cluster size grows as members join. If false, members beyond that size are not admitted.
+        /// Default true.
         track_max_size: bool,
     },
     /// A custom rule.
@@ -456,7 +461,8 @@ impl Partition {
     /// The default `threshold_time` of [`Partition::DynamicQuorum`].
     pub(super) const THRESHOLD_TIME: Duration = Duration::from_secs(30);
 
-    /// Whether this strategy uses leases to ensure that only one side of a partition serves.
+    /// Whether this strategy uses leases (time-limited permissions to serve) to ensure that only one side of a
+    /// partition serves.
     #[must_use]
     pub fn is_leased(&self) -> bool {
         matches!(self, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. })

@@ -405,7 +405,7 @@ macro_rules! from_text {
 from_text!(Distribution, Redundancy, Migration, Synchronization, Partition);
 
 impl HubConfig {
-    /// The fields that [`HubConfig::set`] knows.
+    /// The names of the fields that [`HubConfig::set`] accepts, apart from those in `LOCAL_SETTINGS`.
     pub const SETTINGS: &[&str] = &[
         "distribution",
         "redundancy",
@@ -423,7 +423,7 @@ impl HubConfig {
         "clock_drift_ppm",
     ];
 
-    /// Further fields that [`HubConfig::set`] knows. A node does not send these to other nodes.
+    /// The names of further fields that [`HubConfig::set`] accepts. A node does not send these fields to other nodes.
     pub const LOCAL_SETTINGS: &[&str] = &["first_start", "past_lives", "recovery_grace"];
 
     /// Sets one field from text: a strategy as `name:option=value:...`, a duration as `500ms` or `10s`.
@@ -463,7 +463,7 @@ impl HubConfig {
 }
 
 impl MembershipConfig {
-    /// The fields that [`MembershipConfig::set`] knows.
+    /// The names of the fields that [`MembershipConfig::set`] accepts.
     pub const SETTINGS: &[&str] = &["probe_period", "probe_rtt", "suspicion", "keepalive", "redial_min", "redial_max"];
 
     /// Sets one field from text, a duration such as `500ms` or `10s`. [`MembershipConfig::check`] checks the ranges.

@@ -1,4 +1,5 @@
-//! The actions that a node asks of its driver. The driver carries them out in order.
+//! The actions that a node asks of its driver (the event loop that does the node's I/O). The driver carries them out in
+//! order.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -30,7 +31,7 @@ pub enum Effect {
     Send {
         /// The recipient.
         to: Member,
-        /// The link's queue.
+        /// Which of the link's queues the message goes to.
         lane: Lane,
         /// The message.
         message: Packet,
@@ -56,9 +57,9 @@ pub enum Effect {
         spec: Arc<ChildSpec>,
         /// Its identity. Later effects and events refer to it by `pid.sequence`.
         pid: Pid,
-        /// Its fencing token.
+        /// Its fencing token, by which an external resource can reject earlier owners of the child.
         token: Token,
-        /// Its role.
+        /// Its role: active or passive.
         role: Role,
         /// If true, the instance starts but handles neither messages nor timers until [`Effect::Serve`]. It may receive
         /// a state before that ([`Effect::GiveState`]).
@@ -81,8 +82,9 @@ pub enum Effect {
         /// How long the core waits for the answer before it resumes the instance.
         deadline: Duration,
     },
-    /// Pass a state to an instance: its predecessor's to a standby, or a superseded copy's to a serving instance.
-    /// Answered by [`crate::driver::ChildEvent::StateTaken`]. An instance receives one state at a time.
+    /// Pass another copy's state to an instance. A standby (the new instance in a move) receives its predecessor's
+    /// state; a serving instance receives the state of a duplicate copy that it supersedes. Answered by
+    /// [`crate::driver::ChildEvent::StateTaken`]. An instance receives one state at a time.
     GiveState {
         /// Its hub.
         hub: HubId,
@@ -92,12 +94,12 @@ pub enum Effect {
         sequence: u64,
         /// The state from the other copy's [`crate::driver::ChildEvent::State`].
         state: Bytes,
-        /// Whether to adopt or merge it.
+        /// Whether the instance should adopt the state, or merge it into its own.
         why: StateUse,
         /// How long the core waits for the answer; then the state counts as refused.
         deadline: Duration,
     },
-    /// Let a standby or frozen instance handle messages.
+    /// Let an instance handle messages, after it was started with `standby` or frozen by `TakeState`.
     Serve {
         /// Its hub.
         hub: HubId,
@@ -108,9 +110,9 @@ pub enum Effect {
         /// Its fencing token, which may have changed.
         token: Token,
     },
-    /// Run the user's alter handlers on the spec of a new instance. Emitted only while such handlers exist
-    /// ([`crate::driver::Input::Altering`]). Answered by [`crate::driver::ChildEvent::Altered`]. After a timeout the
-    /// instance starts with its declared spec, and a late answer is ignored.
+    /// Run the user's alter handlers, which may modify the spec of a new instance before it starts. Emitted only while
+    /// such handlers exist ([`crate::driver::Input::Altering`]). Answered by [`crate::driver::ChildEvent::Altered`].
+    /// After a timeout the instance starts with the unmodified spec, and a late answer is ignored.
     Alter {
         /// Its hub.
         hub: HubId,
@@ -134,7 +136,7 @@ pub enum Effect {
         /// How long the instance may take to stop.
         deadline: Duration,
     },
-    /// Notify an instance of its initial or changed role.
+    /// Notify an instance of its role (active or passive), either at its start or when the role changes.
     SetRole {
         /// Its hub.
         hub: HubId,
@@ -144,7 +146,7 @@ pub enum Effect {
         sequence: u64,
         /// Its role.
         role: Role,
-        /// Its fencing token. A promotion issues a new one.
+        /// Its fencing token. An instance that is promoted from passive to active gets a new token.
         token: Token,
     },
     /// Hand a message to a running instance. When `call` is given, answered by [`crate::driver::ChildEvent::Replied`].
@@ -155,7 +157,7 @@ pub enum Effect {
         id: ChildId,
         /// The instance's `pid.sequence`.
         sequence: u64,
-        /// The key for the reply; `None` for a cast.
+        /// The key that identifies the call in the reply; `None` for a cast (a message that expects no reply).
         call: Option<CallKey>,
         /// The message.
         payload: Bytes,
@@ -192,23 +194,23 @@ pub enum Effect {
         /// The requesting hub.
         hub: HubId,
     },
-    /// The node's `members()`, or a hub's view or `steering()`, has changed. A mirror must stop serving rows of members
-    /// that have left the view.
+    /// The node's `members()` have changed, or a hub's view (its list of members) or `steering()` has. A driver that
+    /// mirrors the registry must stop returning the instances of members that have left the view.
     ViewChanged {
         /// The hub whose view changed; `None` for the node's own list of members.
         hub: Option<HubId>,
     },
     /// Replace a hub's stored state now, atomically. Emitted only after [`crate::driver::Input::Disk`]. Answered by
-    /// [`crate::driver::Input::Persisted`] once the write succeeds; the driver retries a failed write. It may skip a
-    /// state once it has the next one, and must finish the last write before it exits, even if the hub has closed.
+    /// [`crate::driver::Input::Persisted`] once the write succeeds; the driver retries a failed write. The driver may
+    /// skip a state once it has a newer one. It must finish the last write before it exits, even if the hub has closed.
     Persist {
         /// Counts the hub's writes in this process, from 1.
         number: u64,
-        /// The state. It names its hub.
+        /// The state to store, which includes the name of its hub.
         state: Box<DurableState>,
     },
-    /// The next effect is an [`Effect::Deliver`] whose message was sent in this trace. A separate effect, so that a
-    /// driver that ignores it still delivers the message.
+    /// The next effect is an [`Effect::Deliver`] whose message was sent as part of this trace. The trace is a separate
+    /// effect so that a driver that ignores it still delivers the message.
     Trace(Trace),
     /// Another member has sent an [`Input::Datagram`](crate::driver::Input::Datagram). Needs no answer.
     Datagram {
@@ -233,7 +235,8 @@ pub enum Lane {
 /// Why an instance is stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
 pub enum StopReason {
-    /// A user stopped the child, or a temporary or transient child has finished.
+    /// A user stopped the child, or the child has finished and its restart rule (`Temporary` or `Transient`) does not
+    /// restart it.
     Stopped,
     /// The child belongs to another node now.
     Moved,
@@ -245,7 +248,7 @@ pub enum StopReason {
     Locked,
     /// The node is leaving, and no other node can take the child.
     Leaving,
-    /// The instance was a standby, and the copy that it would have replaced keeps serving.
+    /// The instance was started to replace another copy in a move, but that copy keeps serving.
     NotNeeded,
 }
 

@@ -1,4 +1,5 @@
-//! Everything that can happen to a node. A log of `(now, Input)` replays it exactly.
+//! The inputs of a node: all events that can happen to it. A log of `(now, Input)` pairs replays the node's run
+//! exactly.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -16,7 +17,7 @@ use crate::saved::DurableState;
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
-/// An event that the driver passes to the node.
+/// An event that the driver (the event loop that does the node's I/O) passes to the node.
 // Flight records (saved logs of inputs) hold these types, so new variants go at the end.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -49,9 +50,9 @@ pub enum Input {
     },
     /// An event of an instance that [`crate::driver::Effect::Start`] created.
     Child {
-        /// Its hub.
+        /// The instance's hub.
         hub: HubId,
-        /// Its sequence: the `pid.sequence` of the effect.
+        /// The instance's sequence number: `pid.sequence` in the `Start` effect that created it.
         sequence: u64,
         /// The event.
         event: ChildEvent,
@@ -71,9 +72,10 @@ pub enum Input {
         /// The measurement.
         sample: LoadSample,
     },
-    /// This node cannot read the spec of a declared child, so the child is placed here only as a last resort. Send this
-    /// right after the [`Effect::RegistryChanged`](super::Effect::RegistryChanged) that shows the spec. The report
-    /// applies to that start of the child, until this node restarts.
+    /// This node cannot read the spec of a declared (started and not yet stopped) child, so the child is placed here
+    /// only as a last resort. Send this right after the [`Effect::RegistryChanged`](super::Effect::RegistryChanged)
+    /// that shows the spec. The report applies only to the child's current declaration, and lasts until this node
+    /// restarts.
     Unreadable {
         /// The hub.
         hub: HubId,
@@ -83,18 +85,18 @@ pub enum Input {
         reason: SmolStr,
     },
     /// Delays the move of a busy instance: it keeps serving for up to `limit`, counted from the first order to move it.
-    /// This has no effect where the successor does not wait: under hot swap without handover, and under autonomous
-    /// migration.
+    /// This has no effect if the new instance starts serving without waiting for the old one, as it does under hot swap
+    /// without handover and under autonomous migration.
     DeferMove {
-        /// Its hub.
+        /// The instance's hub.
         hub: HubId,
-        /// Its sequence. The node ignores an instance that has ended.
+        /// The instance's sequence number. The node ignores this input if the instance has ended.
         sequence: u64,
         /// How long the instance may keep serving before it moves. Replaces an earlier limit; zero lets it move now.
         limit: Duration,
     },
-    /// The caller of an open request no longer waits. A [`Request::GetOrStart`] then asks for no further start, and is
-    /// answered at once with a timeout. Other requests continue.
+    /// The caller has stopped waiting for an unanswered request. A [`Request::GetOrStart`] then makes no further
+    /// attempt to start the child, and is answered at once with a timeout. Other kinds of request continue.
     Cancel {
         /// The request's hub.
         hub: HubId,
@@ -109,8 +111,8 @@ pub enum Input {
         /// The state that the storage holds, if any.
         last: Option<Box<DurableState>>,
     },
-    /// The state of an [`Effect::Persist`](super::Effect::Persist) would now survive a crash of the machine. This also
-    /// answers the effects with lower numbers.
+    /// The driver has written the state of an [`Effect::Persist`](super::Effect::Persist) durably, so that it survives
+    /// a crash of the machine. This also confirms all `Persist` effects with lower numbers.
     Persisted {
         /// The state's hub.
         hub: HubId,
@@ -163,8 +165,8 @@ pub enum SearchEvent {
         /// The address that the seed resolved to.
         at: Addr,
     },
-    /// A node dialled this one, and the handshake failed because their cookies, certificates, cluster names or versions
-    /// differ. Only a node without seeds acts on this event.
+    /// Another node dialled this node, and the handshake failed because their cookies (shared secrets), certificates,
+    /// cluster names or versions differ. Only a node without seeds (addresses to join) acts on this event.
     RejectedIncoming {
         /// The address from which the node dialled.
         from: Addr,
@@ -188,8 +190,8 @@ pub struct LoadSample {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum LinkEvent {
-    /// An authenticated link to `member` is open. It silently replaces an older link to the same name. If both ends
-    /// dial at once, the driver keeps the link that the smaller name opened.
+    /// An authenticated link to `member` is open. It silently replaces an older link to a node of the same name. If two
+    /// nodes dial each other at once, the driver keeps the link opened by the node whose name sorts first.
     Up {
         /// The peer.
         member: Member,
@@ -197,8 +199,8 @@ pub enum LinkEvent {
         addr: Addr,
         /// The address that this node dialled, which may be an alias of `addr`; `None` if the peer dialled.
         dialled: Option<Addr>,
-        /// The highest boot of *this* node's name that the peer knows, from its hello. A restarted node whose clock
-        /// stepped back raises its own boot above this value.
+        /// The highest boot (incarnation number) that the peer knows for *this* node's name, as reported in the
+        /// handshake. A restarted node whose clock stepped back raises its own boot above this value.
         known: Option<Boot>,
     },
     /// The open link to `member` was lost. Frames in flight may be lost too.
@@ -212,9 +214,9 @@ pub enum LinkEvent {
         addr: Addr,
         /// The reason.
         reason: DialFailure,
-        /// The node that answered, if known; always set for [`DialFailure::Duplicate`]. With [`DialFailure::Rejected`],
-        /// this node's own name means that another process holds the name, so this node must not assume that it is
-        /// alone.
+        /// The node that answered, if known; always set for [`DialFailure::Duplicate`]. If the reason is
+        /// [`DialFailure::Rejected`] and this is the dialling node's own name, another process is using that name, so
+        /// the dialling node must not assume that it is alone.
         node: Option<NodeId>,
     },
     /// The link's send queue is full and drops messages. The core holds changes back until the queue drains or the link
@@ -237,8 +239,8 @@ pub enum DialFailure {
     Refused,
     /// The host did not answer in time, or cannot be reached.
     Unreachable,
-    /// The handshake failed: another cluster, cookie, certificate or protocol. At an address to join, this keeps the
-    /// node from founding a cluster.
+    /// The handshake failed because the peer has a different cluster name, cookie (shared secret), certificate or
+    /// protocol. If the address is one that this node was configured to join, the node does not found a new cluster.
     Rejected,
     /// The address is this node's own.
     Myself,
@@ -250,7 +252,7 @@ pub enum DialFailure {
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChildEvent {
-    /// The instance has started, and now serves or stands by.
+    /// The instance has started. It now handles messages, or waits as a standby to take over from another instance.
     Started,
     /// The start failed, so there is no instance.
     StartFailed {
@@ -276,12 +278,13 @@ pub enum ChildEvent {
         /// The spec for this instance only. The declared spec does not change.
         spec: Arc<ChildSpec>,
     },
-    /// The answer to [`crate::driver::Effect::TakeState`]: the instance is frozen.
+    /// The answer to [`crate::driver::Effect::TakeState`], with a snapshot of the instance's state. The instance is now
+    /// frozen: it handles no messages.
     State {
         /// The attempt number, copied from the effect.
         attempt: u32,
-        /// Its state, at most [`crate::config::limits::STATE`] bytes. After an error the instance resumes, and the move
-        /// is retried later.
+        /// The instance's state, at most [`crate::config::limits::STATE`] bytes. After an error the instance resumes,
+        /// and the move is retried later.
         #[serde(deserialize_with = "bounded::any_or_error")]
         state: Result<Bytes, SmolStr>,
         /// The unhandled messages from its mailbox, oldest first. They are handled only if they are delivered again.
@@ -327,8 +330,8 @@ pub enum ChildEvent {
 }
 
 impl ChildEvent {
-    /// [`ChildEvent::TracedState`] if a message has a trace. Otherwise [`ChildEvent::State`], which older readers of
-    /// flight records know.
+    /// Builds a [`ChildEvent::TracedState`] if any message has a trace. Otherwise builds a [`ChildEvent::State`], which
+    /// older releases can also read from a flight record (a saved log of inputs).
     #[must_use]
     pub fn state(attempt: u32, state: Result<Bytes, SmolStr>, queued: Vec<QueuedMessage>) -> Self {
         match untraced(queued) {
@@ -356,7 +359,7 @@ fn untraced(queued: Vec<QueuedMessage>) -> Result<Vec<Queued>, Vec<QueuedMessage
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct QueuedMessage {
-    /// The key for the reply; `None` for a cast.
+    /// The key that identifies the call in its reply; `None` for a cast (a message that expects no reply).
     pub call: Option<CallKey>,
     /// The message.
     #[serde(deserialize_with = "bounded::any")]
@@ -382,7 +385,7 @@ impl From<Queued> for QueuedMessage {
 /// A message that an instance has not handled.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Queued {
-    /// The key for the reply; `None` for a cast.
+    /// The key that identifies the call in its reply; `None` for a cast (a message that expects no reply).
     pub call: Option<CallKey>,
     /// The message.
     #[serde(deserialize_with = "bounded::any")]

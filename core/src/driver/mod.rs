@@ -1,4 +1,5 @@
-//! The interface between a [`Node`](crate::Node) and its driver: inputs in, effects out.
+//! The interface between a [`Node`](crate::Node) and its driver, the event loop that does the node's I/O. The driver
+//! passes inputs to the node, and carries out the effects that the node returns.
 //!
 //! This interface can grow without breaking a driver. Its enums are non-exhaustive, messages are opaque [`Packet`]s,
 //! and new settings go into [`HubOptions`](crate::config::HubOptions). The [crate's page](crate) shows the loop.

@@ -11,12 +11,13 @@ use crate::wire::{DecodeError, EncodeError, codec};
 
 /// A message from one node to another. It is opaque: a driver queues, encodes and decodes it, and only nodes read it.
 ///
-/// Its serde form is for flight records. Links use [`Packet::encode_frame`].
+/// The serde implementations are for flight records (saved logs of a node's inputs). To send a packet on a link, use
+/// [`Packet::encode_frame`].
 #[derive(Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Packet(#[cfg(feature = "internals")] pub Message, #[cfg(not(feature = "internals"))] pub(crate) Message);
 
-/// The kind of a [`Packet`], for logs and viewers. The text of a body may change with any release.
+/// The kind of a [`Packet`], for logs and viewers. The `Debug` text of a message's body may change with any release.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Contents<'a> {
@@ -26,9 +27,9 @@ pub enum Contents<'a> {
     Datagram(usize),
     /// A message for a hub of the receiver.
     Hub(&'a dyn fmt::Debug),
-    /// A hub's message that the receiver is to forward to this member.
+    /// A hub's message that the receiver is asked to forward to the given member.
     Relay(&'a Member, &'a dyn fmt::Debug),
-    /// A hub's message that the sender forwards for this member.
+    /// A hub's message that the sender forwards on behalf of the given member.
     Relayed(&'a Member, &'a dyn fmt::Debug),
     /// Any other message between two nodes.
     Other,
@@ -41,7 +42,7 @@ impl Packet {
     /// Decodes the payload of one frame, in any of [`VERSIONS`](crate::wire::VERSIONS).
     ///
     /// # Errors
-    /// When `bytes` are not exactly one message. No memory is allocated for a length that is only claimed.
+    /// When `bytes` are not exactly one message. A length field that exceeds the actual data causes no allocation.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         codec::decode(bytes).map(Self)
     }
@@ -55,7 +56,7 @@ impl Packet {
         codec::encode_in(version, &self.0, out)
     }
 
-    /// [`Packet::encode`] as a frame: with its length in front.
+    /// Like [`Packet::encode`], but appends a frame: the message preceded by its length.
     ///
     /// # Errors
     /// As for [`Packet::encode`].
@@ -63,13 +64,13 @@ impl Packet {
         codec::encode_frame(version, &self.0, out)
     }
 
-    /// Whether a receiver may handle it ahead of its backlog, so that a busy node does not look dead.
+    /// Whether the receiver may handle this packet ahead of its backlog, so that a busy node does not look dead.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.0.is_urgent()
     }
 
-    /// Its kind, for logs and viewers.
+    /// Returns the kind of this packet, for logs and viewers.
     #[must_use]
     pub fn contents(&self) -> Contents<'_> {
         match &self.0 {

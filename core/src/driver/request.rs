@@ -26,16 +26,16 @@ use crate::wire::bounded;
 pub enum Request {
     /// Open a hub on this node. [`Request::open_hub`] uses the default options.
     OpenHub(Box<HubConfig>, HubOptions),
-    /// Declare children and have their owners start them.
+    /// Declare children (record that they should run), and have the nodes that own them start them.
     Start {
         /// The hub.
         hub: HubId,
-        /// Their specs.
+        /// The specs of the children to start.
         children: Vec<ChildSpec>,
         /// The options.
         options: StartOptions,
     },
-    /// Remove children from the declared set and have their hosts stop them.
+    /// Remove children from the set of those that should run, and have the nodes that run them stop them.
     Stop {
         /// The hub.
         hub: HubId,
@@ -44,13 +44,13 @@ pub enum Request {
         /// The options.
         options: StopOptions,
     },
-    /// Hand a message to a child and wait for its reply. At most once: after an error other than
-    /// [`CallError::NotFound`], [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`] and
-    /// [`CallError::TooLarge`] the child may have handled it.
+    /// Send a message to a child and wait for its reply. The child handles the message at most once. After an error
+    /// other than [`CallError::NotFound`], [`CallError::UnknownHub`], [`CallError::Locked`], [`CallError::Overloaded`]
+    /// or [`CallError::TooLarge`], the child may have handled it.
     Call {
         /// The hub.
         hub: HubId,
-        /// To which child or instance.
+        /// The child or instance to send the message to.
         to: Target,
         /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
@@ -63,29 +63,30 @@ pub enum Request {
     Cast {
         /// The hub.
         hub: HubId,
-        /// To which child or instance.
+        /// The child or instance to send the message to.
         to: Target,
         /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
     },
-    /// Set the cluster size of a quorum on all members of the view. Use it after the cluster has shrunk for good, or
-    /// after all members have lost their state. If another part of the cluster still serves, both parts serve
-    /// afterwards.
+    /// Set the cluster size from which the quorum is computed, on all members that this node currently sees in the hub.
+    /// Use it after the cluster has shrunk for good, or after all members have lost their state. If a disconnected part
+    /// of the cluster still serves, both parts serve afterwards.
     ResetClusterSize {
         /// The hub.
         hub: HubId,
         /// The new number of nodes in the cluster.
         size: u32,
     },
-    /// Merge saved declarations into the hub. Children that any member knows to be stopped stay stopped. Answered by
-    /// [`Reply::Restored`].
+    /// Merge a saved list of the children that should run into the hub. Children that any member knows to be stopped
+    /// stay stopped. Answered by [`Reply::Restored`].
     Restore {
         /// The hub.
         hub: HubId,
-        /// One saved part. Restore all parts in the order in which they were saved, the first one right after opening
-        /// the hub. The node may handle any input between two parts: the hub stays joining and ignores other members
-        /// until the last part, a rejected one, or ten seconds without a part. Do not save the hub meanwhile.
+        /// One part of the saved snapshot. Restore all parts in the order in which they were saved, the first one right
+        /// after opening the hub. The node may handle any input between two parts. The hub stays in its joining phase
+        /// and ignores other members until the last part arrives, a part is rejected, or ten seconds pass without a
+        /// part. Do not save the hub meanwhile.
         ///
         /// If the hub has already met other members, hold back all messages that are not
         /// [urgent](super::Packet::is_urgent) until the last part: they may declare children that the snapshot records
@@ -127,8 +128,8 @@ pub enum Request {
         /// How long to wait for the children to end, at most.
         deadline: Duration,
     },
-    /// Wait until a child runs, and start it if it is not declared. One member decides for each name, so concurrent
-    /// requests on any nodes declare the child once. Answered by [`Reply::GetOrStart`].
+    /// Wait until a child runs, and start it first if it does not exist. A single member decides for each child name,
+    /// so concurrent requests on different nodes create the child only once. Answered by [`Reply::GetOrStart`].
     GetOrStart {
         /// The hub.
         hub: HubId,
@@ -145,8 +146,8 @@ pub enum Request {
         hub: Option<HubId>,
         /// The total time for the wait and the leave.
         deadline: Duration,
-        /// If true, the node also refuses to leave while it has [last copies](crate::Node::last_copies). A driver that
-        /// saves its hubs does not need this.
+        /// If true, the node also refuses to leave while it has [last copies](crate::Node::last_copies): children that
+        /// no remaining node would take over. A driver that saves its hubs does not need this.
         guards_last_copies: bool,
     },
     /// A [`Request::Call`] with its caller's trace, which the child's node gets in an
@@ -154,7 +155,7 @@ pub enum Request {
     TracedCall {
         /// The hub.
         hub: HubId,
-        /// To which child or instance.
+        /// The child or instance to send the message to.
         to: Target,
         /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
@@ -168,7 +169,7 @@ pub enum Request {
     TracedCast {
         /// The hub.
         hub: HubId,
-        /// To which child or instance.
+        /// The child or instance to send the message to.
         to: Target,
         /// The message, opaque to the core.
         #[serde(deserialize_with = "bounded::any")]
@@ -190,32 +191,33 @@ impl Request {
 #[derive(Clone, Debug, PartialEq, Hash)]
 #[non_exhaustive]
 pub enum Reply {
-    /// To [`Request::OpenHub`].
+    /// The answer to [`Request::OpenHub`].
     Opened(Result<(), ConfigError>),
-    /// To [`Request::Start`].
+    /// The answer to [`Request::Start`].
     Start(Result<StartOutcome, StartError>),
-    /// To [`Request::Stop`].
+    /// The answer to [`Request::Stop`].
     Stop(Result<StopOutcome, StopError>),
-    /// To [`Request::Call`]: the child's reply.
+    /// The answer to [`Request::Call`]: the child's reply.
     Call(Result<Bytes, CallError>),
-    /// To [`Request::Cast`]. `Ok` means sent, not delivered.
+    /// The answer to [`Request::Cast`]. `Ok` means that the message was sent, not that it was delivered.
     Cast(Result<(), CallError>),
-    /// To [`Request::ResetClusterSize`].
+    /// The answer to [`Request::ResetClusterSize`].
     Reset(Result<(), ResetError>),
-    /// To [`Request::Leave`]. The number is how many children still ran here when the deadline passed.
+    /// The answer to [`Request::Leave`]: the number of children that still ran here when the deadline passed.
     Left(u64),
-    /// To [`Request::LeaveHub`]. The number is how many of its children still ran here when the deadline passed.
+    /// The answer to [`Request::LeaveHub`]: the number of the hub's children that still ran here when the deadline
+    /// passed.
     HubLeft(Result<u64, LeaveHubError>),
-    /// To [`Request::Restore`].
+    /// The answer to [`Request::Restore`].
     Restored(Result<(), RestoreError>),
-    /// To [`Request::Steer`].
+    /// The answer to [`Request::Steer`].
     Steered(Result<Steered, SteerError>),
-    /// To [`Request::Explain`].
+    /// The answer to [`Request::Explain`].
     Explained(Result<Explanation, SteerError>),
-    /// To [`Request::Plan`].
+    /// The answer to [`Request::Plan`].
     Planned(Result<Plan, SteerError>),
-    /// To [`Request::GetOrStart`].
+    /// The answer to [`Request::GetOrStart`].
     GetOrStart(Result<GetOrStartOutcome, GetOrStartError>),
-    /// To [`Request::TryLeave`], if the node has not left.
+    /// The answer to [`Request::TryLeave`] if the node has not left.
     Stayed(Stayed),
 }

@@ -22,20 +22,22 @@ const MAX_STATE: usize = 512;
 pub struct TraceContext(Arc<WireTrace>);
 
 impl TraceContext {
-    /// `None` if an id is zero. A `state` is left out unless it is printable ASCII of at most 512 bytes.
+    /// Creates a context, or returns `None` if `trace_id` or `span_id` is all zeros. `state` is left out unless it is
+    /// printable ASCII of at most 512 bytes.
     #[must_use]
     pub fn new(trace_id: [u8; 16], span_id: [u8; 8], flags: u8, state: &str) -> Option<Self> {
         let state = Bytes::copy_from_slice(if is_state(state.as_bytes()) { state.as_bytes() } else { &[] });
         Self::from_wire(Arc::new(WireTrace { trace_id, span_id, flags, state }))
     }
 
-    /// Reads the headers `traceparent` and `tracestate`. `None` if the first is malformed: the W3C asks to ignore it.
+    /// Parses the headers `traceparent` and `tracestate`. Returns `None` if `traceparent` is malformed, since the W3C
+    /// standard requires such a header to be ignored.
     #[must_use]
     pub fn parse(traceparent: &str, tracestate: &str) -> Option<Self> {
         let mut fields = traceparent.split('-');
         let ([version], trace_id, span_id) = (hex(fields.next()?)?, hex(fields.next()?)?, hex(fields.next()?)?);
         let [flags] = hex(fields.next()?)?;
-        // Only later versions may have more fields.
+        // Version 0xff is invalid, and only versions after 0 may have more than four fields.
         if version == 0xff || version == 0 && fields.next().is_some() {
             return None;
         }
@@ -66,7 +68,7 @@ impl TraceContext {
         str::from_utf8(&self.0.state).unwrap_or_default()
     }
 
-    /// `None` if the context is malformed.
+    /// Validates a received context. Returns `None` if it is malformed.
     pub(crate) fn from_wire(wire: Arc<WireTrace>) -> Option<Self> {
         (wire.trace_id != [0; 16] && wire.span_id != [0; 8] && is_state(&wire.state)).then_some(Self(wire))
     }
@@ -76,7 +78,7 @@ impl TraceContext {
     }
 }
 
-// For serde. Only the feature `internals` lets other crates name the argument.
+// This conversion exists for serde. Other crates can name `WireTrace` only with the feature `internals`.
 #[doc(hidden)]
 impl TryFrom<WireTrace> for TraceContext {
     type Error = &'static str;
@@ -126,7 +128,8 @@ struct TraceParts {
     local: Local,
 }
 
-/// The driver's handle of a span. All handles compare equal, so that a replay without them has the same effects.
+/// The driver's handle of a tracing span. All handles compare equal, so that a replay of recorded inputs, which lack
+/// the handles, produces equal effects.
 #[derive(Debug, Default)]
 struct Local(AssertUnwindSafe<Option<Box<dyn Any + Send + Sync>>>);
 
@@ -143,8 +146,8 @@ impl Hash for Local {
 }
 
 impl Trace {
-    /// Creates a trace. `context` is sent to members that speak protocol 4. `local` is the driver's own handle of the
-    /// span: it stays on this node, and is left out of flight records.
+    /// Creates a trace. `context` is sent to members that support protocol version 4. `local` is the driver's own
+    /// handle of the span: it stays on this node, and is left out of flight records (saved logs of inputs).
     #[must_use]
     pub fn new(context: Option<TraceContext>, local: impl Any + Send + Sync) -> Self {
         Self(Arc::new(TraceParts { context, local: Local(AssertUnwindSafe(Some(Box::new(local)))) }))

@@ -11,7 +11,7 @@ use crate::time::Time;
 /// How long the answer to an operator's command waits for the disk write before the command fails.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-/// An answer that waits for the write `number`.
+/// The answer to an operator's command, held back until the disk write with this `number` is confirmed.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Waiting {
     caller: RequestId,
@@ -43,7 +43,7 @@ impl Hub {
     /// Answers the callers whose write is confirmed, and fails those whose deadline is not after `now`.
     pub(crate) fn answer_saved(&mut self, step: &mut Step<'_>, now: Time) {
         let persisted = self.persisted();
-        // Numbers and deadlines both rise along the list.
+        // The list is sorted by both write number and deadline, so the answers that are due form a prefix.
         let due = self.disk.answers.partition_point(|waiting| waiting.number <= persisted || waiting.deadline <= now);
         for Waiting { caller, outcome, number, .. } in self.disk.answers.drain(..due) {
             let result = if number <= persisted { Ok(outcome) } else { Err(SteerError::NotSaved) };

@@ -8,7 +8,8 @@ use crate::hashing::MAX_WEIGHT;
 use crate::protocol::Attributes;
 
 impl Disk {
-    /// The attributes with which a node starts, given its configured ones.
+    /// Returns the attributes with which the node starts: the `configured` ones, overridden by the operators' saved
+    /// changes that still apply.
     pub(crate) fn restore_attributes(&mut self, configured: Attributes) -> Attributes {
         self.configured = configured.clone();
         let Some(saved) = self.restored().map(super::DurableState::sections) else { return configured };
@@ -23,7 +24,7 @@ impl Disk {
         }
     }
 
-    /// The sections that hold these attributes.
+    /// Converts `attributes` to the sections in which they are saved on disk. All other sections keep their defaults.
     pub(super) fn sections_of(&self, attributes: &Attributes) -> Sections {
         Sections {
             cordoned: attributes.cordoned,

@@ -1,8 +1,8 @@
-//! The small state that a node keeps on its disk for one hub, so that its next incarnation starts from it.
+//! The small state that a node keeps on its disk for one hub, and restores after a restart.
 //!
-//! Unlike the declared children, which the driver saves lazily, this state is written on demand, and the driver
-//! confirms each write. A flow that must not act before a change is durable calls [`Hub::persist`], and waits until
-//! [`Hub::persisted`] reaches the returned number. `write_confirmed` runs whenever that number rises.
+//! The driver saves the list of children lazily, but it writes this state on demand and confirms each write. Code that
+//! must not act before a change is durable calls [`Hub::persist`], and waits until [`Hub::persisted`] reaches the
+//! returned write number. `write_confirmed` runs whenever the confirmed number rises.
 //!
 //! | file | its job |
 //! |---|---|
@@ -36,13 +36,15 @@ pub(crate) struct Disk {
     confirmed: u64,
     /// The attributes that this node is configured with.
     configured: Attributes,
-    /// The labels of this node that are not saved, because the program offers them again after a restart.
+    /// The labels that describe a current capability of this node (`Steer::Offer`). They are not saved, because the
+    /// program sets them again after a restart.
     pub(crate) offered: crate::spec::Labels,
     answers: Vec<answers::Waiting>,
 }
 
 impl Disk {
-    /// Storage that holds `last`. A state of another hub or node name is ignored: it was copied, or the node renamed.
+    /// Creates a `Disk` whose stored state is `last`. A state that belongs to another hub or node name is ignored,
+    /// since it was copied from elsewhere or the node was renamed.
     pub(crate) fn holding(last: Option<DurableState>, hub: &HubId, me: &Member) -> Self {
         let restored = last.filter(|state| state.hub() == hub && state.by().node == me.node);
         Self { is_present: true, restored, ..Self::default() }
@@ -65,8 +67,8 @@ impl Hub {
         self.disk.is_present
     }
 
-    /// Asks the driver to write the current state, unless the last request had the same one. Returns the number of the
-    /// write that covers it. Without a disk it returns 0, which counts as confirmed.
+    /// Asks the driver to write the current state, unless it is unchanged since the last request. Returns the number of
+    /// the write that contains this state. Without a disk it returns 0, which counts as confirmed.
     pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
         if !self.has_disk() {
             return 0;

@@ -44,9 +44,10 @@ macro_rules! sections {
 }
 
 sections! {
-    /// Whether an operator has cordoned this node.
+    /// Whether an operator has cordoned this node, so that it takes no new children.
     cordoned: bool,
-    /// Whether an operator has drained this node. A leave does not set this.
+    /// Whether an operator has drained this node, so that it moves its children away and takes no new ones. Leaving the
+    /// hub does not set this flag.
     draining: bool,
     /// The configured weight, and the one that an operator has set instead.
     weight: Option<(u32, u32)>,
@@ -54,9 +55,10 @@ sections! {
     labels: Option<(Labels, Labels)>,
     /// The last pause or resume of rebalancing.
     pause: Option<Pause>,
-    /// The effective settings, once they have changed.
+    /// The hub's effective settings; `None` until they have been changed for the first time.
     settings: Option<SavedSettings>,
-    /// This node's votes and quorum memory, which let it count towards a quorum immediately after a restart.
+    /// The lease votes that this node has given, and its record of the cluster's size and members. They let it count
+    /// towards a quorum immediately after a restart.
     quorum: Option<Promises>,
 }
 
@@ -90,7 +92,8 @@ fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 }
 
 /// The small state that a node keeps on its disk for one hub, such as the decisions of operators. A driver stores it
-/// unread: see [`Input::Disk`](crate::driver::Input::Disk). Its bytes do not depend on the protocol version.
+/// without interpreting it: see [`Input::Disk`](crate::driver::Input::Disk). Its bytes do not depend on the protocol
+/// version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct DurableState {
     hub: HubId,

@@ -1,5 +1,5 @@
-//! The source's side of a handover: this node freezes its copy, sends the snapshot, and ends the copy once the
-//! successor serves.
+//! The sending side of a handover: this node freezes its copy of a child, sends a snapshot of the copy's state, and
+//! ends the copy once its successor serves.
 
 use alloc::vec::Vec;
 
@@ -16,21 +16,21 @@ use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// The fate of the instance that is to receive a state, judged by its node's rows.
+/// The fate of the instance that is to receive a state, judged by its node's rows (registry records of instances).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fate {
     Pending,
     /// The receiver serves, or has served.
     Served,
-    /// The receiver's row is gone, and a later copy has come up. That copy may or may not have the state.
+    /// The receiver has left the registry, and a later copy has come up. That copy may or may not have the state.
     Replaced,
     /// The receiver was aborted, or its node is gone.
     Gone,
 }
 
 impl Hub {
-    /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is set if it has lost to another
-    /// copy.
+    /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is true if the copy has lost a
+    /// conflict with a duplicate, which is to merge its state.
     pub(crate) fn freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, yields: bool) {
         // A merge in progress would be missing from the snapshot, so the snapshot waits for it.
         if self.supervisor.is_held(key) && !yields || self.migrations.taker(sequence).is_some() {
@@ -63,8 +63,8 @@ impl Hub {
         }
     }
 
-    /// The standby that a grant names, if it may receive a state. Aborts a standby that may hold an older state of this
-    /// copy, or whose token predates the one with which this copy resumed.
+    /// Returns the standby `named` in a grant (an order to move the child), if it may receive a state. Aborts it if it
+    /// may hold an older state of this copy, or if its fencing token is not newer than this copy's current one.
     fn standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, named: (&NodeId, u64)) -> Option<Target> {
         let to = self.named(key, named, RowState::Standby)?;
         let record = self.registry.record(key)?;
@@ -157,7 +157,7 @@ impl Hub {
         let is_contested = self.way(key).hot && self.serves_elsewhere(key);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         if let Some(sending) = source.sending.clone() {
-            // A transfer continues even if its grant is withdrawn. The home cancels a transfer by ending the receiver.
+            // A transfer outlasts its order `act`: the child's home (deciding node) cancels it by ending the receiver.
             return self.follow_sending(step, key, sequence, &sending);
         }
         match (source.stage, act) {
@@ -182,7 +182,7 @@ impl Hub {
                     None => {}
                 }
             }
-            // Another copy serves too, so wait for the home to choose. The hot move's timeout bounds the wait.
+            // Another copy serves too: wait for the home (deciding node) to pick one, or for the move to time out.
             (Stage::Frozen, _) if is_contested => source.yields = false,
             (Stage::Frozen, _) => self.thaw(step, key, sequence, false),
             (Stage::Kept, Some(Act::Merge(node, to))) => {
@@ -204,9 +204,10 @@ impl Hub {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
         match self.fate(key, sending) {
-            // Check the child again later: the outcome may depend on a view that this node has not installed yet.
+            // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
             Fate::Pending => self.work.wait(key),
-            // The receiver of a merge serves throughout the transfer, so a running row is no sign of completion.
+            // The receiver of a merge serves throughout the transfer, so `Running` does not mean that the merge is
+            // done.
             Fate::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
             Fate::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
@@ -233,7 +234,7 @@ impl Hub {
         let Some(record) = self.registry.record(key) else { return Fate::Gone };
         let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *member;
         let start = record.mine().map(Row::dot);
-        // Matches a successor of the receiver: a row of the same start with a later token.
+        // Matches a successor of the receiver: an instance from the same start request, with a later fencing token.
         let after = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && Some(row.dot()) == start
@@ -246,10 +247,11 @@ impl Hub {
             Some(RowState::Starting | RowState::Standby) => Fate::Pending,
             Some(RowState::Stopping) if sending.committed => Fate::Pending,
             Some(RowState::Stopping) => Fate::Gone,
-            // With leases only a complete view proves that the lost member's instance has ended.
+            // With leases, the lost member's instance is known to have ended only once all members confirm the new
+            // view.
             None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
             None if !self.view.has(member) => Fate::Gone,
-            // The receiver's node has not sent its rows for this view yet.
+            // The receiver's node has not yet reported all its instances for the current view (list of members).
             None if !self.has_marked_view(&member.node) => Fate::Pending,
             None if sending.served == Some(false) => Fate::Gone,
             None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Replaced,
@@ -257,7 +259,8 @@ impl Hub {
         }
     }
 
-    /// Records that the receiver serves. Its row may change again before this node reconciles the child.
+    /// Records that the receiver serves, since its registry row may change again before this node next checks the
+    /// child.
     pub(crate) fn receiver_serves(&mut self, key: &Key, row: &Row) {
         if self.migrations.is_empty() {
             return;
@@ -269,7 +272,8 @@ impl Hub {
         }
     }
 
-    /// Handles a member's removal of a row. Streams are ordered, so it is now known whether that instance ever served.
+    /// Handles a member's removal of an instance's registry row. A member's updates arrive in order, so the row's last
+    /// state shows whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, key: &Key, from: &Member, row: &Row) {
         let mine = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence);
         mine.into_iter().for_each(|sequence| self.migrations.forget_abandoned(sequence, &(from.clone(), row.sequence)));
@@ -281,8 +285,8 @@ impl Hub {
         }
     }
 
-    /// Whether a member has sent its mark for the installed view. The mark follows all the member's rows in its stream,
-    /// so this node then has them all.
+    /// Whether a member has sent its mark (acknowledgement) of the current view. A member sends the mark after the
+    /// records of all its instances, so this node then has them all.
     fn has_marked_view(&self, node: &NodeId) -> bool {
         self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some())
     }
@@ -293,13 +297,13 @@ impl Hub {
         self.stop_instance(step, key, sequence, StopReason::Moved);
     }
 
-    /// Whether states are merged, and members of this protocol version identify each state by its id.
+    /// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
     fn merges_by_id(&self, version: u16) -> bool {
         self.config.partition == Partition::Divergence && version.min(self.max_protocol()) >= 4
     }
 
-    /// Ends a committed move whose outcome this node has missed, and keeps the state. The home then directs this node
-    /// to offer the state to the serving copy, whose node uses the state's id to check whether it is already included.
+    /// Ends a committed move whose outcome this node has missed, and keeps the state. The child's home (deciding node)
+    /// then has it offered to the serving copy, whose node checks by the state's id whether it is already included.
     fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         (source.sending, source.yields) = (None, true);
@@ -339,7 +343,7 @@ impl Hub {
         }
     }
 
-    /// Resumes this node's copy under a new token, because the successor was lost after `Commit`.
+    /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
         if !self.renew_token(step, key) {
             return;
@@ -370,8 +374,8 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Bounces the buffered messages of a copy that is ending. Keeps the snapshot if the copy is ending in order to
-    /// hand its state over.
+    /// Returns the buffered messages of an ending copy, to be routed again. Keeps the snapshot if the copy is ending in
+    /// order to hand its state over.
     pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         let messages = source.take_buffer(true);
@@ -396,7 +400,7 @@ impl Hub {
                 return;
             }
             if sending.why == StateUse::Handover {
-                // `Abort` may be lost: `standby` repeats it for as long as grants name that instance.
+                // `Abort` may be lost, so `standby()` resends it whenever an order to move names this receiver again.
                 self.migrations.abandon(sequence, sending.to);
             }
         }
@@ -417,7 +421,8 @@ impl Hub {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
         let with_id = self.merges_by_id(self.protocol_of(&to.0.node));
-        // A merge is a new attempt, so that a late rejection of the handover does not count as its answer.
+        // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
+        // answer.
         let renewed = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         source.attempt = renewed.unwrap_or(source.attempt);
@@ -425,7 +430,7 @@ impl Hub {
         let its = |row: &&Row| row.sequence == to.1 && self.registry.host(row.host).member == to.0;
         let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
         if source.stage == Stage::Kept && !core::mem::replace(&mut source.tried, true) {
-            // Restart the timeout: the state may have waited a long time for budget on the successor's node.
+            // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
             source.until = Some(step.now + kept_for);
         }
         source.proven = false;
@@ -468,7 +473,7 @@ impl Hub {
         self.send(step, member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
     }
 
-    /// Handles the receiver's answer: `Ok` is an `Ack`, `Err` the result in a `Taken`.
+    /// Handles the receiver's answer. `Ok` holds the offsets from an `Ack` message, `Err` the result from a `Taken`.
     pub(crate) fn receive_answer(
         &mut self,
         step: &mut Step<'_>,
@@ -521,8 +526,8 @@ impl Hub {
                 self.hook(step, HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
                 match self.migrations.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
-                    // The owner starts another copy, which may accept the state. After a timeout, a copy starts without
-                    // the state.
+                    // Keep the state: the child's new owner starts another copy, which may accept it. If the state
+                    // expires first, a copy starts without it.
                     Some(source) if handover => source.sending = None,
                     _ => {
                         self.migrations.lost += 1;
@@ -533,7 +538,7 @@ impl Hub {
         }
     }
 
-    /// Handles a source's deadline: its stage has timed out, or its transfer is due for a retransmission.
+    /// Handles the deadline of a migrating copy or kept state: its stage has timed out, or a retransmission is due.
     pub(crate) fn expire_source(&mut self, step: &mut Step<'_>, sequence: u64) {
         let now = step.now;
         let Some(source) = self.migrations.source_mut(sequence) else { return };
@@ -543,7 +548,7 @@ impl Hub {
         }
         source.until = None;
         if stage != Stage::Saving && self.migrations.proof.doubts(sequence) {
-            // Ignore the timeout: after a lock, a state does not expire until it is proven to be the newest.
+            // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
             return;
         }
         #[cfg(feature = "sabotage")]
@@ -558,8 +563,8 @@ impl Hub {
             }
             Stage::Frozen if committed => {
                 reached!(CommitUnanswered);
-                // After `Commit` no timeout may abort the move, so the freeze can be long. Bounce the buffered
-                // messages.
+                // After `Commit` no timeout may abort the move, so the freeze can be long. Return the buffered
+                // messages, to be routed again.
                 let messages = source.take_buffer(true);
                 messages.into_iter().for_each(|message| self.bounce(step, &key, sequence, message));
             }

@@ -1,8 +1,9 @@
-//! Pure data structures for deciding whether a child's state, kept while the hub was locked, is still the newest: each
-//! member's record of confirmed views, and the conclusion from all members' reports. The argument is in
-//! `docs/ALGORITHM.md`, "States through a lock".
+//! Pure data structures for deciding whether a child's state, kept while the hub was locked (without a quorum), is
+//! still the newest. Each member records the views (lists of members) that it has confirmed, and the conclusion is
+//! drawn from all members' reports. The correctness argument is in `docs/ALGORITHM.md`, "States through a lock".
 //!
-//! Here a member is identified by the boot in its pids, which stays the same even if the process raises its boot.
+//! Here a member is identified by the boot (incarnation number) in the ids of its instances. That number stays the same
+//! even if the running process later raises its boot.
 
 #[cfg(test)]
 mod tests;
@@ -14,15 +15,17 @@ use crate::config::limits;
 use crate::id::{Member, NodeId};
 use crate::protocol::WireHistory;
 
-/// How many views are remembered. Successive views of the same members count as one.
+/// How many views (lists of members) the history remembers. Successive views with the same members count as one.
 const VIEWS: usize = 64;
 
-/// The views that this node has helped to confirm, and the children that it started in them.
+/// The views (lists of members) that this node has helped a quorum to confirm, and the children that it started in
+/// each.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct History {
-    /// The ballot after which the record is complete: that of the first view, or the one on the node's disk.
+    /// The history has no gaps after this ballot (the number that rises with each confirmed view). It is the ballot of
+    /// the first recorded view, or the ballot restored from the node's disk.
     first: Option<u64>,
-    /// The highest ballot of a view that is no longer remembered.
+    /// The highest ballot (sequence number of a confirmed view) among the views that were dropped from `views`.
     forgotten: u64,
     views: VecDeque<Confirmed>,
     /// The standbys that have accepted a state but have not served, each with the node that sent the state.
@@ -33,7 +36,7 @@ pub(super) struct History {
 struct Confirmed {
     ballot: u64,
     members: BTreeSet<Member>,
-    /// Whether the view was complete here, so that this node could start children.
+    /// Whether this node saw all members acknowledge the view, which allowed it to start children.
     completed: bool,
     /// The hashes of the children that this node started in the view, each with the sequence of its first instance.
     /// `None` if there are too many, or if starts are not recorded.
@@ -41,13 +44,14 @@ struct Confirmed {
 }
 
 impl History {
-    /// Records that this node's earlier incarnations have voted for no ballot above `ballot`.
+    /// Records that, before its restart, this node voted for no view whose ballot (sequence number) is above `ballot`.
     pub(super) fn begin_after(&mut self, ballot: u64) {
         self.first = Some(ballot);
     }
 
-    /// Records a view that is being confirmed under `ballot`. Starts are recorded only if a known node name is missing
-    /// from the view (`lacks_names`): otherwise only an earlier process of a current member could ask about them.
+    /// Records a view (list of members) that a quorum is confirming under the sequence number `ballot`. Starts of
+    /// children are recorded only if a known node is missing from the view (`lacks_names`): otherwise only an earlier
+    /// process of a current member could ask about them.
     pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
         self.first.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
@@ -60,12 +64,13 @@ impl History {
         }
     }
 
-    /// Records that the last view is complete here.
+    /// Records that the last view is complete on this node: all members have acknowledged it.
     pub(super) fn complete(&mut self) {
         self.views.back_mut().into_iter().for_each(|last| last.completed = true);
     }
 
-    /// Records that an instance may serve. The start is recorded under the last complete view, which authorized it.
+    /// Records that an instance may serve. The start is recorded under the view that authorized it: the last one that
+    /// all members acknowledged.
     pub(super) fn start(&mut self, child: u64, sequence: u64) {
         let Some(view) = self.views.iter_mut().rfind(|view| view.completed) else { return };
         let Some(started) = &mut view.started else { return };
@@ -84,7 +89,8 @@ impl History {
         }
     }
 
-    /// The instances that were started in views without `asker` after the ballot `since`.
+    /// The instances that this node started in views that lack `asker` and are newer than the ballot (view number)
+    /// `since`.
     pub(super) fn instances(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
         self.without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
     }
@@ -107,8 +113,9 @@ impl History {
         self.unserved.remove(&standby);
     }
 
-    /// The report for `asker`, whose last complete view had the ballot `since`. `reports` returns whether a member also
-    /// sends `asker` a report.
+    /// Reports the children that this node has started in the absence of `asker`. `since` is the ballot (sequence
+    /// number) of the last view that was complete at `asker`. `reports` returns whether a given member also sends
+    /// `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
         let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
         for view in self.without(asker, since) {
@@ -125,24 +132,26 @@ impl History {
     }
 }
 
-/// A view that was complete at this node under leases. Every state on this node was the newest then.
+/// A view (list of members) that all its members confirmed while this node held a lease. At that time, every child
+/// state on this node was the newest.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Basis {
     pub(super) ballot: u64,
     pub(super) rule: Rule,
-    /// The other members, each with its term.
+    /// The other members, each with its term (how often its hub has lost its quorum).
     pub(super) others: BTreeMap<Member, u32>,
 }
 
 /// The quorum that is in effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Rule {
-    /// The epoch of the quorum's memory. Quorums of different epochs need not share a member.
+    /// The quorum's epoch, which rises when, for example, an operator resets the cluster size. Quorums of different
+    /// epochs need not share a member.
     pub(super) epoch: u32,
     pub(super) needed: u32,
 }
 
-/// The conclusion from the reports of a view's members.
+/// The conclusion that this node draws from the members' reports of the children that they started in its absence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Finding {
     /// Whether `started` lists every child that any node started in a view without this node.
@@ -152,7 +161,7 @@ pub(super) struct Finding {
     unserved: BTreeMap<Member, BTreeSet<u64>>,
 }
 
-/// Whether a state that this node kept through a lock is still the newest.
+/// Whether a state that this node kept while the hub had no quorum is still the newest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Judgement {
     /// No other instance has served.
@@ -172,7 +181,8 @@ impl Finding {
     pub(super) fn of(basis: &Basis, rule: Rule, reports: &BTreeMap<Member, WireHistory>) -> Self {
         let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
         let is_witnessed = if rule.epoch == basis.rule.epoch {
-            // This node counts as a witness too, since it cannot have confirmed a view that excludes it.
+            // A quorum of witnesses (members whose history reaches back far enough) is needed. The 1 is this node,
+            // which cannot have confirmed a view that excludes it.
             1 + reports.keys().filter(is_witness).count() >= rule.needed.max(basis.rule.needed) as usize
         } else {
             basis.others.keys().all(|member| is_witness(&member))

@@ -20,7 +20,8 @@ impl Hub {
         record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
     }
 
-    /// Handles the exit of a frozen copy, whose successor still continues from the snapshot. False if not frozen.
+    /// Handles the exit of a copy that is frozen for a handover. Its successor still continues from the snapshot.
+    /// Returns false if the copy was not frozen.
     pub(crate) fn frozen_copy_exited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
         let Some(source) = self.migrations.source_mut(sequence) else { return false };
         if source.stage != Stage::Frozen {
@@ -35,7 +36,7 @@ impl Hub {
         true
     }
 
-    /// Keeps the state of an ended copy for the child's next owner, and publishes the row as `Kept`.
+    /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
     pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let span = self.way(key).kept_for;
         let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
@@ -51,7 +52,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Drops a state that no copy has taken, and reports that.
+    /// Drops a state that no copy has taken over, and reports the loss with a `MigrationFailed` event.
     pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &str) {
         self.report_lost(step, key, reason);
         self.drop_state(step, key, sequence);
@@ -64,7 +65,8 @@ impl Hub {
         self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
-    /// Drops the state of an instance, and stops the instance if it has not ended, which happens only after a lock.
+    /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
+    /// only after the hub has lost its quorum.
     pub(super) fn drop_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.abort_sending(step, sequence);
         self.end_saving(step, key, sequence);
@@ -85,7 +87,8 @@ impl Hub {
             return self.migrations.wait(Room::Inherit, key);
         }
         if self.next_token().is_none() {
-            // Confirm the view first: without a token the copy would not start, and the state would be lost.
+            // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
+            // the copy would not start, and the state would be lost.
             self.reopen_view(step);
             return self.work.wait(key);
         }
@@ -106,8 +109,8 @@ impl Hub {
         (taker.transfer, taker.inherited) = (Some(transfer), Some(left));
     }
 
-    /// Turns the inherited state of a copy that ended before serving back into a kept state. Returns whether it is
-    /// kept.
+    /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the
+    /// state again if it can. Returns whether the state is kept.
     pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
         let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };

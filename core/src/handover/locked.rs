@@ -1,5 +1,5 @@
-//! States during a lock: each instance gives a last snapshot before it ends, and this node keeps the states until
-//! `proof` has shown whether they are still the newest.
+//! Preserves children's states while the hub is locked (has lost its quorum). Each instance returns a last snapshot
+//! before it ends, and this node keeps the states until the module `proof` has shown whether they are still the newest.
 
 use alloc::vec::Vec;
 
@@ -13,14 +13,15 @@ use crate::protocol::RowState;
 use crate::registry::{Key, Record};
 
 impl Hub {
-    /// How many states this node has dropped although their children are still declared. Each was reported by a
+    /// How many states this node has dropped although their children should still run. Each loss was reported by a
     /// [`MigrationFailed`](crate::hook::HookEvent::MigrationFailed) event.
     #[must_use]
     pub fn lost_states(&self) -> u64 {
         self.migrations.lost
     }
 
-    /// Called as the hub locks: cancels all transfers, and marks every state on this node as unproven.
+    /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
+    /// (possibly no longer the newest).
     pub(crate) fn suspend_handovers(&mut self) {
         self.migrations.proof.lock();
         if let Some(last) = self.migrations.proof.last() {
@@ -39,7 +40,7 @@ impl Hub {
         }
     }
 
-    /// Ends an instance of a locked hub, and keeps its state if the child hands one over.
+    /// Ends an instance because the hub has lost its quorum, and keeps its state if the child uses handover.
     pub(crate) fn lock_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let is_ending = self.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() || local.kept);
         let runs = self.registry.record(key).and_then(Record::mine).is_some_and(|row| row.state == RowState::Running);
@@ -68,7 +69,8 @@ impl Hub {
         }
     }
 
-    /// Hides and freezes an instance. The snapshot may take half of `stop_timeout`, and the stop gets the rest.
+    /// Removes an instance from lookups, and asks it for its last snapshot. The snapshot may take half of
+    /// `stop_timeout`, and stopping the instance may take the remaining time.
     fn take_last_snapshot(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let deadline = self.way(key).query_timeout.min(self.config.stop_timeout / 2);
         let is_asked = self.migrations.source(sequence).is_some();
@@ -100,8 +102,8 @@ impl Hub {
         self.store_snapshot(sequence, state);
     }
 
-    /// Stops an instance that was asked for its last snapshot. It gets only the remainder of `stop_timeout`, because
-    /// the other members' wait (the fence) counts that timeout from the lock.
+    /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
+    /// because the other members assume that it ends within that time after this node lost its quorum.
     pub(super) fn end_saving(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(source) = self.migrations.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {
             return;
@@ -119,7 +121,8 @@ impl Hub {
         }
     }
 
-    /// Reports the unproven states as lost when the hub closes on this node.
+    /// Called when the hub closes on this node: reports as lost each state that was kept through a loss of quorum and
+    /// is not yet proven to be the newest.
     pub(crate) fn report_unproven(&mut self, step: &mut Step<'_>) {
         let keys = self.migrations.proof.unproven().filter_map(|sequence| self.supervisor.get(sequence));
         for key in keys.map(|local| local.key.clone()).collect::<Vec<_>>() {

@@ -1,5 +1,5 @@
-//! Moves under way at this node: copies that migrate away (`source`), and copies that take over (`taker`). The argument
-//! is in `docs/ALGORITHM.md`, "Handover".
+//! The moves of children that are under way on this node: copies that migrate away (`source`), and copies that take
+//! over a state (`taker`). The correctness argument is in `docs/ALGORITHM.md`, "Handover".
 
 mod give;
 mod history;
@@ -40,7 +40,7 @@ pub(crate) const RETRY: Duration = Duration::from_secs(1);
 /// How long a transfer may make no progress before the source retransmits.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 
-/// The retransmission interval grows by [`REPEAT`] for each multiple of this many sources.
+/// The retransmission interval grows by [`REPEAT`] for every `OFFERED` states that this node is handing over at once.
 const OFFERED: usize = 512;
 
 /// The receive window of a transfer, in bytes.
@@ -49,7 +49,7 @@ pub(crate) const WINDOW: usize = 1 << 20;
 /// The memory budget for states, in bytes. Beyond it, this node neither takes snapshots nor receives more states.
 const ROOM: usize = 4 << 20;
 
-/// The memory limit for the states that a locked hub keeps, in bytes. Further ones are dropped.
+/// The memory limit, in bytes, for the states that a hub keeps while it has no quorum. States beyond it are dropped.
 const KEPT: usize = 1 << 30;
 
 /// How many snapshots are requested at once while their usual size is unknown.
@@ -61,14 +61,16 @@ const TAKEN: usize = 64;
 /// How many offers may queue for one copy while it merges another state.
 const OFFERS: usize = 64;
 
-/// A party to a handover: a member, and the sequence of its instance.
+/// The sender or receiver of a handover: a member, and the sequence number of its instance.
 pub(crate) type Target = (Member, u64);
 
-/// Identifies a state, and the states that it includes. The identity is the same whichever instance offers the state.
+/// Identifies a state, and the earlier states that were adopted or merged into it. The identity is the same whichever
+/// instance offers the state.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Identity {
     id: u64,
-    /// The ids of the last states that its instance, or a predecessor, adopted or merged; oldest first.
+    /// The ids of the most recent states that were adopted or merged into this state, by its instance or by a
+    /// predecessor; oldest first.
     includes: Vec<u64>,
 }
 
@@ -87,17 +89,19 @@ pub(crate) struct Given {
     /// The instance that offered the state.
     from: Target,
     checksum: u64,
-    /// The token of the copy that produced the state. Before protocol version 4, only this identifies a kept state
-    /// whose row has passed to another instance.
+    /// The fencing token of the copy that produced the state. Before protocol version 4, offers carry no id, so only
+    /// this token identifies a kept state that is offered again in the name of another instance.
     token: Option<Token>,
     result: Result<(), SmolStr>,
-    /// True for a merge. False for a handover, whose source may have resumed since.
+    /// True if the state was given for a merge. False for a handover, whose sender may have resumed serving since.
     merged: bool,
-    /// After `Commit`, the receiver's token as a standby; otherwise 0. A source that resumes takes a higher token.
+    /// After `Commit`, the fencing token that the receiver had as a standby; otherwise 0. A sender with a lower token
+    /// is still frozen, since it takes a higher token when it resumes.
     frozen_below: u64,
 }
 
-/// The separate budgets for concurrent moves. With a single budget, two nodes could fill theirs and deadlock.
+/// The kinds of move that each have a separate concurrency budget. With a single budget, two nodes could each fill
+/// theirs with moves that wait for the other node, and deadlock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) enum Room {
     /// Snapshots of copies that move to another node.
@@ -106,8 +110,8 @@ pub(crate) enum Room {
     Yield,
     /// Standbys that will take over from a serving copy.
     StandBy,
-    /// Standbys that will take over a kept state. The node that keeps the state may be unable to take further snapshots
-    /// until then.
+    /// Standbys that will take over the kept state of an ended copy. Until they do, the node that keeps the state may
+    /// be unable to take further snapshots.
     Inherit,
     /// Copies that start as replacements.
     Start,
@@ -125,7 +129,7 @@ pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
     takers: BTreeMap<u64, Taker>,
-    /// The children that wait, in one queue for each budget.
+    /// The children whose moves wait for room in a budget, with one queue for each `Room`.
     waiting: [Line; Room::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.
     left: BTreeMap<Key, Time>,
@@ -133,7 +137,7 @@ pub(crate) struct Migrations {
     coming: BTreeMap<u64, Time>,
     /// A decaying maximum of recent snapshot sizes.
     usual: Option<usize>,
-    /// For each local copy, the standbys that it has aborted or presumed dead. They get no second state.
+    /// For each local copy, the standbys that it has aborted or presumed dead. It never sends them a state again.
     abandoned: BTreeMap<u64, BTreeSet<Target>>,
     /// For each local copy, how many moves failed after a long freeze.
     long_freezes: BTreeMap<u64, u32>,
@@ -161,7 +165,7 @@ impl Migrations {
         self.sources.len() == 0 && self.takers.is_empty() && self.waiting_len() == 0
     }
 
-    /// Whether children wait for members to return from an outage.
+    /// Whether the starts of any children are delayed until members return from an outage.
     pub(crate) fn delays_starts(&self) -> bool {
         self.outage.delays_starts()
     }
@@ -186,13 +190,15 @@ impl Migrations {
         next
     }
 
-    /// The sources (at most `most`) and the takers whose deadlines have passed.
+    /// Returns the sequence numbers of the senders (at most `most`) and of the receivers of states whose deadlines have
+    /// passed.
     pub(crate) fn due(&mut self, now: Time, most: usize) -> (Vec<u64>, Vec<u64>) {
         let takers = self.takers.iter().filter(|(_, taker)| taker.deadline().is_some_and(|at| at <= now));
         (self.sources.due(now, most), takers.map(|(sequence, _)| *sequence).collect())
     }
 
-    /// The retransmission interval. It grows with the number of sources, so that receivers can keep up.
+    /// The retransmission interval. It grows with the number of states that this node is handing over, so that
+    /// receivers can keep up.
     pub(crate) fn repeat_after(&self) -> Duration {
         let times = 1 + self.sources.len() / OFFERED;
         REPEAT * u32::try_from(times).unwrap_or(u32::MAX)
@@ -266,7 +272,7 @@ impl Migrations {
         self.abandoned.entry(sequence).or_default().insert(target);
     }
 
-    /// Forgets an abandoned standby, whose row is gone.
+    /// Forgets an abandoned standby once it has been removed from the registry.
     pub(crate) fn forget_abandoned(&mut self, sequence: u64, target: &Target) {
         if let Some(abandoned) = self.abandoned.get_mut(&sequence) {
             abandoned.remove(target);
@@ -327,8 +333,8 @@ impl Migrations {
         }
     }
 
-    /// Whether this copy is the successor of `source`: that instance has sent it `Commit`, and its `token` shows that
-    /// it has not resumed serving since.
+    /// Whether the local copy `sequence` is the successor of `source`: `source` has sent it `Commit`, and `token`, the
+    /// current fencing token of `source`, shows that `source` has not resumed serving since.
     pub(crate) fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
         let its = |given: &Given| given.from == *source && token < given.frozen_below;
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
@@ -393,9 +399,9 @@ impl Migrations {
 
     /// Whether the budget allows one more snapshot.
     ///
-    /// A copy that `yields` waits only for sources that are freezing or ending. Waiting for other moves could deadlock,
-    /// because they may themselves be waiting for this copy. For the same reason its kept state counts against no
-    /// budget.
+    /// A copy that `yields` (has lost a conflict with a duplicate) waits only for copies that are taking a snapshot or
+    /// ending. Waiting for other moves could deadlock, because they may themselves be waiting for this copy. For the
+    /// same reason its kept state counts against no budget.
     pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
         let Tally { len, asked, bytes_held } = self.sources.tally(yields);
         let blind = match self.usual {
@@ -410,7 +416,7 @@ impl Migrations {
         self.left.len() < most
     }
 
-    /// Counts a child against [`Room::Leave`] until it serves elsewhere, or `until`.
+    /// Counts a child against the budget [`Room::Leave`] until it serves elsewhere or the time `until` has passed.
     pub(crate) fn leaves(&mut self, key: &Key, until: Time) {
         self.left.insert(key.clone(), until);
     }
@@ -432,7 +438,7 @@ impl Migrations {
         self.coming.len() < most
     }
 
-    /// Counts a replacement against [`Room::Start`] until it is up, or `until`.
+    /// Counts a replacement against the budget [`Room::Start`] until it has started or the time `until` has passed.
     pub(crate) fn comes(&mut self, sequence: u64, until: Time) {
         self.coming.insert(sequence, until);
     }
@@ -456,8 +462,8 @@ impl Migrations {
         self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
     }
 
-    /// Whether the budget allows one more standby. Standbys for kept states (`inherits`) have a separate budget, since
-    /// moves of serving copies may be waiting for them.
+    /// Whether the budget allows one more standby. Standbys that take over the kept state of an ended copy (`inherits`)
+    /// have a separate budget, since moves of serving copies may be waiting for them.
     pub(crate) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
         let alike = |taker: &&Taker| taker.inherits == inherits && taker.is_under_way();
         self.takers.values().filter(alike).count() < most

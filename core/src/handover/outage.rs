@@ -1,6 +1,6 @@
-//! After an outage that locked all members, the first members to reconnect wait up to `recovery_grace` for the others
-//! to return with their states, before taking over their children. The wait only preserves states; safety does not
-//! depend on it.
+//! After an outage in which all members lost their quorum, the first members to reconnect wait up to `recovery_grace`
+//! for the others to return with their children's states, before taking over those children. The wait only preserves
+//! states; safety does not depend on it.
 
 use alloc::collections::BTreeMap;
 
@@ -13,18 +13,21 @@ use crate::time::Time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {
-    /// The other members before the lock, each with its term. Empty unless this node waits.
+    /// The other members before the quorum was lost, each with its term (how often it had lost its quorum). Empty
+    /// unless this node is waiting for members to return.
     members: BTreeMap<Member, u32>,
-    /// When the wait ends; `None` while the hub is locked.
+    /// When the wait for missing members ends; `None` while the hub has no quorum.
     until: Option<Time>,
-    /// The children with handover that lost members had claimed, each with the member's name and the claimed start.
+    /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
+    /// and the id of the request that started the child.
     children: BTreeMap<Key, (NodeId, Dot)>,
     /// Whether this wait has delayed the start of a child.
     delays: bool,
 }
 
 impl Outage {
-    /// Begins the wait, or begins it again, as the hub locks. `last` is the last complete view.
+    /// Begins or restarts the wait for the other members when the hub loses its quorum. `last` is the last view (list
+    /// of members) that all members confirmed.
     pub(super) fn begin(&mut self, last: &Basis) {
         self.members.retain(|member, _| last.others.keys().all(|other| other.node != member.node));
         self.members.extend(last.others.iter().map(|(member, term)| (member.clone(), *term)));
@@ -45,14 +48,14 @@ impl Outage {
 }
 
 impl Hub {
-    /// Records the claim of a lost member, which may still have the child's state.
+    /// Records that a lost member had an instance of a child, and so may still have the child's state.
     pub(crate) fn note_lost_claim(&mut self, key: &Key, row: &Row) {
         if (!self.view.is_complete() || self.migrations.outage.lasts()) && self.way(key).hands_over {
             self.migrations.outage.children.insert(key.clone(), (self.registry.node_of(row).clone(), row.dot()));
         }
     }
 
-    /// Whether the start of a child without a claim waits for the member that ran it before the outage.
+    /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
     pub(crate) fn awaits_return(&mut self, key: &Key) -> bool {
         let outage = &mut self.migrations.outage;
         let Some((node, dot)) = outage.children.get(key).filter(|_| outage.lasts()) else { return false };
@@ -63,14 +66,15 @@ impl Hub {
         let waits = !self.view.members().contains_key(node) && self.registry.record(key).is_some_and(is_unclaimed);
         outage.delays |= waits;
         if waits {
-            // Recheck the child in the next view: the member may return without a claim, and the owner may not change.
+            // Recheck the child after the next membership change. Nothing else might trigger that, since the member may
+            // return without the child, and the child's owner may stay the same.
             self.work.stay(key);
         }
         waits
     }
 
-    /// Called when a view is complete. Ends the wait if all members are back, or if one of them never locked. Such a
-    /// member has already waited for the old leases to expire (the fence), as after any other loss.
+    /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
+    /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
     pub(super) fn review_outage(&mut self) {
         let (seats, members) = (self.view.members(), &self.migrations.outage.members);
         let never_locked = |(member, term): (&Member, &u32)| {
@@ -82,7 +86,8 @@ impl Hub {
         }
     }
 
-    /// Starts the grace period when the hub unlocks, and ends the wait when that period is over.
+    /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
+    /// members when that period is over.
     pub(super) fn follow_outage(&mut self, now: Time) {
         let outage = &mut self.migrations.outage;
         if self.quorum.locked {

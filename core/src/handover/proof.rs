@@ -1,5 +1,6 @@
-//! After a lock, this node asks the members which children were started in its absence, and then uses or drops each
-//! state that it has kept. A state is *unproven* until then. This node also answers the same question for others.
+//! After a lock (a loss of quorum), this node asks the members which children were started in its absence, and then
+//! uses or drops each state that it has kept. A state is *unproven* until then. This node also answers the same
+//! question for other nodes.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -20,28 +21,31 @@ use crate::time::Time;
 /// The first protocol version in which members report their history.
 const SINCE_VERSION: u16 = 4;
 
-/// How long this node waits for the reports of a complete view's members, in addition to `stop_timeout`. The limit is
-/// needed because a relay that runs an older release may never forward the question.
+/// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
+/// its absence. The limit is needed because a relaying node that runs an older release may never forward the question.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The unproven states of this node, and the evidence about them.
+/// The states that this node kept through a loss of quorum and has not yet proven to be the newest, and the evidence
+/// about them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Proof {
     pub(super) history: History,
-    /// The view that `history` has recorded last, with its ballot.
+    /// The id of the view that `history` recorded last, and the ballot (sequence number) under which it was confirmed.
     recorded: ((u64, u64), u64),
-    /// The last complete view, if it was confirmed under leases.
+    /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
     last: Option<Basis>,
-    /// The last complete view before the oldest lock whose states are unproven.
+    /// The value of `last` at the earliest loss of quorum whose kept states are still unproven.
     basis: Option<Basis>,
-    /// The instances with unproven states, each with the standby that was sent `Commit`, if there was one.
+    /// The instances whose states are not yet proven to be the newest, each with the standby that was sent `Commit`, if
+    /// there was one.
     unproven: BTreeMap<u64, Option<Target>>,
     inquiry: Option<Inquiry>,
-    /// Each member's pending question, as (view, ballot). It is answered once that view is complete here too.
+    /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
+    /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
     asked: BTreeMap<NodeId, ((u64, u64), u64)>,
 }
 
-/// This node's question to the members of one complete view.
+/// This node's question to the members of one view: which children did they start in its absence?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Inquiry {
     view: (u64, u64),
@@ -56,7 +60,7 @@ impl Proof {
         self.last.as_ref()
     }
 
-    /// Records a lock. If states are still unproven from an earlier lock, the older basis and its ballot stay in use.
+    /// Records a loss of quorum. If states are still unproven from an earlier loss, `basis` keeps its older view.
     pub(super) fn lock(&mut self) {
         self.inquiry = None;
         if self.unproven.is_empty() {
@@ -64,7 +68,7 @@ impl Proof {
         }
     }
 
-    /// Whether the states of the last lock can be proven at all.
+    /// Whether it is possible at all to prove that the states kept through the last loss of quorum are the newest.
     pub(super) fn is_possible(&self) -> bool {
         self.basis.is_some()
     }
@@ -95,20 +99,23 @@ impl Proof {
 impl Hub {
     // ---- as a witness
 
-    /// Records this node's view after it has answered a lease round, if the round has a `ballot` to confirm. The member
-    /// that asked may act on the view even if it never becomes complete here.
+    /// Adds the current view to the history after this node has answered a lease request that asks to confirm a view
+    /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
+    /// acknowledge it.
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
         let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
-            // The asker's ballot may be old. A restarted node must not appear to have witnessed the later ballots.
+            // Use the highest known ballot (view number), since the asker's may be old. Otherwise a restarted node
+            // would appear to have witnessed the later views.
             self.record_view(ballot.max(self.quorum.memory.known().ballot));
         }
     }
 
-    /// Records a view that has become complete here.
+    /// Records the current view once this node has seen all members acknowledge it.
     pub(crate) fn note_complete_view(&mut self) {
         self.migrations.proof.last = None;
-        // A node that has released its lease completes views without a lease round, and starts no children.
+        // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
+        // and starts no children.
         if !self.quorum.lease.is_released() && self.record_view(self.quorum.ballot) {
             let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
             let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
@@ -119,8 +126,8 @@ impl Hub {
         self.review_outage();
     }
 
-    /// Adds the installed view to the history. If the settings keep no states through a lock, clears the history
-    /// instead and returns false: the history would have a gap if the settings were changed back.
+    /// Adds the current view to the history. If the settings do not keep states through a loss of quorum, clears the
+    /// history instead and returns false: the history would have a gap if the settings were changed back.
     fn record_view(&mut self, ballot: u64) -> bool {
         if let Some(restored) = self.quorum.take_restored_ballot() {
             self.migrations.proof.history.begin_after(restored);
@@ -155,7 +162,8 @@ impl Hub {
         Some(Rule { epoch: self.quorum.memory.known().epoch, needed })
     }
 
-    /// A member of the view, identified by the boot in its pids.
+    /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
+    /// current boot, this number never changes while the process runs.
     pub(super) fn process_of(&self, node: &NodeId) -> Member {
         Member { node: node.clone(), boot: self.peers.get(node).map_or(self.part.pid_boot(), |peer| peer.minted) }
     }
@@ -170,8 +178,8 @@ impl Hub {
         self.migrations.proof.asked.insert(from.clone(), (view, since));
     }
 
-    /// Answers the members' questions about the installed view, once it is complete. From then on, this node takes
-    /// those members' claims into account before it starts any child.
+    /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
+    /// then on, this node knows which instances and states those members have before it starts any child.
     fn report_history(&mut self, step: &mut Step<'_>) {
         if self.migrations.proof.asked.is_empty() || !self.view.is_complete() {
             return;
@@ -185,7 +193,8 @@ impl Hub {
                 continue;
             }
             let history = self.migrations.proof.history.report(&asker, since, |member| witnesses.contains(member));
-            // These standbys are reported as unserved, so stop them: a `Commit` may still be on its way.
+            // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
+            // its way cannot make them serve.
             for standby in history.unserved.iter().copied() {
                 if let Some(key) = self.migrations.taker(standby).map(|taker| taker.key.clone()) {
                     self.stop_instance(step, &key, standby, StopReason::NotNeeded);
@@ -212,7 +221,9 @@ impl Hub {
 
     // ---- as the keeper of states
 
-    /// Advances everything that follows a lock. Called in each step, once the view may have become complete.
+    /// Advances the recovery from a loss of quorum: reports to other members, the wait for missing members, and the
+    /// proof of kept states. Called in each step, after the point at which the view may have become complete (confirmed
+    /// by all members).
     pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>) {
         self.report_history(step);
         self.follow_outage(step.now);
@@ -261,8 +272,8 @@ impl Hub {
         }
     }
 
-    /// Judges the unproven state of an instance, if it has one. Returns true if that state is still unproven or was
-    /// just dropped, and false if the caller may proceed.
+    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. Returns true
+    /// if that is still undecided or the state was just dropped, and false if the caller may proceed.
     pub(crate) fn awaits_proof(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
         let proof = &self.migrations.proof;
         let Some(committed) = proof.unproven.get(&sequence).cloned() else { return false };

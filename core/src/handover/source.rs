@@ -14,14 +14,14 @@ use crate::protocol::{HandoverStep, StateUse};
 use crate::registry::Key;
 use crate::time::Time;
 
-/// The stage of a source.
+/// How far the sending side of a handover has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
     /// The copy was asked for its snapshot.
     Freezing,
     /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
-    /// The hub has locked. The copy was asked for its last snapshot, and is asked to stop next.
+    /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next.
     Saving,
     /// The snapshot is taken, and the copy was asked to stop.
     Ending,
@@ -29,7 +29,7 @@ pub(crate) enum Stage {
     Kept,
 }
 
-/// A migrating copy, or its kept state.
+/// The sending side of a handover: a migrating copy of a child, or the state that was kept after the copy ended.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Source {
     pub(super) key: Key,
@@ -39,17 +39,19 @@ pub(crate) struct Source {
     pub(super) since: Time,
     /// The deadline of the current stage, if it has one.
     pub(super) until: Option<Time>,
-    /// Whether the next owner has started a copy. From then on, a busy owner no longer extends the deadline.
+    /// Whether the child's next owner has started a copy. Until it has, a kept state's deadline is extended while that
+    /// owner is busy with other children.
     pub(super) tried: bool,
-    /// Whether the copy has lost to another copy, which is to merge its state.
+    /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
     pub(super) yields: bool,
-    /// The epoch of the view in which the home granted this move or yield.
+    /// The epoch (number) of the view in which the child's home (its deciding node) ordered this copy to move or to
+    /// yield.
     pub(super) granted_in: u64,
     pub(super) sending: Option<Sending>,
-    /// For a kept state, the token of the copy that produced it. The row may bear a later token, from a local copy that
-    /// was started to take the state back.
+    /// For a kept state, the fencing token of the copy that produced it. The registry may show a later token, from a
+    /// local copy that was started to take the state back.
     pub(super) token: Option<Token>,
-    /// The state was shown to be the newest after a lock, and has not been offered since.
+    /// Whether the state was proven to be the newest after a loss of quorum, and has not been offered since.
     pub(super) proven: bool,
     pub(super) identity: Identity,
     state: Option<Bytes>,
@@ -172,8 +174,9 @@ impl Source {
         parts
     }
 
-    /// Repeats the offer, or `Commit`, and schedules the next repetition after `wait`. A receiver that knows the
-    /// transfer answers with its position; one that does not starts from zero.
+    /// Resends the offer, or `Commit` if that was already sent, and schedules the next retransmission after `wait`. A
+    /// receiver that knows the transfer answers with the offset that it has reached; any other receiver starts from
+    /// zero.
     pub(crate) fn repeat(&mut self, now: Time, wait: Duration) -> alloc::vec::Vec<HandoverStep> {
         let Some(sending) = &mut self.sending else { return alloc::vec::Vec::new() };
         let parts = if sending.committed {
@@ -193,7 +196,8 @@ impl Source {
         let len = self.bytes_held();
         let Some(sending) = &mut self.sending else { return };
         let upto = usize::try_from(upto).unwrap_or(usize::MAX).min(len);
-        // The last `Ack` does not postpone the retransmission: `Taken` may be lost already.
+        // Progress postpones the retransmission, but the final `Ack` does not: the `Taken` message that follows it may
+        // already have been lost.
         if upto > sending.acked && upto < len {
             sending.repeat_at = now + REPEAT;
         }
@@ -208,11 +212,11 @@ impl Source {
 pub(crate) struct Sending {
     pub(super) to: Target,
     pub(super) why: StateUse,
-    /// The receiver's lineage and token when it was chosen. Its successors have later tokens.
+    /// The receiver's fencing token, as (lineage, counter), when it was chosen. Its successors have later tokens.
     pub(super) token: (u32, u64),
     /// `Commit` was sent.
     pub(super) committed: bool,
-    /// Whether the receiver has served. `None` until its rows show that it serves or never will.
+    /// Whether the receiver has served. `None` until the registry shows that it serves or never will.
     pub(super) served: Option<bool>,
     /// Whether the offer names the state's id.
     pub(super) with_id: bool,

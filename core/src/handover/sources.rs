@@ -1,4 +1,5 @@
-//! The sources, indexed by deadline and tallied: a partition can leave thousands, and no step may scan them all.
+//! The collection of sources (copies and kept states that this node is handing over), with an index by deadline and
+//! running totals. A partition can leave thousands of sources, so no step may scan them all.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -13,7 +14,8 @@ pub(super) struct Sources {
     due: BTreeSet<(Time, u64)>,
     /// The tally of the sources that are freezing or ending.
     ending: Tally,
-    /// The tally of the other sources, except those that yield to a remote copy.
+    /// The totals over the sources that are not counted in `ending`, except those that have lost a conflict with a
+    /// remote copy.
     moving: Tally,
     /// The source that was last borrowed mutably. The borrower may change it, so it is left out of the tallies and of
     /// `due` until `count` puts it back.
@@ -103,7 +105,7 @@ impl Sources {
         self.all.keys().copied()
     }
 
-    /// The sources that have a transfer.
+    /// The sequence numbers of the sources that are currently sending their state.
     pub(super) fn sending(&self) -> Vec<u64> {
         self.all.iter().filter(|(_, source)| source.sending.is_some()).map(|(sequence, _)| *sequence).collect()
     }
@@ -124,8 +126,8 @@ impl Sources {
         self.due.iter().take_while(|(at, _)| *at <= now).take(most).map(|(_, sequence)| *sequence).collect()
     }
 
-    /// With `ending`, the sums over the sources that are freezing or ending. Otherwise the sums include the other
-    /// sources too, except those that yield to a remote copy.
+    /// Returns the totals over all sources, except frozen copies and kept states that have lost a conflict with a
+    /// remote copy. If `ending` is true, counts only the sources that are freezing or ending.
     pub(super) fn tally(&self, ending: bool) -> Tally {
         let (mut ends, mut moves) = (self.ending, self.moving);
         if let Some(source) = self.changing.and_then(|sequence| self.get(sequence))

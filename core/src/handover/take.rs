@@ -1,4 +1,5 @@
-//! The receiving side of a handover: a local copy stands by for its predecessor, or merges a superseded copy's state.
+//! The receiving side of a handover: a local standby receives its predecessor's state, or a serving copy merges the
+//! state of a duplicate that it supersedes.
 
 use alloc::vec::Vec;
 
@@ -12,7 +13,7 @@ use crate::id::{Member, Token};
 use crate::protocol::{HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 
-/// Identifies a transfer in its messages.
+/// The fields by which handover messages identify the transfer that they belong to.
 #[derive(Clone, Copy, Debug)]
 struct Mark<'a> {
     from: &'a Member,
@@ -46,7 +47,8 @@ impl Hub {
                 self.receive_answer(step, from, (source, to, attempt), Ok((upto, granted)));
             }
             HandoverStep::Taken(result) => self.receive_answer(step, from, (source, to, attempt), Err(result)),
-            // All other steps address an instance of this node.
+            // All remaining kinds of message address an instance on this node. Ignore them if that instance does not
+            // exist.
             _ if self.supervisor.get(to).is_none_or(|local| local.key != key) => {}
             HandoverStep::Offer { len, checksum, why } => {
                 let state = Identity::of(&self.as_minted(&mark.target()), checksum, Vec::new());
@@ -88,7 +90,8 @@ impl Hub {
         let mark = Mark { from: &from.0, source: from.1, to, attempt };
         let standby = self.migrations.stands_by(mark.to);
         let merge = why != StateUse::Handover;
-        // An ending copy answers too: its snapshot includes the merged state, which its successor must not merge again.
+        // Answer a repeated merge offer even if the copy is ending: its snapshot includes the merged state, which its
+        // successor must not merge again.
         if let StateUse::Merge { token } = &why
             && let Some(result) = self.migrations.has_taken(mark.to, &offer, token)
         {
@@ -140,8 +143,9 @@ impl Hub {
         self.received(step, key, mark);
     }
 
-    /// Identifies an instance by the boot in its pid: the one that its node's process started with. A running node
-    /// raises its boot when it learns that its name has had a higher one, but its pids do not change.
+    /// Returns the same instance, identified by the boot (incarnation number) with which its node's process started. A
+    /// running node raises its boot when it learns that its name has had a higher one, but the ids of its instances
+    /// keep the original boot.
     pub(crate) fn as_minted(&self, (member, sequence): &Target) -> Target {
         let peer = self.peers.get(&member.node).filter(|peer| peer.member == *member);
         let boot = peer.map_or(member.boot, |peer| peer.minted);
@@ -154,7 +158,7 @@ impl Hub {
         self.migrations.taker(sequence).is_some_and(|taker| taker.transfer.as_ref().is_some_and(given))
     }
 
-    /// Whether a copy has a transfer from a member of the view.
+    /// Whether a copy has an incoming transfer from a node that is still a member of the hub.
     fn is_receiving(&self, sequence: u64) -> bool {
         let transfer = self.migrations.taker(sequence).and_then(|taker| taker.transfer.as_ref());
         transfer.is_some_and(|transfer| self.view.has(&transfer.from.0))
@@ -236,13 +240,14 @@ impl Hub {
         }
     }
 
-    /// Stops waiting for the rest of a merge whose source's row has been removed.
+    /// Stops waiting for the remaining chunks of a state to merge, because its sender has been removed from the
+    /// registry.
     pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
         let Some(to) = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
         };
-        // Standbys are left to the home, which decides when it sees the row's removal.
+        // Skip standbys: the child's home (its deciding node) handles them when it sees that the sender was removed.
         let taker = self.migrations.taker(to).filter(|taker| !taker.stands_by);
         if taker.is_some_and(|taker| taker.transfer.as_ref().is_some_and(its)) {
             self.merge_next(step, key, to);
@@ -291,7 +296,7 @@ impl Hub {
         taken.filter(|taken| taken.stage == TransferStage::Taken(Ok(()))).is_some_and(outdone)
     }
 
-    /// The token in the row of another member's instance.
+    /// The fencing token of another member's instance, according to the registry.
     fn token_of(&self, key: &Key, target: &Target) -> Option<Token> {
         let mut theirs = self.registry.record(key)?.theirs(&self.registry);
         theirs.find(|row| self.target(row) == *target).map(|row| self.registry.token(row))
@@ -300,7 +305,7 @@ impl Hub {
     pub(crate) fn expire_taker(&mut self, step: &mut Step<'_>, sequence: u64) {
         let Some(taker) = self.migrations.taker(sequence) else { return };
         if taker.transfer.as_ref().is_some_and(|transfer| transfer.stage == TransferStage::Receiving) {
-            // The source is gone, or has given up.
+            // No chunk has arrived in time, so the sender is gone or has given up. Continue with the next queued merge.
             let key = taker.key.clone();
             return self.merge_next(step, &key, sequence);
         }
@@ -311,8 +316,8 @@ impl Hub {
 
     /// Handles a standby that has come up.
     pub(crate) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        // A copy that inherits a local state needs nothing from other nodes, so its row stays `Starting` until it
-        // serves.
+        // A copy that takes over a state kept on this node needs nothing from other nodes, so the registry shows it as
+        // `Starting`, not `Standby`, until it serves.
         let is_sent = self.migrations.taker(sequence).is_some_and(|taker| taker.inherited.is_none());
         if is_sent {
             self.registry.edit_mine(key, |row| row.state = RowState::Standby);
@@ -333,15 +338,17 @@ impl Hub {
             Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
             #[cfg(feature = "sabotage")]
             _ if self.is_sabotaged(crate::config::Sabotage::ServeUnread) => self.serve(step, key, sequence),
-            // The standby may have read a database that another copy has since changed. The home starts a new copy.
+            // Without the state, the standby must not serve: it may have read a database that another copy has since
+            // changed. The child's home (its deciding node) starts a new copy.
             _ => self.stop_instance(step, key, sequence, StopReason::NotNeeded),
         }
     }
 
-    /// Handles `Commit`. The standby does not serve beside a third copy, which a partition may have made; the source
-    /// repeats `Commit` until that is resolved.
+    /// Handles `Commit`, the sender's signal that the standby may serve. The standby does not serve while a third copy
+    /// exists, as can happen after a partition; the sender repeats `Commit` until that conflict is resolved.
     fn committed(&mut self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>) {
-        // If the source's boot was raised since its offer, no `Commit` will match. Abort, so that the source resumes.
+        // If the sender's node has raised its boot (incarnation number) since the offer, no `Commit` will match the
+        // transfer. Abort the standby, so that the sender resumes.
         let from = self.migrations.taker(mark.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
         let is_raised = |(member, source): &Target| {
             member.node == mark.from.node && member.boot < mark.from.boot && *source == mark.source
@@ -361,7 +368,7 @@ impl Hub {
     }
 
     /// Whether another member has a copy or a state that could replace this copy. The frozen predecessor does not
-    /// count, although its row is still `Running`: only this node knows of the `Commit`.
+    /// count, although the registry still shows it as `Running`: only this node knows that the `Commit` has arrived.
     pub(crate) fn has_rival(&self, key: &Key, sequence: u64) -> bool {
         let goes_on = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
@@ -373,12 +380,13 @@ impl Hub {
     pub(super) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let view = self.migrations.taker(sequence).map(|taker| taker.view);
         reached!(TokenRenewedToServe, if view != Some(self.view.epoch()));
-        // If the view has changed, another member may have issued a higher token.
+        // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:
+        // another member may have issued a higher one.
         if view != Some(self.view.epoch()) && !self.renew_token(step, key) {
             return;
         }
-        // Do not record the start if the state is proven: no absent node has a competing state. Recording all such
-        // starts would fill the history after a large outage.
+        // Do not add the start to the history if the state was proven to be the newest after a loss of quorum: no
+        // absent node has a competing state. Recording all such starts would fill the history after a large outage.
         if !self.migrations.end_taker(sequence).and_then(|taker| taker.inherited).is_some_and(|left| left.proven) {
             self.note_serving(key, sequence);
         }

@@ -1,4 +1,4 @@
-//! A copy of this node that takes over the state of another.
+//! A copy of a child on this node that takes over the state of another copy.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -33,7 +33,7 @@ impl TransferStage {
     }
 }
 
-/// The offer of a state.
+/// A sender's offer to transfer a child's state to a copy on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Offer {
     /// The instance that offers the state.
@@ -45,7 +45,7 @@ pub(crate) struct Offer {
     pub(super) state: Identity,
 }
 
-/// A state on its way to a copy of this node.
+/// An incoming transfer of a state to a copy on this node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Transfer {
     /// The instance that sends the state.
@@ -122,13 +122,14 @@ pub(crate) struct Taker {
     pub(super) stands_by: bool,
     /// Whether the predecessor had already ended, leaving a kept state, when this copy was started.
     pub(super) inherits: bool,
-    /// The epoch of the view in which this copy's token was issued.
+    /// The epoch (number) of the membership view in which this copy's fencing token was issued.
     pub(super) view: u64,
     pub(super) transfer: Option<Transfer>,
-    /// Until when this copy counts against the budget if no offer arrives. The limit is needed because its predecessor
-    /// may never produce a snapshot.
+    /// Until when this copy counts against the budget for concurrent moves if no state is offered to it. The limit is
+    /// needed because its predecessor may never produce a snapshot.
     pub(super) counts_until: Option<Time>,
-    /// A state that this node had kept. It stays until this copy serves, in case the copy fails.
+    /// The state that this node had kept from an ended copy, and passes to this copy. It is retained until this copy
+    /// serves, in case this copy fails.
     pub(super) inherited: Option<Source>,
 }
 
@@ -146,13 +147,14 @@ impl Taker {
         let transfer = self.transfer.as_ref()?;
         match transfer.stage {
             TransferStage::Giving(until) => Some(until),
-            // A standby needs no timeout: its home acts when the predecessor's row is removed.
+            // A standby needs no timeout: the child's home (its deciding node) acts when the predecessor is removed
+            // from the registry.
             TransferStage::Receiving => (!self.stands_by).then_some(transfer.idle_at),
             TransferStage::Taken(_) => None,
         }
     }
 
-    /// Whether this copy counts against the budget.
+    /// Whether this copy counts against the budget for concurrent moves.
     pub(crate) fn is_under_way(&self) -> bool {
         self.transfer.is_some() || self.counts_until.is_some()
     }

@@ -183,7 +183,8 @@ fn snapshot_concurrency_follows_recent_sizes() {
     }
 }
 
-/// No input may scan all sources: a partition can leave thousands.
+/// Running totals replace scans of all sources, of which a partition can leave thousands. After any sequence of
+/// changes, the totals must equal the results of a full scan.
 #[test]
 fn tallies_equal_the_sums_over_all_sources() {
     let mut moves = Migrations::default();
@@ -223,8 +224,8 @@ fn tallies_equal_the_sums_over_all_sources() {
     }
 }
 
-/// An offer is lost with its link, and the regular retransmission would come too late (check `DROP` in
-/// `simtests/README.md`).
+/// When a link breaks, an offer in flight is lost, and the regular retransmission would come too late. See the check
+/// `DROP` in `simtests/README.md`.
 #[test]
 fn transfers_retransmit_at_once_after_reconnect() {
     let mut moves = Migrations::default();
@@ -279,7 +280,8 @@ fn idle_standbys_release_their_budget_slot() {
     assert_eq!(moves.deadline(), None);
 }
 
-/// Avoids a deadlock: a child's owner may wait for a yielding copy, while local moves wait for that same owner.
+/// A yielding copy (one that has lost a conflict with a duplicate) must not wait for other moves. That could deadlock:
+/// the child's owner may wait for the yielding copy, while local moves wait for that same owner.
 #[test]
 fn yielding_copies_never_wait_for_moves() {
     for stage in [Stage::Freezing, Stage::Frozen, Stage::Ending, Stage::Kept] {

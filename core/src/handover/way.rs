@@ -9,20 +9,21 @@ use crate::protocol::RowState;
 use crate::registry::{Key, Record, Row};
 
 impl Hub {
-    /// How a child moves.
+    /// Returns the migration settings that apply to a child, such as whether it hands its state over.
     pub(crate) fn way(&self, key: &Key) -> Way {
         self.way_of(|| self.registry.record(key))
     }
 
     pub(crate) fn way_of<'a>(&self, record: impl FnOnce() -> Option<&'a Record>) -> Way {
         let mut way = self.config.migration.way(|| record()?.winner().map(|start| &*start.spec));
-        // Handover needs a single copy. Enforce that here, since a custom strategy cannot be validated in advance.
+        // Handover works only for children that run as a single copy. Enforce that here, since a custom migration
+        // strategy cannot be validated in advance.
         way.hands_over &= self.config.redundancy == Redundancy::Singularity;
         way
     }
 
-    /// Ends a standby, or drops a kept state, if its child no longer uses handover: no home would grant the next step.
-    /// Returns whether it ended or dropped anything.
+    /// Ends a standby, or drops a kept state, if its child no longer uses handover, since no node would ever order the
+    /// handover's next step. Returns whether it ended or dropped anything.
     pub(crate) fn drop_handover(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row) -> bool {
         let is_kept = mine.state == RowState::Kept;
         if !(is_kept || self.migrations.stands_by(mine.sequence)) || self.way(key).hands_over {
@@ -40,7 +41,8 @@ impl Hub {
         (self.registry.host(row.host).member.clone(), row.sequence)
     }
 
-    /// The child's first owner for which no remote copy is known.
+    /// The first of the child's owners (the nodes on which it should run) that has no remote copy, as far as this node
+    /// knows.
     pub(crate) fn heir(&self, key: &Key) -> Option<&NodeId> {
         let record = self.registry.record(key)?;
         let owners = self.view.owners(&record.subject(key)?);
@@ -48,7 +50,8 @@ impl Hub {
         owners.into_iter().find(|node| !has(node))
     }
 
-    /// Where a child of this node goes: its first owner that has no copy yet, or else its first owner.
+    /// The node to which a local child moves: the first of its owners (the nodes on which it should run) that has no
+    /// copy yet, or else its first owner, unless that is this node.
     pub(crate) fn successor(&self, key: &Key) -> Option<NodeId> {
         if let Some(heir) = self.heir(key) {
             return Some(heir.clone());
@@ -80,7 +83,7 @@ impl Hub {
         self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(serves))
     }
 
-    /// The remote instance that a grant names, if this node has received its row and the row is in `state`.
+    /// The remote instance with this node name and sequence number, if the local registry shows it in `state`.
     pub(super) fn named(&self, key: &Key, (node, sequence): (&NodeId, u64), state: RowState) -> Option<Target> {
         let its = |row: &&Row| (row.sequence, row.state) == (sequence, state) && self.registry.node_of(row) == node;
         self.registry.record(key)?.theirs(&self.registry).find(its).map(|row| self.target(row))

@@ -1,5 +1,5 @@
-//! The load balancer's arithmetic: samples to scores, scores to shares. It uses integers, so that every platform gets
-//! the same results.
+//! The load balancer's arithmetic: it turns load samples into scores, and scores into each node's share of new
+//! children. It uses integers, so that every platform gets the same results.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -15,7 +15,8 @@ pub type Score = u32;
 const FULL: u64 = 1_000_000;
 /// The score assumed for a node without samples: half load.
 const UNKNOWN: Score = 500_000;
-/// The minimum share of a node: a tenth of an idle node's share.
+/// The minimum weight with which a node is chosen for new children, however loaded it is: a tenth of an idle node's
+/// weight.
 const LEAST: i64 = 100_000;
 
 impl LoadSample {
@@ -145,7 +146,8 @@ mod tests {
     }
 
     proptest! {
-        /// For any scores and any number of choices, each node is chosen within two of its quota.
+        /// For any scores and any number of choices, the number of times that each node is chosen is within two of its
+        /// proportional share.
         #[test]
         fn every_node_gets_its_share(loads in prop::collection::vec(0..2_600_u32, 1..12), choices in 1..600_i64) {
             let options = LoadBalancer::default();

@@ -59,9 +59,10 @@ pub fn moved(old: &Ring, new: &Ring) -> Vec<MovedRange> {
 /// point would cost more than checking every child.
 const MANY_OWNERS: usize = 8;
 
-/// The ranges in which the first `was` owners on the old ring differ, in names or order, from the first `is` owners on
-/// the new ring. The ranges are ascending and not adjacent. With one owner per child they are the ranges of [`moved`].
-/// With many owners, or as many as there are weighted nodes, any change yields the whole hash space.
+/// The hash ranges in which the list of owners differs, in names or order, between two rings. A child has `was` owners
+/// on the old ring and `is` owners on the new ring. The ranges are ascending and not adjacent. With one owner per child
+/// they are the ranges of [`moved`]. With more than `MANY_OWNERS` owners, or at least as many as there are nodes of
+/// non-zero weight, any change yields the whole hash space.
 #[must_use]
 pub fn moved_owners(old: &Ring, was: usize, new: &Ring, is: usize) -> Vec<(u64, u64)> {
     if old == new && was == is {
@@ -97,7 +98,8 @@ fn of_all(old: &Ring, new: &Ring) -> Vec<(u64, u64)> {
 /// The most joining or leaving nodes that [`of_few`] handles.
 const FEW: usize = 4;
 
-/// A faster [`of_all`] for when few nodes join or leave and no weight changes: only their arcs change owners.
+/// A faster [`of_all`] for when few nodes join or leave and no weight changes, so that only those nodes' hash ranges
+/// change owners. Returns `None` in any other case.
 fn of_few(old: &Ring, new: &Ring) -> Option<Vec<(u64, u64)>> {
     let mut ranges = Vec::new();
     let mut changed = 0;
@@ -170,7 +172,8 @@ fn renamed(old: &Ring, new: &Ring) -> Vec<Option<usize>> {
     old.nodes().iter().map(|node| new.nodes().binary_search(node).ok()).collect()
 }
 
-/// A cursor over a ring's arcs from hash 0 upwards: the current arc's owner and last hash, and the remaining points.
+/// A cursor over a ring's arcs (the hash ranges between its points), from hash 0 upwards. It holds the current arc's
+/// owner and last hash, and the remaining points.
 struct Arcs<'a> {
     owner: Option<usize>,
     to: u64,

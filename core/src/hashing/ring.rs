@@ -1,9 +1,9 @@
 //! The ring of consistent hashing: a pure function of a set of weighted nodes.
 //!
-//! The hash space is cut into [`STRATA`] equal strata. A node of weight *w* has *w* points in each stratum, at
-//! positions that depend only on its name. So points are sorted only within their stratum, a stratum's offset is a
-//! multiplication, and a lookup searches only one stratum. A hash belongs to the node of the first point at or after
-//! it, wrapping around at the end.
+//! The hash space is cut into [`STRATA`] equal ranges, called strata. A node of weight *w* has *w* points in each
+//! stratum, at positions that depend only on its name. All strata thus have the same number of points, so each can be
+//! sorted separately, its offset is found by multiplication, and a lookup searches only one stratum. A hash belongs to
+//! the node of the first point at or after it, wrapping around at the end.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -16,15 +16,17 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use super::stable_hash;
 use crate::id::NodeId;
 
-/// The most points a node can have in a stratum; a greater weight counts as this.
+/// The highest node weight, which is the number of points that a node has in each section (stratum) of the ring.
+/// Greater weights are clamped to this value.
 pub const MAX_WEIGHT: u32 = 64;
 
-/// The number of strata, and so of points for a node of weight 1. Fewer make shares less even; see the evenness test.
+/// The number of equal sections (strata) of the ring. A node of weight 1 has one point in each. Fewer sections would
+/// make the nodes' shares less even; see the evenness test.
 const STRATA: usize = 1 << STRATA_BITS;
 const STRATA_BITS: u32 = 12;
 
-/// A point is one `u64`: the upper 48 bits of a hash, then its node's index in these lower bits. Indexes follow the
-/// order of node names, so points sort by position, and by node name on a tie.
+/// The number of low bits of a ring point that hold its node's index. The upper 48 bits of the `u64` are the point's
+/// position. Indexes follow the order of node names, so points sort by position, and by node name on a tie.
 const INDEX_BITS: u32 = 16;
 const INDEX_MASK: u64 = (1 << INDEX_BITS) - 1;
 
@@ -41,9 +43,9 @@ pub struct Ring {
 }
 
 impl Ring {
-    /// The ring of these nodes, in any order. A weight is a node's relative share: 1 is normal, 0 owns nothing, and
-    /// more than [`MAX_WEIGHT`] counts as that. For a duplicate name the first entry counts; names beyond the first
-    /// 65,536 are left out.
+    /// Builds the ring of these nodes, which may be given in any order. A weight is a node's relative share: 1 is
+    /// normal, 0 owns nothing, and weights above [`MAX_WEIGHT`] are clamped. For a duplicate name the first entry
+    /// counts; names beyond the first 65,536 are left out.
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = (NodeId, u32)>) -> Ring {
         let mut sorted: Vec<(NodeId, u32)> = nodes.into_iter().collect();
@@ -143,7 +145,8 @@ impl Ring {
         (!self.is_empty()).then(|| index_of(self.points[self.first_point(hash)]))
     }
 
-    /// The first `k` distinct nodes that a hash belongs to, its owner first; fewer when there are no more.
+    /// The first `k` distinct nodes along the ring from `hash`, beginning with its owner. Yields fewer if fewer than
+    /// `k` nodes own part of the ring.
     #[must_use]
     pub fn owners(&self, hash: u64, k: usize) -> Owners<'_> {
         let at = if self.is_empty() { 0 } else { self.first_point(hash) };
@@ -262,8 +265,8 @@ fn insert(old: &[u64], maker: &Maker) -> Vec<u64> {
             continue;
         }
         for point in &own {
-            // Unless weights are high, a stratum has only one point per node. Counting them all is then faster than a
-            // binary search.
+            // With normal weights a stratum has only one point per node. For so few points, a linear count is faster
+            // than a binary search.
             let before = if others.len() <= MANY {
                 others.iter().filter(|other| raised(**other) < *point).count()
             } else {

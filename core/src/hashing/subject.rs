@@ -1,4 +1,4 @@
-//! The properties of a child that, together with the view, determine its owners.
+//! The properties of a child that, together with the view (the hub's current members), determine which nodes own it.
 
 use alloc::sync::Arc;
 
@@ -10,19 +10,19 @@ use crate::spec::{ChildSpec, Labels};
 pub(crate) struct Subject<'a> {
     /// The hash of the child's id.
     pub(crate) hash: u64,
-    /// The child's spec, if it is declared.
+    /// The child's spec, if the child is declared, that is, has been started and not stopped.
     pub(crate) spec: Option<&'a Arc<ChildSpec>>,
     /// Its explicit assignment to nodes (pin), which overrides the distribution strategy.
     pub(crate) assigned: Option<&'a Assignment>,
 }
 
 impl<'a> Subject<'a> {
-    /// A child that is not declared.
+    /// The properties of a child for which the registry has no spec: only the hash of its id is known.
     pub(crate) fn undeclared(hash: u64) -> Self {
         Self { hash, spec: None, assigned: None }
     }
 
-    /// The labels that its nodes must have.
+    /// The labels that a node must have to run the child; `None` if the child requires none.
     pub(crate) fn requires(&self) -> Option<&'a Labels> {
         self.spec.map(|spec| &spec.requires).filter(|labels| !labels.is_empty())
     }

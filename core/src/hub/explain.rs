@@ -27,7 +27,7 @@ impl Hub {
     /// Why a child is where it is, as this node sees it. Changes nothing.
     ///
     /// # Errors
-    /// [`SteerError::NotFound`] when it is neither declared nor running.
+    /// [`SteerError::NotFound`] if the registry has neither a spec nor a running instance of the child.
     pub fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
         let key = Key::new(id);
         let record = self.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
@@ -106,7 +106,8 @@ impl Hub {
     /// the number of moves, or with the number of all children if owners depend on more than the ring.
     ///
     /// # Errors
-    /// [`SteerError::NotAMember`] when the change names a node that is not in the view, or joins one that already is.
+    /// [`SteerError::NotAMember`] if the change adds a node that is already a member, or otherwise names a node that is
+    /// not.
     pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
         let mut after = self.view.clone();
         after.install(self.changed_members(change)?, Time::ZERO);
@@ -150,7 +151,8 @@ impl Hub {
     }
 }
 
-/// The move of a child between two views, if there is one.
+/// The move that a child would make if the view (the set of members) changed from `before` to `after`; `None` if its
+/// owners stay the same.
 fn moves(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
     let subject = record.subject(key)?;
     let (from, to) = (before.owners(&subject), after.owners(&subject));

@@ -1,4 +1,5 @@
-//! A hub: one named group of nodes and its children, as seen by one node. Inputs in, effects out.
+//! A hub: one named group of nodes and its children, as seen by one node. It is a state machine that turns inputs into
+//! effects.
 
 mod explain;
 #[cfg(feature = "sabotage")]
@@ -45,15 +46,15 @@ pub(crate) use step::{Delivery, Step, bounded};
 pub enum HubInput {
     /// The deadline from [`Hub::next_timeout`] has passed.
     Tick,
-    /// A member of the cluster is up. The hub does not know yet whether that member runs it too.
+    /// A member of the cluster is up. It is not yet known whether that member also runs this hub.
     MemberUp(Member),
     /// A member is down, or has been superseded by a later incarnation.
     MemberDown(Member),
     /// A member announced that it leaves the cluster, and is gone.
     MemberLeft(Member),
-    /// A route to a member that is up has opened. Messages sent before may be lost.
+    /// A new route to a live member has opened. Messages that were sent to the member earlier may have been lost.
     Reachable(Member),
-    /// This node has raised its own boot while running, and is now this member.
+    /// This node has raised its boot (incarnation number) without restarting. The value is its new identity.
     Raised(Member),
     /// A message arrived over a direct link to its sender.
     Message {
@@ -76,9 +77,9 @@ pub enum HubInput {
         /// The request.
         request: Request,
     },
-    /// Something happened to an instance.
+    /// An event from a child instance on this node.
     Child {
-        /// The instance's sequence.
+        /// The sequence number that identifies the instance on this node.
         sequence: u64,
         /// The event.
         event: ChildEvent,
@@ -87,38 +88,41 @@ pub enum HubInput {
     Load(LoadSample),
     /// Begins to leave the hub: this node hands its children over to other members.
     Leave,
-    /// Announces this node's wish to leave, with its place in the order of leaves. `None` withdraws the wish.
+    /// Announces that this node wants to leave. The number determines its turn among the nodes that want to leave;
+    /// `None` withdraws the announcement.
     WishToLeave(Option<u64>),
     /// Closes the hub on this node: it answers all waiting callers and sends `Bye` to the other members.
     Close,
-    /// The transport drops messages to this member for now, so the hub pauses its stream.
+    /// The transport is congested and drops messages to this member, so the hub pauses its stream of changes to the
+    /// member.
     Congested(Member),
-    /// The congestion has ended, or the route has changed. The hub asks this member about its unanswered calls.
+    /// The link to this member is no longer congested, or the route has changed. The hub then asks the member about
+    /// calls that it has not answered.
     Drained(Member),
     /// Sets whether the hub emits `Alter` before it starts an instance.
     Altering {
         /// True if the user has handlers that alter specs.
         wanted: bool,
     },
-    /// See [`Input::Unreadable`](crate::driver::Input::Unreadable).
+    /// This node cannot read a child's spec. See [`Input::Unreadable`](crate::driver::Input::Unreadable).
     Unreadable {
         /// The child.
         id: ChildId,
         /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
-    /// See [`Input::DeferMove`](crate::driver::Input::DeferMove).
+    /// Delays the move of a busy instance. See [`Input::DeferMove`](crate::driver::Input::DeferMove).
     DeferMove {
-        /// The instance's sequence.
+        /// The sequence number that identifies the instance on this node.
         sequence: u64,
-        /// How long it may keep serving.
+        /// How long the instance may keep serving before it moves.
         limit: Duration,
     },
-    /// See [`Input::Cancel`](crate::driver::Input::Cancel).
+    /// The caller no longer waits for this request. See [`Input::Cancel`](crate::driver::Input::Cancel).
     Cancel(RequestId),
-    /// See [`Input::Persisted`](crate::driver::Input::Persisted).
+    /// The state with this number has been saved durably. See [`Input::Persisted`](crate::driver::Input::Persisted).
     Persisted(u64),
-    /// See [`Input::Datagram`](crate::driver::Input::Datagram).
+    /// Sends bytes to another member's driver. See [`Input::Datagram`](crate::driver::Input::Datagram).
     Datagram {
         /// The receiver.
         to: NodeId,
@@ -152,7 +156,7 @@ pub struct Hub {
     pub(crate) me: Member,
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
-    // The state of each topic. A topic's module holds both its state and the `Hub` methods that use it.
+    // The state of each subsystem. A subsystem's module holds both its state and the `Hub` methods that use it.
     pub(crate) part: Participation,
     pub(crate) settings: Settings,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
@@ -199,7 +203,8 @@ impl Hub {
         Self::create(config, me, attributes, alone, Disk::default(), now)
     }
 
-    /// Like [`Hub::new`], with storage that holds `last`: see [`Input::Disk`](crate::driver::Input::Disk).
+    /// Like [`Hub::new`], for a node with durable storage. `last` is the state saved there, if any: see
+    /// [`Input::Disk`](crate::driver::Input::Disk).
     ///
     /// # Errors
     /// When `config` has a field out of its range.
@@ -234,7 +239,8 @@ impl Hub {
         if disk.is_present() {
             quorum.mount(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
         }
-        // A node without seeds that remembers other members waits to be found by them.
+        // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
+        // members to find it.
         let alone = alone && quorum.memory.names().iter().all(|name| *name == me.node);
         let counted = quorum.standing == crate::protocol::Standing::Counted;
         #[cfg_attr(not(feature = "sabotage"), expect(unused_mut, reason = "only a deliberate defect changes them"))]
@@ -249,7 +255,7 @@ impl Hub {
         let is_ready = alone && counted;
         Ok(Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
-            // The first node of a cluster is the most senior.
+            // A node that is ready at once is the first of its cluster, so it gets seniority 1, the most senior rank.
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
             part: Participation::new(&me, alone, is_ready, now),
             settings,
@@ -283,8 +289,8 @@ impl Hub {
         self.config.sabotage == Some(by)
     }
 
-    /// The effective configuration: the one that this node was given ([`Hub::wish`]), with the hub's values for the
-    /// [shared fields](HubConfig::shared_fields).
+    /// The effective configuration: this node's own configuration ([`Hub::wish`]), except that the [shared
+    /// fields](HubConfig::shared_fields) have the values that the hub's members have agreed on.
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.config
@@ -296,14 +302,15 @@ impl Hub {
         &self.registry
     }
 
-    /// The members of the installed view, this node included, sorted.
+    /// The current view: the hub's members as this node sees them, sorted, and including this node.
     #[must_use]
     pub fn view(&self) -> Vec<Member> {
         let members = self.view.members().iter();
         members.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect()
     }
 
-    /// The hash of the installed view: equal on two nodes exactly if their views are.
+    /// A hash of the current view (the hub's members as this node sees them). It is equal on two nodes exactly if their
+    /// views are.
     #[must_use]
     pub fn view_hash(&self) -> u64 {
         self.view.hash()
@@ -321,8 +328,8 @@ impl Hub {
             && self.placement.grants.is_empty()
     }
 
-    /// The number of moves in progress or queued on this node: standbys, copies that are migrating away, and kept
-    /// states of ended copies.
+    /// The number of moves in progress or queued on this node. It counts standby instances that wait for a state,
+    /// copies that are migrating away, and states kept from copies that have ended.
     #[must_use]
     pub fn migrations(&self) -> usize {
         self.migrations.len()
@@ -336,34 +343,36 @@ impl Hub {
     }
 
     /// Whether the hub is locked because this side of a partition has no quorum. A locked hub runs no children and
-    /// rejects starts and stops, and its registry may be stale. Always false under `Divergence`.
+    /// rejects starts and stops, and its registry may be stale. Always false under the `Divergence` strategy, where
+    /// both sides keep serving.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         self.quorum.locked
     }
 
-    /// The two most significant parts, (lineage, ballot), of the fencing tokens that this node gives its children;
-    /// `None` under a partition strategy without leases. Both only grow: the ballot with each confirmed view, the
-    /// lineage with an operator's reset or when no member remembers the ballots.
+    /// The two most significant parts, `(lineage, ballot)`, of the fencing tokens that this node gives its children;
+    /// `None` under a partition strategy without leases. The ballot grows each time the members confirm a new view. The
+    /// lineage grows when an operator resets the quorum, or when no member remembers the earlier ballots. Neither ever
+    /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
         self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
     }
 
-    /// This node's phase in the hub.
+    /// Whether this node is joining the hub, ready, or leaving.
     #[must_use]
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
-    /// A child's first owner in the installed view; `None` if no member can own it.
+    /// The first of the nodes on which the child should run, given the current members; `None` if no member can own it.
     #[must_use]
     pub fn owner(&self, id: &ChildId) -> Option<&NodeId> {
         self.owners(id).first().copied()
     }
 
-    /// The nodes on which a child with this id should run in the installed view, first owner first. There is one per
-    /// copy, or fewer if too few members can own the child.
+    /// The nodes on which a child with this id should run, given the current members, in order of preference. There is
+    /// one node per copy, or fewer if too few members can own the child.
     #[must_use]
     pub fn owners(&self, id: &ChildId) -> Vec<&NodeId> {
         let key = Key::new(id);
@@ -378,13 +387,14 @@ impl Hub {
         self.view.copies()
     }
 
-    /// Whether a declared child belongs to this node.
+    /// Whether the child exists in the registry and should run on this node.
     pub(crate) fn owns(&self, key: &Key) -> bool {
         let subject = self.registry.record(key).and_then(|record| record.subject(key));
         subject.is_some_and(|subject| self.view.is_owner(&subject))
     }
 
-    /// The instances of this node that are starting, running or stopping: child and sequence, oldest first.
+    /// The instances on this node that are starting, running or stopping, oldest first, each as its child's id and its
+    /// sequence number.
     pub fn local(&self) -> impl Iterator<Item = (&ChildId, u64)> {
         let running = self.supervisor.iter().filter(|(_, local)| !local.is_idle());
         running.map(|(sequence, local)| (&local.key.id, sequence))
@@ -446,7 +456,7 @@ impl Hub {
         self.peers.values().map(|peer| peer.inb.held_changes()).sum()
     }
 
-    /// Changes sent to other members and not acknowledged yet, in batches.
+    /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.peers

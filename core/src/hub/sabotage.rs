@@ -17,9 +17,10 @@ use crate::registry::{Dot, Key};
 /// State that some of the deliberate defects need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Defects {
-    /// The positions that the streams of lost members had reached.
+    /// For `RetractInsteadOfFilter`: how far each lost member's stream of changes had been received.
     pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
-    /// The last rows of each member.
+    /// For `AcceptOldBoot`: each member's last batch of instance records (rows), which is replayed after the member
+    /// restarts.
     late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
@@ -40,7 +41,7 @@ impl Spans {
 }
 
 impl Node {
-    /// Whether a deliberate defect is switched on in one of its hubs.
+    /// Whether a deliberate defect is switched on in any of this node's hubs.
     pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
         self.hubs().any(|hub| hub.is_sabotaged(by))
     }
@@ -62,8 +63,8 @@ impl Hub {
         }
     }
 
-    /// Injects `AcceptOldBoot`: applies batches of a member's former incarnation, and replays its last rows late.
-    /// Returns whether the message is consumed.
+    /// Injects `AcceptOldBoot`: applies batches of changes from a member's previous incarnation, and replays that
+    /// incarnation's last instance records after the restart. Returns whether the message is consumed.
     pub(crate) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
         let Some(peer) = self.peers.get(&from.node).filter(|_| self.is_sabotaged(Sabotage::AcceptOldBoot)) else {
@@ -86,7 +87,8 @@ impl Hub {
         false
     }
 
-    /// Injects `StopUnseen`: when the start `dot` is removed, also removes the child's other starts.
+    /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
+    /// child.
     pub(crate) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
         if !self.is_sabotaged(Sabotage::StopUnseen) {
             return;
@@ -98,7 +100,8 @@ impl Hub {
         }
     }
 
-    /// Injects `ClaimLater`: replaces the context from the beginning of a save with the current one.
+    /// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
+    /// context), instead of those that it had seen when the save began.
     pub(crate) fn claim_later(&self, context: WireContext) -> WireContext {
         match self.whole_context().pop_back().filter(|_| self.is_sabotaged(Sabotage::ClaimLater)) {
             Some(now) => WireContext { seen: now.seen, ..context },
@@ -106,7 +109,8 @@ impl Hub {
         }
     }
 
-    /// Injects `CountBrokenOff`: merges a lost member's context from an unfinished anti-entropy round.
+    /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
+    /// has seen as seen here too, as if the comparison had finished.
     pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
         let round = self.replication.pulls.of(node).filter(|_| self.is_sabotaged(Sabotage::CountBrokenOff));
         if let Some(seen) = round.and_then(|round| round.context.clone()) {

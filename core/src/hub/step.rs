@@ -1,7 +1,7 @@
-//! One step of a hub: it takes an input, does a slice of the backlog, and emits the effects of both.
+//! One step of a hub: it handles an input, processes a bounded part of the work backlog, and emits the effects of both.
 //!
-//! The methods of [`Hub`], called flows, are in the modules of their topics. A flow changes tables and records the
-//! affected children. `placement/reconcile.rs` then decides how to act on each of them.
+//! The methods of [`Hub`] that handle inputs are in the modules of their subsystems. Each updates the hub's tables and
+//! records which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -38,13 +38,13 @@ pub(crate) struct Step<'a> {
     /// inserted, and the topology change that those hooks report.
     pub(crate) moving: Vec<(NodeId, ChildId)>,
     pub(crate) moving_at: (usize, Option<TopologyChange>),
-    /// Children whose state the copies on other nodes have taken over.
+    /// Children whose state has been handed over to a copy on another node.
     pub(crate) delivered: Vec<(NodeId, ChildId)>,
     /// Children that were due to start here but got another owner before they were up.
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
-    /// Whether this step has installed a view.
+    /// Whether this step has switched to a new view of the hub's members.
     pub(crate) installed: bool,
-    /// Decisions about starts, each with the number of the get-or-start that waits for it.
+    /// The outcomes of child starts, each with the number of the get-or-start request that waits for it.
     pub(crate) decided: Vec<(u64, Decision)>,
     /// Children that have changed while a get-or-start waits for them.
     pub(crate) awaited: Vec<ChildId>,
@@ -149,7 +149,8 @@ impl Hub {
             only_calls &= step.named.is_empty();
             self.reconcile_named(step);
         }
-        // A call unblocks nothing in a steady hub, and the checks of `finish` would cost more than the call itself.
+        // Skip `finish` if the step only handled calls: in a steady hub a call unblocks no other work, and the checks
+        // in `finish` would cost more than the call itself.
         only_calls &= step.decided.is_empty() && step.awaited.is_empty();
         if !only_calls {
             self.finish(step, tick, only);
@@ -157,7 +158,7 @@ impl Hub {
         only_calls
     }
 
-    /// Whether this node is ready in a complete view, and no child is moving.
+    /// Whether this node is ready, all members have confirmed the current view, and no child is moving.
     fn is_steady(&self) -> bool {
         self.phase == Phase::Ready && self.view.is_complete() && self.migrations.is_empty()
     }
@@ -192,7 +193,8 @@ impl Hub {
 
     /// Ends a step: processes a slice of the backlog, and all work that this step has unblocked.
     ///
-    /// Only ticks broadcast changes. So a driver that handles many inputs before it ticks sends one batch for all.
+    /// Changes are broadcast only on a tick. So if a driver handles many inputs before it ticks, all their changes go
+    /// out in one batch.
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
         self.stop_locked(step);
         self.join(step);
@@ -213,7 +215,8 @@ impl Hub {
         self.release_lease(step);
         self.answer_requests(step);
         self.advance_moves(step, only_ticks);
-        // A rollback removes starts, and reconciling those children may be all that its reply still waits for.
+        // Repeat until no child is queued. Answering requests can roll back a failed start, and the reply to that
+        // request may then wait only for the affected children to be reconciled.
         while !step.named.is_empty() {
             self.reconcile_named(step);
             self.answer_requests(step);
@@ -225,8 +228,8 @@ impl Hub {
             self.flush(step);
             self.announce_forgotten(step);
         }
-        // Check this after the changes were sent: a node without peers gets no acknowledgement that would trigger
-        // another step.
+        // Check whether the goodbye is due only after `flush` has sent the changes: a node without peers gets no
+        // acknowledgement that would trigger another step.
         self.send_goodbye();
         self.begin_pull(step);
         self.migrations.count();
@@ -247,7 +250,8 @@ impl Hub {
             || (waiting && !self.is_congested())
     }
 
-    /// Whether changes or listings wait to be sent.
+    /// Whether anything waits to be sent to other members: changes, or the rest of a full listing of this node's
+    /// instances.
     pub(crate) fn has_changes_to_send(&self) -> bool {
         !self.outbox.is_empty() || self.has_rows_to_list()
     }
@@ -274,11 +278,13 @@ impl Hub {
             HubMessage::Hello(_) if self.is_restoring() => (),
             HubMessage::Hello(hello) => {
                 self.hello(step, &from.node, *hello, delivery);
-                // The member may have considered this node down, and dropped its calls meanwhile.
+                // Ask the member about unanswered calls: it may have considered this node down, and dropped them
+                // meanwhile.
                 self.inquire(step, &from);
             }
             HubMessage::Bye => self.member_left(step, &from),
-            // Calls need no accepted hello, so they keep working while two members resynchronize.
+            // Calls are handled even if the sender's hello has not been accepted, so they keep working while two
+            // members resynchronize.
             HubMessage::Call { number, id, sequence, reply, payload } => {
                 self.call_arrived(step, &from, number, &id, sequence, reply, payload, None);
             }
@@ -350,7 +356,8 @@ impl Hub {
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
     }
 
-    /// Sends in the probe lane, so that the message does not queue behind batches.
+    /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
+    /// changes.
     pub(crate) fn send_first(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
         let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
         step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
@@ -368,7 +375,7 @@ impl Hub {
     }
 }
 
-/// Truncates a child's reason, so that it cannot outgrow a frame.
+/// Truncates a child's error text, so that the message that carries it cannot exceed the frame size limit.
 pub(crate) fn bounded(reason: SmolStr) -> SmolStr {
     const MOST: usize = 1_024;
     if reason.len() <= MOST {

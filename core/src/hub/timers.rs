@@ -22,7 +22,8 @@ enum Timer {
     Retransmit,
     /// The user's handlers have not answered an `Alter`.
     Alter,
-    /// A snapshot, a state transfer, a kept state or a wait after a lock times out.
+    /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
+    /// after the hub was locked.
     Handover,
     /// The deadline of a start or a stop.
     Request,
@@ -32,7 +33,8 @@ enum Timer {
     Inquiry,
     /// A get-or-start ends its back-off and checks its child again.
     GetOrStart,
-    /// Instances whose exit will stop their child for good have not exited yet, and must be announced to all members.
+    /// It is time to announce to all members the instances that have not exited yet, and whose exit will stop their
+    /// child for good.
     Finishing,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
@@ -168,7 +170,8 @@ impl Hub {
             Timer::Disk => self.answer_saved(step, step.now),
             Timer::Departure => self.repeat_wish(step),
             Timer::Restore => self.end_restore(step),
-            // Other inputs can end these waits too, so `finish` checks them at the end of every step.
+            // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
+            // of every step.
             Timer::Join | Timer::Steering | Timer::Broadcast => {}
         }
     }

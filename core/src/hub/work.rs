@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use crate::registry::{HostIx, Key, RangeStart};
 
-/// One pass over a range.
+/// One pass over a range of the registry, which applies `job` to each child in the range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pass {
     pub(crate) from: RangeStart,
@@ -18,7 +18,8 @@ pub(crate) struct Pass {
 pub(crate) enum Job {
     /// Start or stop local instances so that they match the child's placement.
     Reconcile,
-    /// Delete the registry rows of this host, and of any other host whose rows are hidden (retired).
+    /// Delete from the registry the instance records (rows) that came from this member (host), and any other records
+    /// that are already hidden from readers.
     Sweep(HostIx),
 }
 
@@ -52,7 +53,7 @@ impl Work {
         self.passes.is_empty()
     }
 
-    /// Records that a child must be reconciled once the view is complete.
+    /// Records that a child must be reconciled once the view is complete, that is, confirmed by all its members.
     pub(crate) fn wait(&mut self, key: &Key) {
         if self.waiting.len() < MAX_WAITING {
             self.waiting.insert(key.clone());
@@ -61,7 +62,7 @@ impl Work {
         }
     }
 
-    /// Records that a child's copy stays in place until the next view is complete.
+    /// Records that a child's misplaced copy stays where it is until all members have confirmed the next view.
     pub(crate) fn stay(&mut self, key: &Key) {
         if self.staying.len() < MAX_WAITING {
             self.staying.insert(key.clone());
@@ -70,12 +71,13 @@ impl Work {
         }
     }
 
-    /// Takes the hash ranges of the children that wait for a complete view.
+    /// Removes and returns the hash ranges of the children that were waiting for all members to confirm the view.
     pub(crate) fn take_waiting(&mut self) -> Vec<(u64, u64)> {
         ranges(&mut self.waiting, &mut self.many_wait)
     }
 
-    /// Takes the hash ranges of the children whose copies stayed in place. Called when a view is complete.
+    /// Removes and returns the hash ranges of the children recorded by `stay`. Called once all members have confirmed a
+    /// view.
     pub(crate) fn take_staying(&mut self) -> Vec<(u64, u64)> {
         ranges(&mut self.staying, &mut self.many_stay)
     }
@@ -93,7 +95,7 @@ impl Work {
         self.passes.push_front(Pass { from: RangeStart::After(key), ..pass });
     }
 
-    /// Drops the remaining sweep passes for a host.
+    /// Drops the queued passes that would delete the instance records of `host`.
     pub(crate) fn swept(&mut self, host: HostIx) {
         self.passes.retain(|pass| pass.job != Job::Sweep(host));
     }

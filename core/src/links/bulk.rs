@@ -1,4 +1,5 @@
-//! The bulk lane of a link: first in, first out, except that small calls and replies overtake other messages.
+//! A link's queue for ordinary messages (the bulk lane): first in, first out, except that small calls and replies
+//! overtake other messages.
 //!
 //! A call never overtakes an earlier call to the same child, and no message overtakes a small call or reply.
 
@@ -14,8 +15,8 @@ use crate::wire::version::PARTS_SINCE;
 
 /// The maximum size in bytes of a message that may overtake others.
 const SMALL: usize = 8 << 10;
-/// The maximum number of places by which a message can be overtaken. A receiver treats a call as a duplicate if it
-/// arrives after 4,096 later ones.
+/// The maximum number of places by which a message can be overtaken. The limit is needed because a receiver treats a
+/// call as a duplicate if it arrives after 4,096 later calls.
 const LEAD: u64 = 2_048;
 /// Large messages are split into parts only if a small call or reply was among this many most recent messages.
 const LATELY: u64 = 64;
@@ -56,7 +57,8 @@ impl Bulk {
                 }
                 overtakes
             }
-            // `Finishing` must stay ahead of the instance's last reply.
+            // Replies may overtake other messages. So may `Finishing`, because it must stay ahead of the last reply of
+            // the instance that it announces.
             (_, Message::Hub { body: HubMessage::CallReply { .. } | HubMessage::Finishing { .. }, .. }) => {
                 weight <= SMALL
             }

@@ -1,4 +1,5 @@
-//! A node's links without sockets: handshakes, frames, duplicate links, lanes and congestion.
+//! A node's connections (links) to its peers, without the sockets: handshakes, framing, duplicate links, send queues
+//! and congestion.
 //!
 //! [`Links`] turns streams of bytes into [`Input`]s, and the network's [`Effect`]s into bytes. The driver only
 //! connects, reads, writes and closes. `examples/embed.rs` is such a driver.
@@ -52,7 +53,8 @@ pub enum Socket {
 ///    [`closed`](Self::closed);
 /// 2. passes each [`next_input`](Self::next_input) to the node, and each effect to [`apply`](Self::apply);
 /// 3. calls [`write`](Self::write), and does each [`socket`](Self::socket) job;
-/// 4. waits for an event, or the earlier of its own and the node's [`next_timeout`](Self::next_timeout).
+/// 4. waits for a socket event, or until the [`next_timeout`](Self::next_timeout) of `Links` or of the node, whichever
+///    is earlier.
 pub struct Links {
     config: HandshakeConfig,
     nonces: ChaCha20Rng,
@@ -63,8 +65,8 @@ pub struct Links {
     jobs: VecDeque<Socket>,
 }
 
-/// A pending link event. The table changes only when the event is passed to the node, so both always agree on which
-/// link is open.
+/// A pending link event. The table of open links changes only when the event is passed to the node, so the table and
+/// the node always agree on which link is open.
 #[derive(Debug)]
 enum Event {
     Proved(LinkId, Peer, Option<Addr>),
@@ -75,8 +77,9 @@ enum Event {
 }
 
 impl Links {
-    /// `config` names the node, its address and its cluster's cookie. `seed` makes the handshakes' nonces: take it from
-    /// the operating system's randomness, again for each process.
+    /// Creates the links of a node. `config` holds the node's name, its address and the cluster's secret (cookie).
+    /// `seed` is used to generate handshake nonces: each process must take a fresh seed from the operating system's
+    /// random source.
     #[must_use]
     pub fn new(config: HandshakeConfig, seed: [u8; 32]) -> Self {
         Self {
@@ -211,8 +214,8 @@ impl Links {
         at_once.or_else(|| self.streams.values().filter_map(Stream::deadline).min())
     }
 
-    /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` is
-    /// how long this process has held its name.
+    /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` also
+    /// gives the process's age, which decides between two processes with the same node name.
     fn credentials(&mut self, now: Time, node: &Node) -> (HandshakeConfig, Nonce) {
         let mut nonce = Nonce::default();
         self.nonces.fill_bytes(&mut nonce);

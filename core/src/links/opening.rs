@@ -46,7 +46,7 @@ pub enum OpenError {
         "the node at {addr} calls itself `{node}`, as another process does, which is up at {first}: give each node of a cluster a name of its own"
     )]
     SecondProcess {
-        /// The name.
+        /// The node name that both processes use.
         node: NodeId,
         /// Where the peer listens.
         addr: Addr,
@@ -56,7 +56,7 @@ pub enum OpenError {
 }
 
 impl Opening {
-    /// For a stream that this node has dialled. Appends the first bytes to send to `out`.
+    /// Begins the handshake on a stream that this node has dialled. Appends the first bytes to send to `out`.
     ///
     /// # Errors
     /// As [`Handshake::initiator`].
@@ -66,7 +66,7 @@ impl Opening {
         Ok(Self::new(handshake, true))
     }
 
-    /// For a stream that this node has accepted.
+    /// Begins the handshake on a stream that this node has accepted.
     #[must_use]
     pub fn accepted(config: HandshakeConfig, nonce: Nonce) -> Self {
         Self::new(Handshake::responder(config, nonce), false)
@@ -147,8 +147,8 @@ pub fn holder<'a>(members: &'a [MemberInfo], member: &Member, addr: &Addr) -> Op
     (other.state == MemberState::Up && other.addr != *addr).then_some(other)
 }
 
-/// The lowest boot that a node of this name may use: its highest known boot, plus one if that incarnation has left. An
-/// incarnation that has left cannot return, even if another node forged its goodbye.
+/// The lowest boot (incarnation number) that a node of this name may use: its highest known boot, plus one if that
+/// incarnation has left. An incarnation that has left cannot return, even if another node forged its goodbye.
 fn known_boot(members: &[MemberInfo], name: &NodeId) -> Option<Boot> {
     let known = members.iter().filter(|info| info.member.node == *name);
     known.map(|info| Boot(info.member.boot.0.saturating_add(u64::from(info.state == MemberState::Left)))).max()

@@ -1,4 +1,5 @@
-//! The messages that wait to be sent to one peer: two lanes, bounded by bytes.
+//! The messages that wait to be sent to one peer, in two queues (lanes) with byte limits: one for probes, and one for
+//! bulk messages.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -7,7 +8,8 @@ use super::bulk::Bulk;
 use super::weight::weight;
 use crate::driver::{Lane, Packet};
 
-/// The limit on queued probe bytes. Probes are tiny, and stale ones are worthless.
+/// The most bytes that may be queued in the priority (probe) lane. The limit is low because probes are tiny, and stale
+/// ones are worthless.
 const PROBE_BYTES: usize = 256 << 10;
 
 /// The result of [`SendQueue::enqueue`].
@@ -18,7 +20,7 @@ pub enum Pushed {
     /// The message was dropped, and the queue has just become congested: report
     /// [`Congested`](crate::driver::LinkEvent::Congested).
     Overflowed,
-    /// The message was dropped because its lane was already full.
+    /// The message was dropped because its queue (lane) was already full.
     Dropped,
 }
 
@@ -47,7 +49,7 @@ impl SendQueue {
         self.version = version;
     }
 
-    /// Appends a message to its lane.
+    /// Appends a message to the queue that `lane` selects, unless that queue is full.
     pub fn enqueue(&mut self, lane: Lane, message: Packet) -> Pushed {
         let weight = weight(&message.0);
         match lane {

@@ -25,7 +25,7 @@ pub(super) struct Stream {
     /// Whether to close the connection once all output is written.
     pub(super) closing: bool,
     began: Time,
-    /// Since when the socket has taken no bytes of `out`.
+    /// The time since which the socket has accepted no bytes from `out`; `None` if it is not stalled.
     stalled: Option<Time>,
 }
 

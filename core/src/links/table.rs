@@ -29,7 +29,7 @@ pub struct OpenLink<T> {
 }
 
 impl<T> Table<T> {
-    /// An empty table of the node `local`.
+    /// Creates an empty table for the node named `local`.
     #[must_use]
     pub fn new(local: NodeId) -> Self {
         Self { local, open: BTreeMap::new() }
@@ -42,7 +42,7 @@ impl<T> Table<T> {
     /// dialled one, the link dialled by the node with the smaller name stays.
     ///
     /// # Errors
-    /// Hands `data` back if the older link stays: close the new one.
+    /// Returns `Err(data)` if the existing link is kept. The caller must then close the new link.
     pub fn offer(&mut self, id: LinkId, member: &Member, dialled: bool, data: T) -> Result<Option<OpenLink<T>>, T> {
         let stays = |old: &OpenLink<T>| match old.member.boot.cmp(&member.boot) {
             Ordering::Equal if old.dialled == dialled => dialled,
@@ -55,13 +55,13 @@ impl<T> Table<T> {
         Ok(self.open.insert(member.node.clone(), OpenLink { id, member: member.clone(), data, dialled }))
     }
 
-    /// The link to any incarnation of a name.
+    /// The open link to the node with this name, whichever incarnation of the node is connected.
     #[must_use]
     pub fn named(&self, node: &NodeId) -> Option<&OpenLink<T>> {
         self.open.get(node)
     }
 
-    /// The link to exactly this incarnation.
+    /// The open link to `member`; `None` if there is no link, or if it leads to another incarnation of the node.
     pub fn to(&mut self, member: &Member) -> Option<&mut OpenLink<T>> {
         self.open.get_mut(&member.node).filter(|link| link.member.boot == member.boot)
     }
@@ -72,13 +72,13 @@ impl<T> Table<T> {
         self.named(&member.node).is_some_and(|link| link.id == id)
     }
 
-    /// Takes out the link to exactly this incarnation.
+    /// Removes and returns the link to `member`. A link to another incarnation of the node stays.
     pub fn remove(&mut self, member: &Member) -> Option<OpenLink<T>> {
         self.to(member)?;
         self.open.remove(&member.node)
     }
 
-    /// All links, by name.
+    /// All open links, sorted by peer name.
     pub fn links(&self) -> impl ExactSizeIterator<Item = &OpenLink<T>> {
         self.open.values()
     }

@@ -7,7 +7,7 @@ pub(super) const OVERHEAD: usize = 64;
 /// The estimated overhead of an entry in a batch or listing, in bytes. It must not exceed the estimate that the core
 /// uses for its flow control.
 const ENTRY: usize = 16;
-/// The estimated overhead of a removed row, in bytes.
+/// The estimated overhead, in bytes, of an entry that reports the removal of an instance from the registry.
 const GONE: usize = 12;
 
 /// Estimates a message's size in memory and on the wire, in bytes.

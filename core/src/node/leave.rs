@@ -1,4 +1,4 @@
-//! Leaving: of the whole node, or of one of its hubs.
+//! How a node leaves the cluster, or leaves one of its hubs.
 
 use alloc::vec::Vec;
 use core::mem;
@@ -113,7 +113,8 @@ impl Node {
                     Effect::Send { lane, .. } if !in_time => Some(lane),
                     _ => None,
                 });
-                // Use the bulk lane, so that the goodbye does not overtake the messages from closing the hubs.
+                // Send the goodbye through the ordinary queue (the bulk lane), so that it does not overtake the
+                // messages that the hubs sent as they closed.
                 sends.for_each(|lane| *lane = Lane::Bulk);
             }
         }

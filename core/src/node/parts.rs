@@ -1,4 +1,4 @@
-//! Joins the parts of large messages, which a link sends between small ones.
+//! Reassembles large messages, which a link splits into parts so that small messages can be sent in between.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -17,7 +17,8 @@ impl Node {
     /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.
     pub(super) fn part(&mut self, from: Member, offset: u32, bytes: &[u8], is_last: bool, effects: &mut Effects) {
         let mut whole = self.parts.remove(&from).filter(|_| offset > 0).unwrap_or_default();
-        // After a gap the message is lost, like any other that a link drops.
+        // If an earlier part is missing or the link is gone, drop the message. It is then lost like any other message
+        // that a link drops.
         if u32::try_from(whole.len()) != Ok(offset) || !self.membership.has_link(&from) {
             return;
         }

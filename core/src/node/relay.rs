@@ -27,8 +27,8 @@ impl Node {
         effects.push(Effect::Send { to, lane: Lane::Bulk, message: Packet(message) });
     }
 
-    /// Routes hub messages for members without a link through a relay. A relay decodes each message that it forwards,
-    /// so it must speak a version that has the message.
+    /// Reroutes hub messages through a relay if this node has no link to their receiver. A relay decodes each message
+    /// that it forwards, so its protocol version must support that message.
     pub(super) fn route(&mut self, effects: &mut Effects, begin: usize) {
         for effect in effects.since(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };

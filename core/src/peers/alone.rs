@@ -1,15 +1,18 @@
-//! A node that begins alone may have missed its cluster. Its starts and instances then duplicate children that have
-//! been running there, so they must lose when the two meet (`docs/ALGORITHM.md`, "A node that began alone").
+//! A node that starts alone may have failed to find its cluster. The children that it starts may then duplicate
+//! children that already run there, so the cluster's copies must win when the two meet (`docs/ALGORITHM.md`, "A node
+//! that began alone").
 
 use crate::hub::Hub;
 use crate::id::{Boot, NodeId};
 use crate::registry::{Dot, Row};
 use crate::time::Time;
 
-/// The first protocol version whose hellos name the instances that were started alone.
+/// The first protocol version in which a node's hello identifies the instances that it started before it met another
+/// node.
 const SINCE: u16 = 4;
 
-/// The lowest counter of a start that is declared alone. Ordinary counters, which begin at 1, never get this high.
+/// The lowest counter in the id of a child start that a node accepts before it has met another node. Ordinary counters,
+/// which begin at 1, never get this high.
 const FIRST_COUNTER: u64 = Dot::END / 2;
 
 /// Whether this node has met another node in the hub.
@@ -21,20 +24,22 @@ pub(crate) enum Company {
     Met { lone: u64 },
 }
 
-/// The counter of a start that is declared alone, `millis` after the boot. It follows the wall clock if the boot does
-/// (milliseconds, shifted by 20 bits), so the earlier of two lone nodes' starts wins.
+/// The counter for the id of a child start that a node accepts while it is alone, `millis` after its boot. If `boot`
+/// comes from the wall clock (milliseconds, shifted by 20 bits), the counter follows that clock too. So if two lone
+/// nodes start the same child, the earlier start wins.
 fn lone_counter(boot: Boot, millis: u128) -> u64 {
     let elapsed = u64::try_from(millis << 4).unwrap_or(u64::MAX).min(FIRST_COUNTER / 4);
     FIRST_COUNTER + (boot.min(Boot::MAX).0 >> 16) + elapsed
 }
 
 impl Hub {
-    /// If this node has met no other, makes its next starts lose against those of a cluster. In every release the start
-    /// with the lowest counter wins, so this node skips to a high counter.
+    /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
+    /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
     pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
         let Company::NotSince(opened) = self.part.company else { return };
         let skipped = self.replication.skip_to(lone_counter(self.part.pid_boot, now.since(opened).as_millis()));
-        // The skipped counters count as seen, which keeps the context free of gaps on all nodes.
+        // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any
+        // node.
         self.registry.see_upto(origin, skipped);
     }
 
@@ -45,7 +50,8 @@ impl Hub {
         }
     }
 
-    /// The sequence of the last instance that this node started alone, for its hellos; 0 if there is none.
+    /// The sequence number of the last instance that this node started before it met another node, as announced in its
+    /// hellos; 0 if there is none.
     pub(crate) fn lone_for_hello(&self) -> u64 {
         if self.options.max_protocol < SINCE { 0 } else { self.last_lone() }
     }
@@ -57,8 +63,9 @@ impl Hub {
         }
     }
 
-    /// Forgets which instances were started alone, because this node and a member have lost each other. Further
-    /// duplicates come from takeovers, and the instances of a cluster's founder must not lose to those.
+    /// Forgets which instances were started before their node had met another. Called when this node and a member lose
+    /// each other: later duplicates come from one taking over the other's children, and the original instances on a
+    /// cluster's first node must not lose to such duplicates.
     pub(crate) fn forget_lone_instances(&mut self) {
         if let Company::Met { lone } = &mut self.part.company {
             *lone = 0;
@@ -66,8 +73,8 @@ impl Hub {
         self.peers.values_mut().for_each(|peer| peer.lone = 0);
     }
 
-    /// The boot of `node`, if it started the instance of `row` before it had met another node. Always `None` with
-    /// leases, where tokens show which instance is the later one.
+    /// The boot (incarnation number) of `node`, if it started the instance that `row` describes before it had met
+    /// another node. Always `None` with leases, where fencing tokens show which instance is the later one.
     pub(crate) fn started_alone(&self, node: &NodeId, row: &Row) -> Option<Boot> {
         let (lone, boot) = match self.peers.get(node) {
             Some(peer) => (peer.lone, peer.minted),

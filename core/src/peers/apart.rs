@@ -48,7 +48,7 @@ pub struct LastCopies {
     pub others: Vec<(NodeId, NotTaking)>,
 }
 
-/// Why a node takes none of another's children.
+/// The reason why a node would not take over any children from a leaving node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum NotTaking {
@@ -56,9 +56,9 @@ pub enum NotTaking {
     NotInHub,
     /// The node runs the hub with other settings.
     OtherSettings(Vec<Difference>),
-    /// The node is cordoned.
+    /// The node is cordoned: an operator has closed it to new children.
     Cordoned,
-    /// The node is draining.
+    /// The node is draining: an operator has asked it to move its children away.
     Draining,
     /// The node's weight is 0.
     NoShare,
@@ -94,12 +94,12 @@ impl Hub {
             _ if peer.attributes.draining => NotTaking::Draining,
             _ if peer.attributes.cordoned => NotTaking::Cordoned,
             _ if by_weight && peer.attributes.weight == 0 => NotTaking::NoShare,
-            // A joining member counts too: the leaving node waits for it.
+            // A member that is still joining also counts as taking children, because the leaving node waits for it.
             _ => return Stance::Takes,
         })
     }
 
-    /// How many children run on this node and on no other that stays.
+    /// How many children run on this node and have no running copy on any node that is not leaving.
     fn last_copies(&self) -> u64 {
         let elsewhere = |key: &Key| {
             let others = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));

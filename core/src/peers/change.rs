@@ -47,7 +47,7 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// A member is down: hides its rows, and installs a view without it.
+    /// Handles a member that is down: hides its instances in the registry, and switches to a view without it.
     pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
         if self.drop_peer(step, member) {
             self.refresh_view(step);
@@ -59,7 +59,8 @@ impl Hub {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
             peer.phase = Some(Phase::Leaving);
         }
-        // This incarnation no longer needs the place that it was promised among the quorum's names.
+        // The quorum allows a limited number of node names. Release any place among them that was reserved for this
+        // member.
         self.quorum.memory.return_place(member, u64::MAX);
         self.member_down(step, member);
         self.retire_leaver(&member.node);
@@ -91,7 +92,7 @@ impl Hub {
         true
     }
 
-    /// Ignores a peer until its next hello, and hides its rows.
+    /// Ignores a peer until its next hello, and hides its instances in the registry.
     pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
         self.doubt_stops(node);
         let Some(peer) = self.peers.get_mut(node) else { return };
@@ -100,8 +101,8 @@ impl Hub {
         self.forget_lone_instances();
     }
 
-    /// Hides a member's rows and queues their removal. In a large registry the sweep begins with the member's arcs of
-    /// the ring, which hold most of its rows.
+    /// Hides a member's instance records (rows) and queues their removal. In a large registry the removal begins with
+    /// the hash ranges that the member owns, which hold most of its records.
     pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {
             self.retire(host, member);
@@ -144,7 +145,8 @@ impl Hub {
             self.replication.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
-                // The quorum's new names are sent only once and outside the stream, so they may have been lost too.
+                // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
+                // stream, so they may have been lost too.
                 self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
                 self.ask_member(step, &member.node);
             }
@@ -152,7 +154,7 @@ impl Hub {
         self.recover_calls(step, member);
     }
 
-    /// Pauses the stream to a member whose link drops messages.
+    /// Pauses the stream of changes to a member whose link is congested and drops messages.
     pub(crate) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
             peer.congested = true;
@@ -175,8 +177,8 @@ impl Hub {
         }
     }
 
-    /// Handles a raise of this node's boot above that of an earlier process with the same name. Existing pids and dots
-    /// (start ids) keep the old boot.
+    /// Called when this node has raised its boot (incarnation number) above that of an earlier process with the same
+    /// name. Existing pids and ids of child starts keep the old boot.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
         self.part

@@ -1,6 +1,6 @@
-//! Closes past incarnations, which replaces the record of their dots (start ids) with one entry for each node name.
-//! That is safe once all members have seen the same dots of them. Also lets operators forget names
-//! (`docs/ALGORITHM.md`, "Closing incarnations").
+//! Closes past incarnations of nodes: replaces the record of the child starts that they issued with one entry for each
+//! node name. That is safe once all members have seen the same starts from those incarnations. This module also lets
+//! operators forget node names (`docs/ALGORITHM.md`, "Closing incarnations").
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -17,13 +17,13 @@ use crate::registry::{ALL, Dot, digest_of_seen};
 use crate::requests::Open;
 use crate::steering::SteerError;
 
-/// With more origins (incarnations in the registry's table) than this, unused ones are freed even while requests are
-/// open.
+/// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
 const MANY: usize = 20_000;
 
 impl Hub {
-    /// Merges another member's list of incarnations. The list cannot retire a member that is up here: only membership
-    /// decides that. Nor can it change the boot in the starts of an accepted member other than the sender.
+    /// Merges another member's list of node incarnations. The list cannot retire a member that this node sees as up:
+    /// only the membership protocol decides that. Nor can it change the boot (incarnation number) that an accepted
+    /// member uses in its start ids, unless that member sent the list.
     pub(crate) fn merge_incarnations(&mut self, from: &NodeId, received: &[WireLife]) {
         for WireLife { member: Member { node, boot }, mints, forgotten } in received {
             if *node == self.me.node || (*boot).max(*mints) > Boot::MAX {
@@ -41,8 +41,9 @@ impl Hub {
         }
     }
 
-    /// The names that have past incarnations to close, except for the latest `past_lives` of each. Each name comes with
-    /// the last boot to close and a digest of the dots seen.
+    /// The node names that have past incarnations to compact (close), not counting the latest `past_lives` incarnations
+    /// of each. Each name comes with the last boot to close, and a digest of the child starts seen from those
+    /// incarnations.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| {
             self.part.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
@@ -54,7 +55,8 @@ impl Hub {
         self.registry.past(spared, is_past)
     }
 
-    /// A deliberate defect: closes all past incarnations without acknowledgements.
+    /// Whether the deliberate defect `CompactEarly` is on, which compacts all past incarnations without waiting for
+    /// acknowledgements.
     fn compacts_early(&self) -> bool {
         #[cfg(feature = "sabotage")]
         return self.is_sabotaged(crate::config::Sabotage::CompactEarly);
@@ -62,8 +64,9 @@ impl Hub {
         false
     }
 
-    /// Counts a member's context as an acknowledgement for each name whose past dots match those that this node has
-    /// seen. The context counts only if both nodes know the same incarnations.
+    /// Compares the child starts that a member has seen (`theirs`) with those that this node has seen. For each node
+    /// name whose past incarnations' starts match, records an acknowledgement from the member. Nothing is recorded
+    /// unless both nodes know the same incarnations.
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
         for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL) {
             if self.registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
@@ -94,7 +97,8 @@ impl Hub {
         }
     }
 
-    /// Closes the past incarnations that all names have acknowledged, and reclaims their indices.
+    /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees
+    /// their indices in the registry.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
             if self.compacts_early() || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
@@ -103,8 +107,9 @@ impl Hub {
                 self.part.incarnations.settled(&node);
             }
         }
-        // An origin cannot be freed while a request, move or grant holds one of its dots. Finding those dots takes a
-        // scan, so a node with open requests, moves or grants waits until there are more than `MANY` origins.
+        // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
+        // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
+        // tracks more than `MANY` incarnations.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
@@ -115,19 +120,21 @@ impl Hub {
                 .map(Dot::origin)
                 .collect();
             self.replication.tombstones.retain(|dot| !self.registry.is_closed(dot));
-            // Indices are about to be reused, and the open batch's table is keyed by them.
+            // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
+            // reused.
             self.outbox.close();
             self.registry.reclaim(|origin| named.contains(&origin));
         }
     }
 
-    /// Moves this node's starts to a boot above `closed`; otherwise they would count as removed. Needed when another
-    /// node has closed the boot that these starts carry, which means that this node's clock was set back.
+    /// Reissues this node's child starts under a boot (incarnation number) above `closed`; otherwise they would count
+    /// as removed. Needed when another node has already compacted the boot in their ids as a past incarnation, which
+    /// means that this node's clock was set back.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
         let former = member(self.part.start_boot);
-        // The stride differs for each incarnation: the next one may begin with the same disk and an equally wrong
-        // clock, and must not arrive at the same boot.
+        // Derive the increment from the current boot, so that it differs for each incarnation. The next incarnation may
+        // begin with the same disk and an equally wrong clock, and must not arrive at the same new boot.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
         self.part.start_boot = new.boot;
@@ -140,7 +147,7 @@ impl Hub {
             self.replication.count_op();
             let Some(record) = self.registry.record(&key) else { continue };
             let Some(start) = record.starts().iter().find(|start| start.dot == dot) else { continue };
-            // The pin goes first, as with a new start.
+            // Send the child's assignment to nodes (its pin) before the start itself, as for a new start.
             if let Some(assignment) = start.assigned.as_deref() {
                 self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
             }
@@ -161,16 +168,18 @@ impl Hub {
         });
     }
 
-    /// Drops a message of a superseded or forgotten incarnation. A hello gets an answer that gives the reason.
+    /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
+    /// hello, replies with the reason.
     pub(crate) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
         if matches!(body, HubMessage::Hello(hello) if hello.answer) {
             self.send_hello(step, &from.node, false);
         }
     }
 
-    /// Handles a member's rejection of this incarnation. This node raises its boot if the member knows a later
-    /// incarnation, or if a minority has forgotten this one, since views could never agree. If a majority has forgotten
-    /// it, the node withdraws and only a restart helps.
+    /// Handles a member's rejection of this node's incarnation. This node raises its boot (incarnation number) if the
+    /// member knows a later incarnation. It also does so if only a minority of members has marked it as forgotten,
+    /// since their views could otherwise never agree. If a majority has done so, this node withdraws from the hub until
+    /// it is restarted.
     pub(crate) fn handle_rejection(&mut self, step: &mut Step<'_>, from: &NodeId, known: &WireLife) {
         if known.member.node != self.me.node || known.member.boot < self.me.boot || known.member.boot > Boot::MAX {
             return;
@@ -188,7 +197,7 @@ impl Hub {
             let listens =
                 |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.part.forgotten_by.contains(*node);
             let listen = self.peers.iter().filter(listens).count();
-            // A single lying member must not be able to evict this node.
+            // Require a majority before withdrawing, so that a single lying member cannot evict this node.
             if 2 * by > self.peers.len() || (waited && by > listen) {
                 self.part.has_withdrawn = true;
                 self.withdraw_forgotten(step);
@@ -198,8 +207,8 @@ impl Hub {
         }
     }
 
-    /// Withdraws this forgotten node from the hub and ends its instances. While some members accept it and others do
-    /// not, no view can complete.
+    /// Withdraws this node from the hub and ends its instances, after an operator has marked it as forgotten. If it
+    /// stayed, some members would accept it and others would not, so they could never agree on a view.
     fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
@@ -207,7 +216,8 @@ impl Hub {
             self.drop_peer(step, &member);
         }
         self.leave(step);
-        // If the node was leaving already, `leave` has installed no view, and its children would wait for the others.
+        // Refresh the view explicitly: `leave` does not if the node was leaving already, and its children would then
+        // keep waiting for the other members.
         self.refresh_view(step);
     }
 

@@ -1,4 +1,5 @@
-//! Datagrams between the layers above a hub, such as subscriptions. The core neither reads nor repeats them.
+//! Datagrams that the layers above a hub, such as subscriptions, send between nodes. The core neither reads nor
+//! retransmits them.
 
 use bytes::Bytes;
 

@@ -1,8 +1,10 @@
-//! Leaves that must not end a quorum. Nodes that wish to leave take turns, as in Ricart and Agrawala's mutual exclusion.
+//! Keeps leaving nodes from breaking the quorum. Nodes that wish to leave take turns, as in Ricart and Agrawala's
+//! mutual exclusion algorithm.
 //!
-//! Each announces a *ticket* above all that it has seen. It leaves once a quorum would stay, counting only members that
-//! have no earlier ticket and can no longer take one. So the last of several nodes to leave has counted none of the
-//! others. If every member wishes to leave, the hub is being stopped on purpose, and all leave.
+//! Each such node announces a *ticket*, a number above all tickets that it has seen. It leaves once the remaining
+//! members would still form a quorum, counting only members that have no earlier ticket and can no longer take one. So
+//! the last of several nodes to leave has counted none of the others. If every member wishes to leave, the hub is being
+//! stopped on purpose, and all leave.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -18,7 +20,7 @@ use crate::protocol::{HubMessage, Phase};
 use crate::quorum::margin::list;
 use crate::time::Time;
 
-/// How often a waiting node repeats its wish, since messages may be lost and members may join.
+/// How often a node that waits to leave announces that again, since messages may be lost and members may join.
 const REPEAT: Duration = Duration::from_millis(500);
 
 /// The protocol version that has [`HubMessage::Departure`].
@@ -32,11 +34,11 @@ pub struct NeededForQuorum {
     pub hub: HubId,
     /// How many nodes make a quorum.
     pub needed: u32,
-    /// The other nodes that count and would stay.
+    /// The other nodes that count towards the quorum and would stay.
     pub staying: Vec<NodeId>,
     /// The nodes that leave before this one, or have not answered whether they do.
     pub leaving: Vec<NodeId>,
-    /// The nodes that are up but do not count yet.
+    /// The nodes that are up but do not count towards the quorum yet.
     pub waiting: Vec<NodeId>,
     /// The names that the quorum's size includes, but whose nodes are not connected.
     pub absent: Vec<NodeId>,
@@ -52,11 +54,11 @@ impl fmt::Display for NeededForQuorum {
     }
 }
 
-/// Why a node has not left. Nothing changed.
+/// The reason why a node has not left as requested. The request has changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Stayed {
-    /// These hubs needed the node for their quorums for as long as it could wait.
+    /// These hubs still needed the node for their quorums when its time to wait ran out.
     Quorum(Vec<NeededForQuorum>),
     /// Other nodes stay, but none can take these children.
     LastCopies(Vec<LastCopies>),
@@ -65,7 +67,7 @@ pub enum Stayed {
 /// This node's state in the protocol by which nodes take turns to leave.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Departure {
-    /// The highest ticket that this node has seen.
+    /// The highest ticket (position in the order of leaving nodes) that this node has seen.
     clock: u64,
     wish: Option<Wish>,
 }
@@ -79,19 +81,21 @@ struct Wish {
     is_repeated: bool,
     /// Enough members were connected for a quorum when the wish began.
     was_held: bool,
-    /// The members that have answered, each with its ticket if it has one.
+    /// The members that have answered, each with its ticket (its position in the order of leaving) if it also wishes to
+    /// leave.
     answers: BTreeMap<Member, Option<u64>>,
 }
 
 impl Departure {
-    /// When to repeat the wish.
+    /// When to announce again that this node wishes to leave.
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.wish.as_ref().map(|wish| wish.ask_at)
     }
 }
 
 impl Hub {
-    /// Announces this node's wish to leave under a ticket, or withdraws it.
+    /// Announces that this node wishes to leave, with `ticket` as its position in the order of leaving. `None`
+    /// withdraws the wish.
     pub(crate) fn wish_to_leave(&mut self, step: &mut Step<'_>, ticket: Option<u64>) {
         let (ask_at, was_held, answers) = (step.now + REPEAT, self.has_enough_members(), BTreeMap::new());
         let departure = &mut self.part.departure;
@@ -130,7 +134,8 @@ impl Hub {
     ) {
         let departure = &mut self.part.departure;
         departure.clock = departure.clock.max(clock);
-        // A member without a ticket may still take an earlier one, until it has seen this node's.
+        // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could
+        // still take an earlier ticket, and leave first.
         if let Some(wish) = &mut departure.wish {
             if ticket.is_some() || clock >= wish.ticket {
                 wish.answers.insert(from.clone(), ticket);
@@ -151,8 +156,8 @@ impl Hub {
         self.phase == Phase::Leaving || self.part.leave_deferred
     }
 
-    /// Why a leave of this node would now end the hub's quorum. `None` if it would not, if the quorum is lost already,
-    /// or if all members leave.
+    /// The details of how the hub would lose its quorum if this node left now. `None` if the quorum would hold, if it
+    /// is lost already, or if all members are leaving.
     #[must_use]
     pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
         self.objection(self.part.departure.wish.as_ref().is_some_and(|wish| wish.is_repeated))
@@ -170,7 +175,8 @@ impl Hub {
             return None;
         }
         let margin = self.margin()?;
-        // A joiner can raise the quorum's size a moment before it counts. That must not release a waiting node.
+        // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
+        // leave must not mistake that for a lost quorum, which would let it leave.
         let was_held = self.part.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
         let may_hold = was_held && self.quorum.holds_with(self.quorum.connected as usize + margin.waiting.len());
         if !self.has_enough_members() && !may_hold {
@@ -203,7 +209,7 @@ impl Hub {
         members.all(|peer| peer.phase == Some(Phase::Leaving) || self.has_ticket(peer))
     }
 
-    /// Whether this node waits for its turn together with all other members.
+    /// Whether all other members also wish to leave, and at least one of them is still waiting for its turn.
     fn stops_with_all(&self) -> bool {
         self.all_wish_to_leave() && self.peers.values().any(|peer| self.has_ticket(peer))
     }
@@ -223,7 +229,7 @@ pub(crate) struct Attempt {
 
 impl Attempt {
     pub(crate) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
-        // The last third is left for the children to move or stop.
+        // Wait for a turn to leave for only two thirds of `span`. The last third is for the children to move or stop.
         Self { id, hub, until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
     }
 
@@ -247,8 +253,9 @@ impl Attempt {
     }
 }
 
-/// The hubs that must announce or withdraw a ticket for these attempts. All hubs get the same ticket: if the order of
-/// leaves differed between hubs, two nodes could wait for each other.
+/// The hubs in which this node must announce or withdraw a ticket (its position in the order of leaving) for these
+/// requests to leave. All hubs get the same ticket: if the order differed between hubs, two nodes could wait for each
+/// other.
 pub(crate) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
     let ticket = node.hubs().map(|hub| hub.part.departure.clock).max().unwrap_or(0).saturating_add(1);
     let change = |hub: &Hub| {

@@ -1,4 +1,5 @@
-//! The consequences of forgetting a name: the other members learn of it, and the node's membership drops it.
+//! The consequences of an operator forgetting a node, that is, declaring it gone for good: the other members learn of
+//! that, and the node is dropped from the member list.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -9,7 +10,8 @@ use crate::peers::incarnations::Incarnation;
 use crate::protocol::Phase;
 use crate::registry::MAX_ORIGINS;
 
-/// The number of absent names at which a hub counts as crowded: the operator probably never forgets any.
+/// With this many nodes that are neither up nor forgotten, a hub gets a `Crowded` warning: its operator probably never
+/// runs `forget` for nodes that are gone.
 const MANY_ABSENT: usize = 100;
 
 /// A warning that a hub's history of nodes has grown so large that an operator should act. It comes long before any
@@ -17,11 +19,14 @@ const MANY_ABSENT: usize = 100;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub struct Crowded {
-    /// The names that are neither up nor forgotten. While there is one, the hub closes no past incarnation.
+    /// The nodes that are not up, and that no operator has forgotten. As long as any exists, the hub cannot compact its
+    /// records of past incarnations.
     pub absent: Vec<NodeId>,
-    /// How many incarnations the registry tracks. Beyond 60,000, it rejects the starts of new ones.
+    /// How many node incarnations the registry tracks. Beyond 60,000, it rejects child starts issued by new
+    /// incarnations.
     pub incarnations: usize,
-    /// How many names the hub has ever had. Beyond a million, it closes no past incarnation.
+    /// How many node names the hub has ever had. Beyond a million, it no longer compacts its records of past
+    /// incarnations.
     pub names: usize,
 }
 
@@ -47,7 +52,8 @@ impl Hub {
         is_crowded.then(|| Crowded { absent, incarnations, names: known.count() })
     }
 
-    /// Makes the members compare with this node now, so that they learn of forgotten names before their next sync.
+    /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
+    /// registries with this node, so they learn of it before their next periodic sync.
     pub(crate) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
         if !self.part.incarnations.take_news() {
             return;
@@ -58,8 +64,8 @@ impl Hub {
         }
     }
 
-    /// Records a member that is down and that only membership knows, so that an operator can forget it. It may have
-    /// died before its first hello, or never have run this hub.
+    /// Records a member that is down and that only the membership protocol knows of, so that an operator can forget it.
+    /// It may have died before its first hello, or never have run this hub.
     pub(crate) fn introduce_absent(&mut self, member: &Member) {
         let is_known = self.part.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
         if !is_known && !self.quorum.locked && self.phase != Phase::Leaving {

@@ -1,4 +1,5 @@
-//! Hellos: two members check that their hubs are compatible, and exchange their stream positions.
+//! Hello messages, with which two members check that their hubs are compatible, and exchange their positions in each
+//! other's streams of changes.
 
 use alloc::vec::Vec;
 
@@ -12,7 +13,8 @@ use crate::settings::Difference;
 use crate::time::Time;
 
 impl Hub {
-    /// Handles the report that a relay could not forward a message to `to`. That may have been a hello.
+    /// Handles the report that a relay could not forward a message to `to`. The message may have been a hello, so the
+    /// next hello is sent sooner.
     pub(crate) fn relay_failed(&mut self, now: Time, to: &Member) {
         if let Some(peer) = self.peers.get_mut(&to.node).filter(|peer| peer.member == *to) {
             peer.hello_lost(now);
@@ -20,14 +22,15 @@ impl Hub {
     }
 
     pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
-        // Later changes go into a later batch, so that the peer can tell whether they have overtaken this hello.
+        // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
+        // have overtaken this hello.
         self.outbox.close();
         let (unsent, phase, is_fixed) = (self.outbox.batches(), self.greeting_phase(), self.has_fixed_settings());
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
         peer.missed = false;
-        // The hello acknowledges changes whose consequences may still be in the outbox, so the stream position that it
-        // announces (`told`) includes the unsent batches.
+        // The hello acknowledges the peer's changes, and this node's reactions to them may still be in the outbox. So
+        // the stream position that the hello announces (`told`) includes the unsent batches.
         let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
         let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
         let hello = Hello {
@@ -45,9 +48,10 @@ impl Hub {
         self.send(step, &member, HubMessage::Hello(hello.into()));
     }
 
-    /// The phase for hellos and stream openings: `Joining` until this node may have started something. The change to
-    /// `Ready` follows in the stream. Peers can thus tell that this node has started nothing without their knowledge,
-    /// and may keep starting children in an incomplete view (rule H4 in `docs/placement.md`).
+    /// The phase to announce in hellos and at the start of a stream: `Joining` until this node may have started a
+    /// child. The change to `Ready` follows in the stream. Peers thus know that this node has started nothing without
+    /// their knowledge, so they may keep starting children before all members have confirmed the view (rule H4 in
+    /// `docs/placement.md`).
     pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
             Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
@@ -61,7 +65,8 @@ impl Hub {
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         peer.protocol = super::protocol::announced(&hello);
-        // Rumors and relayed batches can overtake a direct hello. It may then be as stale as a relayed one.
+        // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
+        // a relayed hello.
         let is_overtaken = peer.inb.position().is_some_and(|position| position > hello.told);
         let delivery = if is_overtaken { Delivery::Relayed } else { delivery };
         if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
@@ -70,8 +75,8 @@ impl Hub {
         self.end_solitude();
         let Some(peer) = self.peers.get_mut(from) else { return };
         (peer.mismatch, peer.has_other_settings, peer.lone) = (None, false, hello.terms.lone);
-        // A relayed hello may be stale, so the phase only advances. A member that became ready after it knew of this
-        // node has announced that in its stream.
+        // A relayed hello may be stale, so never move the peer's phase backwards. If the peer became ready after it
+        // learned of this node, it has announced that in its stream of changes.
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
         let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
@@ -103,7 +108,8 @@ impl Hub {
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
-        // The peer has dropped any pull request that arrived before it accepted this node, so ask again.
+        // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
+        // so ask again.
         self.replication.pulls.again(from);
         self.replication.pulls.want(from);
         if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
@@ -113,7 +119,8 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Reports a joiner for which the quorum has no place, once. It stays out of the view.
+    /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
+    /// out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
             self.report_refused(step, from);

@@ -1,8 +1,9 @@
-//! The newest incarnation of each name, and the acknowledgements that a node needs before it closes older ones
-//! (`docs/ALGORITHM.md`).
+//! The newest incarnation of each node name, and the acknowledgements that a node needs before it compacts (closes) its
+//! records of older incarnations (`docs/ALGORITHM.md`).
 //!
-//! A forgotten name is a tombstone: it must outlast every old disk and every process that may still return. So the
-//! table keeps it for good, but messages carry only a bounded part of the table, and no routine work scans it.
+//! A node name that an operator has forgotten stays as a tombstone, which must outlast every old disk and every process
+//! that may still return. So the table keeps such names for good, but messages carry only a bounded part of the table,
+//! and no routine work scans it.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -15,25 +16,27 @@ use crate::protocol::WireLife;
 /// The newest known incarnation of one node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnation {
-    /// The boot of its newest incarnation.
+    /// The incarnation's number, which grows with each restart of the node.
     pub(crate) boot: Boot,
-    /// The boot in the starts that this incarnation declares.
+    /// The boot (incarnation number) that this incarnation puts into the ids of the child starts that it issues.
     pub(crate) mints: Boot,
     /// An operator has declared that this incarnation will never return.
     pub(crate) forgotten: bool,
 }
 
 impl Incarnation {
-    /// Whether the incarnation whose starts carry `boot` is superseded or forgotten.
+    /// Whether the incarnation that put `boot` into the ids of its child starts has been superseded, or forgotten by an
+    /// operator.
     pub(crate) fn is_past(&self, boot: Boot) -> bool {
         if self.forgotten { boot <= self.mints.max(self.boot) } else { boot < self.mints }
     }
 }
 
-/// The members that have seen the same dots of one name's past incarnations as this node.
+/// The members that have seen the same child starts from one node's past incarnations as this node has.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Acks {
-    /// The digests that were acknowledged: of all incarnations, and of this name's past dots.
+    /// The two digests that were acknowledged: of the table of all incarnations, and of the child starts issued by this
+    /// name's past incarnations.
     of: (u64, u64),
     by: BTreeSet<NodeId>,
 }
@@ -41,10 +44,11 @@ struct Acks {
 /// The newest incarnation of each name, and the acknowledgements collected so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Incarnations {
-    /// The names that are not forgotten. Each of them must acknowledge before an incarnation is closed.
+    /// The node names that no operator has forgotten. Each of these nodes must acknowledge before a past incarnation is
+    /// compacted (closed).
     names: BTreeMap<NodeId, Incarnation>,
     forgotten: BTreeMap<NodeId, Incarnation>,
-    /// The forgotten names on which members are most likely to differ, the latest last.
+    /// The forgotten node names that other members are most likely to be out of date on, oldest first.
     recent: VecDeque<NodeId>,
     /// This node has forgotten a name, and has yet to announce that.
     has_news: bool,
@@ -59,9 +63,11 @@ const MAX_NAMES: usize = if cfg!(test) { 8_192 } else { 1 << 20 };
 
 /// How many recently forgotten names are included in every list of incarnations that is sent.
 const RECENT: usize = 256;
-/// How many other forgotten names a list includes. Each round of comparison lists the next ones.
+/// How many forgotten node names a list of incarnations includes, besides the recent ones. Each round of anti-entropy
+/// lists the next group of names.
 pub(crate) const WINDOW: usize = 1_024;
-/// How many names that are not forgotten fit into the rest of a list.
+/// How many node names that are not forgotten fit into a list of incarnations, after room is reserved for the forgotten
+/// names.
 const OTHERS: usize = limits::BATCH - RECENT - WINDOW;
 
 /// The window of `size` entries to list in this round, or all entries if there are at most `size`.
@@ -110,13 +116,15 @@ impl Incarnations {
             from.remove(node);
             to.insert(node.clone(), incarnation);
         }
-        // Either this node has just learned that the name is forgotten, or the sender does not know that yet.
+        // If a forgotten name's entries differ, include it in the next lists: either this node has just learned that
+        // the name is forgotten, or the sender does not know that yet.
         if known.is_some_and(|known| known != met) {
             self.prioritize(node);
         }
     }
 
-    /// Puts a forgotten name into the next lists, because a member may lack its latest state.
+    /// Includes a forgotten node name in the next lists of incarnations that are sent, because a member may lack its
+    /// latest state.
     pub(crate) fn prioritize(&mut self, node: &NodeId) {
         if self.forgotten.contains_key(node) && !self.recent.contains(node) {
             if self.recent.len() == RECENT {
@@ -138,7 +146,7 @@ impl Incarnations {
         self.has_news
     }
 
-    /// Whether [`Incarnations::forget`] was called since the last call.
+    /// Whether [`Incarnations::forget`] has been called since this method last ran. Clears the flag.
     pub(crate) fn take_news(&mut self) -> bool {
         core::mem::take(&mut self.has_news)
     }
@@ -161,7 +169,7 @@ impl Incarnations {
         self.count() > MAX_NAMES / 2
     }
 
-    /// The names that are not forgotten.
+    /// The known node names, except those that an operator has marked as forgotten.
     pub(crate) fn names(&self) -> impl Iterator<Item = &NodeId> {
         self.names.keys()
     }
@@ -195,20 +203,20 @@ impl Incarnations {
         self.names.iter().chain(&self.forgotten).map(to_wire).collect()
     }
 
-    /// Whether a list has only a part of the forgotten names.
+    /// Whether there are too many forgotten node names for `list` to include them all.
     pub(crate) fn is_abridged(&self) -> bool {
         self.forgotten.len() > WINDOW
     }
 
-    /// The incarnations for the answer to this round of a comparison, sorted by name. They fit one message.
+    /// The incarnations to send in this round of anti-entropy, sorted by name. They fit into one message.
     pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
         let recent = self.recent.iter().filter_map(|node| self.forgotten.get_key_value(node));
         let listed = window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, WINDOW)).chain(recent);
         listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
 
-    /// Records that `by` knows the same incarnations as this node, and has the same digest `seen` for the past dots of
-    /// `node`.
+    /// Records that the member `by` knows the same incarnations as this node, and has the same digest, `seen`, of the
+    /// child starts issued by past incarnations of `node`.
     pub(crate) fn acknowledge(&mut self, node: &NodeId, seen: u64, by: &NodeId) {
         let of = (self.print, seen);
         let acks = self.acks.entry(node.clone()).or_default();
@@ -225,7 +233,7 @@ impl Incarnations {
         !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
-    /// Discards the acknowledgements for `node`, once its past incarnations are closed.
+    /// Discards the acknowledgements for `node`, once its past incarnations have been compacted (closed).
     pub(crate) fn settled(&mut self, node: &NodeId) {
         self.acks.remove(node);
         self.prioritize(node);
@@ -311,7 +319,8 @@ mod tests {
         assert!((0..5).all(|round| incarnations.list(round).iter().any(|life| life.member.node == node("n7"))));
     }
 
-    /// A node that did not fit into the table may have seen more dots, and its acknowledgement would not be awaited.
+    /// A full table must never count as acknowledged by all: a node that did not fit into it may have seen more child
+    /// starts, and its acknowledgement would not be awaited.
     #[test]
     fn full_table_prevents_unanimous_acknowledgement() {
         let mut incarnations = Incarnations::default();

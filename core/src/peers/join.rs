@@ -1,4 +1,5 @@
-//! Joining a hub. A node becomes ready once it has the declared children, or knows that no member can send them.
+//! Joining a hub. A node becomes ready once it has received the hub's list of children (the declared set), or knows
+//! that no member can send that list.
 
 use core::time::Duration;
 
@@ -11,14 +12,17 @@ use crate::id::NodeId;
 use crate::protocol::{Phase, Standing};
 use crate::time::Time;
 
-/// How often a node that has restored children checks whether the members with other settings are gone.
+/// How often a node that has restored children from disk checks whether the members with incompatible settings, which
+/// may still run those children, are gone.
 const APART: Duration = Duration::from_secs(1);
 
-/// The shortest wait after a restore. A driver recognises restored children by seeing them while the hub is joining.
+/// The shortest time that a hub stays in the joining phase after a restore. Some wait is needed because a driver
+/// recognises restored children by seeing them during that phase.
 const NEXT_STEP: Duration = Duration::from_millis(1);
 
 impl Hub {
-    /// Becomes ready once this node has the declared set, or knows that no member can send it.
+    /// Makes this node ready once it has received the hub's list of children (the declared set), or knows that no
+    /// member can send that list.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
         if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted || self.is_restoring() {
             return;
@@ -32,14 +36,15 @@ impl Hub {
             // All peers are joining too, and may not have found an established member yet, so wait out the search.
             waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
         };
-        // If members with other settings outnumber the accepted peers, they probably run the restored children.
+        // Extend the grace period after a restore if members with incompatible settings outnumber the accepted peers:
+        // those members probably run the restored children.
         let apart = self.peers.values().filter(|peer| peer.has_other_settings).count();
         let is_outnumbered = apart > accepted().count();
         if self.part.grace.is_some() && is_outnumbered {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
         }
-        // The grace period continues until an established member appears: more nodes may be back soon with their
-        // children.
+        // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
+        // continues, because more nodes may be back soon with their children.
         self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
         let alone = waited && accepted().count() == 0;
         if (informed || alone) && (self.part.grace.is_none() || !is_outnumbered && self.are_all_back()) {
@@ -49,18 +54,20 @@ impl Hub {
             (self.part.searches_until, self.part.grace, self.part.founds) = (None, None, !knowing);
             self.outbox.phase(Phase::Ready);
             self.refuse_undeclared(step);
-            // Sent with the phase, so that all members with this node in their view agree on seniority.
+            // Send this node's seniority together with its new phase, so that all members that have it in their view
+            // agree on its seniority.
             let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
             self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
             self.refresh_view(step);
         } else if self.part.searches_until.is_some_and(|until| until <= step.now) {
-            // A peer has yet to answer; the comparison continues.
+            // The search time is over, but a peer has yet to answer. Clear the timer, and keep waiting for the registry
+            // comparison.
             self.part.searches_until = None;
         }
     }
 
-    /// Whether this node has compared its disk with every node that any of the disks names. No newer disk can appear
-    /// then, so the grace period would serve no purpose.
+    /// Whether this node has compared its restored registry with every node that any of the saved states mentions. If
+    /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
     fn are_all_back(&self) -> bool {
         let is_back = |node: &NodeId| {
             *node == self.me.node || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared)
@@ -76,7 +83,8 @@ impl Hub {
         self.part.founds && self.peers.values().any(unaware)
     }
 
-    /// Stops waiting for joiners: a view is complete, or they have not answered in time.
+    /// Stops waiting for joining nodes that may have become ready at the same time as this node. Called when all
+    /// members have confirmed a view, or when the joining nodes have not answered in time.
     pub(crate) fn end_founding(&mut self) {
         self.part.founds = false;
     }
@@ -102,8 +110,9 @@ impl Hub {
         self.part.obstacle = obstacle;
     }
 
-    /// The reason why this node may not found the hub, however long it has searched. `None` if the operator founds a
-    /// cluster on purpose, or if several connected nodes make a quorum, since no other part can then serve.
+    /// The reason why this node may not become the hub's first member, however long it has searched for others. `None`
+    /// if the operator founds a cluster on purpose, or if several connected nodes make a quorum, since no other part of
+    /// the cluster can then serve.
     pub(crate) fn obstacle(&self) -> Option<NotReady> {
         let obstacle = self.part.obstacle.filter(|_| !self.config.first_start)?;
         let nodes = self.peers.values().filter(|peer| peer.is_accepted()).count() + 1;
@@ -122,7 +131,8 @@ impl Hub {
         self.part.grace = Some(step.now + self.config.recovery_grace);
         if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
             reached!(RestoreRejoins);
-            // A node without seeds is ready at once, but others may still dial it. Go back to joining.
+            // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to
+            // wait for them.
             self.phase = Phase::Joining;
             self.part.searches_until = Some(step.now + NEXT_STEP);
             (self.part.acts_since, self.part.ready_op) = (None, u64::MAX);

@@ -19,14 +19,16 @@ impl Hub {
         if self.phase == Phase::Leaving {
             return;
         }
-        // While a joiner needs it, this node stays ready, and its children move like any others.
+        // Defer the leave while a joining node needs the list of children from this node. This node stays ready
+        // meanwhile, and its children move like any others.
         self.part.leave_deferred = self.phase == Phase::Ready && self.is_needed();
         if self.part.leave_deferred {
             reached!(LeaveDeferred);
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
-        // A joining node lacks the declared set, so it can carry out none of its requests.
+        // Fail the requests of a node that was still joining: it lacks the hub's list of children, so it cannot carry
+        // them out.
         while let Some(number) = self.requests.next_busy().filter(|_| joining) {
             self.expire_untouched(step, number);
         }
@@ -43,11 +45,12 @@ impl Hub {
         }
     }
 
-    /// Whether a joiner needs the declared set and no other ready member can send it. A joiner that waits for a quorum
-    /// stays `Joining` even when it has the set.
+    /// Whether a joining node needs the hub's list of children, and no other ready member can send it. The phase alone
+    /// does not show that: a node that waits for a quorum stays `Joining` even when it has the list.
     fn is_needed(&self) -> bool {
         if !self.has_joined() && self.part.obstacle.is_some() {
-            // This node lacks the set too, and the same obstacle may keep the joiner waiting for ever.
+            // This node lacks the list of children too, and the obstacle that kept it from joining may keep the other
+            // node waiting for ever.
             return false;
         }
         let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.acked_op() >= self.replication.op();
@@ -81,8 +84,9 @@ impl Hub {
         }
     }
 
-    /// Begins the second round of the goodbye by broadcasting `Leaving` again. The first round's acknowledgements show
-    /// that all calls to this node have arrived; the second's show that its answers have.
+    /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
+    /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
+    /// show that its answers have arrived.
     pub(crate) fn send_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.part.parted && self.is_idle_and_acknowledged() {
             self.part.parted = true;
@@ -107,7 +111,7 @@ impl Hub {
             && (self.all_partners_leave() || !self.requests.may_undo())
     }
 
-    /// Whether all other members of the view are leaving too, so that no child that would need a rollback can come up.
+    /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
     fn all_partners_leave(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
@@ -118,7 +122,8 @@ impl Hub {
         ended || (self.supervisor.runs_none() && self.all_peers_leave())
     }
 
-    /// Whether all members leave, so that none is left to complete a view or take a kept state.
+    /// Whether all other members are leaving too, so that none remains to confirm a view or take over a child's saved
+    /// state.
     fn all_peers_leave(&self) -> bool {
         !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
     }

@@ -23,8 +23,8 @@ use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
 
-/// How long a joining node looks for a member that has the declared children. A forgotten node looks equally long for a
-/// member that has not forgotten it.
+/// How long a joining node looks for a member that has the hub's list of children. A node that an operator has marked
+/// as forgotten looks equally long for a member that still accepts it.
 const SEARCH: Duration = Duration::from_secs(3);
 
 /// The state of this node's participation in a hub, from joining to leaving.
@@ -33,27 +33,29 @@ pub(crate) struct Participation {
     pid_boot: Boot,
     start_boot: Boot,
     incarnations: Incarnations,
-    /// A later boot of this node's name, known to another member or a disk. The node must raise its boot above it.
+    /// A later boot (incarnation number) of this node's name, which another member or a saved state has reported. The
+    /// node must raise its own boot above that number.
     outlived: Option<Boot>,
     /// The members that report this incarnation as forgotten by an operator. `forgotten_at` is the time of the first
     /// report.
     forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
-    /// Most members have forgotten this incarnation, so it has withdrawn.
+    /// Whether this node has withdrawn from the hub because most members report that an operator has forgotten it.
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
     leave_deferred: bool,
     pub(crate) departure: departure::Departure,
-    /// The node is leaving, runs nothing, and has begun the second round of its goodbye (see `send_goodbye`).
+    /// Whether this leaving node runs nothing any more, and has broadcast `Leaving` for the second time (see
+    /// `send_goodbye`).
     parted: bool,
     /// A member that was not leaving was lost after this node began to leave. It may come back.
     lost_peer_while_leaving: bool,
     /// While joining: when the node stops looking for an established member.
     searches_until: Option<Time>,
-    /// The reason why the node's search cannot show that no other member exists.
+    /// The reason, if any, why this node must not conclude from a fruitless search that it is the hub's first member.
     obstacle: Option<readiness::NotReady>,
-    /// After a restore: when the node stops waiting for others. An established member ends the wait early, and so
-    /// does the return of all nodes that the disks name.
+    /// When the node stops waiting for other nodes after a restore from disk. The wait ends early if a member that has
+    /// already joined appears, or if all nodes that the saved states mention are back.
     grace: Option<Time>,
     /// The number of the change that announces this node as ready; `u64::MAX` until then.
     ready_op: u64,
@@ -93,13 +95,14 @@ impl Participation {
         }
     }
 
-    /// The boot that this process started with. Its pids and tokens keep it, even if the node later raises its boot.
+    /// The boot (incarnation number) that this process started with. Its pids and fencing tokens keep that number, even
+    /// if the node later raises its boot.
     pub(crate) fn pid_boot(&self) -> Boot {
         self.pid_boot
     }
 
-    /// The boot in the starts that this node declares. It differs from the boot in its pids if other nodes had already
-    /// closed that one.
+    /// The boot (incarnation number) in the ids of the child starts that this node issues. It differs from `pid_boot`
+    /// if other nodes had already compacted that boot as a past incarnation.
     pub(crate) fn start_boot(&self) -> Boot {
         self.start_boot
     }
@@ -109,7 +112,7 @@ impl Participation {
         &self.incarnations
     }
 
-    /// Records that the node must raise its boot above `boot`.
+    /// Records that the node must raise its own boot (incarnation number) above `boot`.
     pub(crate) fn outlive(&mut self, boot: Option<Boot>) {
         self.outlived = self.outlived.max(boot);
     }

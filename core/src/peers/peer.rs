@@ -29,7 +29,7 @@ pub(crate) struct Peer {
     pub(crate) phase: Option<Phase>,
     /// The peer's weight, labels and other attributes.
     pub(crate) attributes: Attributes,
-    /// The boot in the peer's pids.
+    /// The boot (incarnation number) that appears in the pids of the peer's instances.
     pub(crate) minted: Boot,
     /// The sequence of the last instance that the peer started before it had met another node, or 0.
     pub(crate) lone: u64,
@@ -41,19 +41,20 @@ pub(crate) struct Peer {
     pub(crate) mismatch: Option<Vec<Difference>>,
     /// The peer has finished joining a hub with incompatible settings.
     pub(crate) has_other_settings: bool,
-    /// A `JoinerRefused` event has reported that the quorum has no place for the peer.
+    /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
+    /// the quorum allows.
     pub(crate) refused: bool,
-    /// This node has dropped batches from the peer while the peer was not admitted.
+    /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
     pub(crate) missed: bool,
-    /// The peer's declared set was compared with this node's since the peer entered its current phase.
+    /// Whether the peer's list of children has been compared with this node's since the peer entered its current phase.
     pub(crate) compared: bool,
     /// Like `compared`, but not reset by a phase change: the peer's own later starts arrive in its stream.
     pub(crate) ever_compared: bool,
-    /// A comparison has found that the peer has the same declared set as this node.
+    /// Whether a comparison has found that the peer has the same list of children as this node.
     pub(crate) was_in_sync: bool,
     /// The peer took part in the hub before it knew of this node, so it may have acted in views without this node.
     pub(crate) has_acted: bool,
-    /// The last round whose lease the peer has released.
+    /// The number of the last round of lease requests for which the peer has released its lease.
     pub(crate) released: Option<u64>,
     /// When a child last came up on the peer.
     pub(crate) busy_at: Time,
@@ -63,7 +64,8 @@ pub(crate) struct Peer {
     pub(crate) ack: Option<(u32, u64)>,
     /// The link to the peer drops messages, so the stream to it is paused.
     pub(crate) congested: bool,
-    /// When the streams with the peer last made progress towards its next mark. The barrier timeout counts from then.
+    /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
+    /// `barrier_timeout`, after which the peer is removed from the view, counts from this time.
     pub(crate) advanced_at: Time,
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     pub(crate) slow: bool,
@@ -119,14 +121,15 @@ impl Peer {
         news
     }
 
-    /// Whether the peer has the declared set: it is ready, or was before it began to leave.
+    /// Whether the peer has the hub's list of children (the declared set): it is ready, or was ready before it began to
+    /// leave.
     pub(crate) fn has_declared_set(&self) -> bool {
         self.phase == Some(Phase::Ready) || (self.phase == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
-    /// Advances the peer's phase, which is monotonic within an incarnation. Returns whether it changed. Earlier
-    /// comparisons then no longer count, since a joiner may lack starts. `before_it_knew` means that the peer may have
-    /// reached this phase, and acted, before it knew of this node.
+    /// Advances the peer's phase, which never goes back within an incarnation, and returns whether it changed. A change
+    /// invalidates earlier registry comparisons, since a joining peer may have lacked some children. `before_it_knew`
+    /// means that the peer may have reached this phase, and acted, before it knew of this node.
     pub(crate) fn advance_phase(&mut self, phase: Phase, before_it_knew: bool) -> bool {
         let advanced = Some(phase) > self.phase;
         if advanced {
@@ -137,8 +140,8 @@ impl Peer {
         advanced
     }
 
-    /// The peer's mark for `view` (its announcement that it has installed the view and sent all its claims), if all
-    /// rows that precede the mark have arrived.
+    /// The peer's mark for `view`: its announcement that it has switched to this view and reported all its instances.
+    /// `None` until the mark and all instance records before it have arrived.
     pub(crate) fn mark_of(&self, view: &View) -> Option<Mark> {
         self.inb.mark().filter(|mark| view.is_marked_by(*mark))
     }
@@ -158,7 +161,8 @@ impl Peer {
         self.out.as_ref().map_or(0, Outbound::acked_op)
     }
 
-    /// Ignores the peer until its next hello. Returns its inbound stream, whose rows the caller retires.
+    /// Ignores the peer until its next hello. Returns its inbound stream, so that the caller can remove the instance
+    /// records that came from that stream.
     pub(crate) fn reset(&mut self, now: Time) -> Inbound {
         self.phase = None;
         self.has_acted = false;
@@ -197,7 +201,8 @@ impl Peer {
         (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
     }
 
-    /// Ends the back-off of an unanswered hello, because it was lost on the way. The next one takes another relay.
+    /// Resets the back-off of an unanswered hello that a relay could not deliver. The next hello goes through another
+    /// relay.
     pub(crate) fn hello_lost(&mut self, now: Time) {
         if self.hello_deadline().is_some() {
             (self.hello_at, self.hello_wait) = (self.hello_at.min(now + HELLO_MIN), HELLO_MIN);

@@ -1,7 +1,8 @@
 //! The protocol version of a hub: the highest that all members of the view speak.
 //!
 //! Each member announces its highest version in its hellos, which also reach members that it has no link to. So the
-//! hub's version rises with the first view without an older node, and falls with the first view that has one again.
+//! hub's version rises as soon as the last node with an older version leaves the view, and falls again if such a node
+//! joins.
 
 use alloc::collections::BTreeMap;
 

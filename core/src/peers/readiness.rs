@@ -1,4 +1,4 @@
-//! Whether a node takes part in a hub: for load balancers and rolling restarts.
+//! Reports whether a node is ready to serve in a hub, for use by load balancers and rolling restarts.
 
 use core::fmt;
 
@@ -27,9 +27,9 @@ pub enum NotReady {
     NeededForQuorum,
     /// A handshake with a running process has failed, so a cluster may exist that this node cannot join.
     Rejected,
-    /// The first look-up of a name to join has not been answered yet.
+    /// The first DNS look-up of a join address has not been answered yet.
     LookingUp,
-    /// A name to join does not resolve, so the node cannot know whether its cluster exists.
+    /// The host name of a join address does not resolve, so the node cannot know whether its cluster exists.
     LookUpFailed,
     /// The hub keeps its durable children in another store than the one that this node was given.
     OtherStore,
@@ -119,7 +119,8 @@ impl Hub {
         if self.waits_to_leave() {
             return Err(NotReady::NeededForQuorum);
         }
-        // Report an obstacle ahead of `Locked`, which would prompt the operator to start or restart the next node.
+        // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
+        // restart the next node.
         if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
             return Err(obstacle);
         }
@@ -143,7 +144,8 @@ impl Hub {
         let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
         match self.quorum.standing {
             Standing::Counted => all < needed as usize,
-            // A restarted node must first recover its memory, from a quorum or from all possible names.
+            // A restarted node must first recover the quorum state that it lost, either from a quorum of members or
+            // from all nodes that the cluster may have.
             Standing::Waiting | Standing::Waited => serving < needed as usize && !self.quorum.is_whole(all),
         }
     }

@@ -10,11 +10,12 @@ use crate::driver::{DialFailure, LinkEvent, SearchEvent};
 use crate::id::Addr;
 use crate::time::Time;
 
-/// How long a rejection counts unless it is repeated. It outlasts a dial's timeout and back-off, so that one lost dial
-/// does not let the node found a cluster.
+/// How long a rejected handshake keeps this node from founding a cluster, unless the rejection is repeated. This is
+/// longer than a dial's timeout plus back-off, so that one lost dial does not let the node found a cluster.
 const REJECTION: Duration = Duration::from_secs(20);
 
-/// The most rejecting addresses that are remembered. One is enough to hold the search up.
+/// The most addresses for which a rejected handshake is remembered. The limit is harmless, since one rejection is
+/// enough to keep the node from founding a cluster.
 const MAX_REJECTIONS: usize = 64;
 
 /// The reasons to doubt that the node is the first of its cluster.
@@ -22,9 +23,10 @@ const MAX_REJECTIONS: usize = 64;
 pub(crate) struct Search {
     /// The join addresses, except this node's own.
     seeds: BTreeSet<Addr>,
-    /// The seeds whose names are not resolved, each with the reason.
+    /// The join addresses whose host names are not resolved, each with the reason.
     unresolved: BTreeMap<Addr, NotReady>,
-    /// The addresses of the processes with which a handshake has failed, and until when that counts.
+    /// The addresses of the processes with which a handshake has failed, each with the time at which that failure
+    /// expires.
     rejections: BTreeMap<Addr, Time>,
 }
 
@@ -34,7 +36,8 @@ impl Search {
         Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
     }
 
-    /// Applies a report of the driver. `is_up` is whether a member is up at an address, which outweighs a failure.
+    /// Applies the driver's report about the search. `is_up` returns whether a member is up at an address; failures at
+    /// such an address are ignored.
     pub(crate) fn report(&mut self, now: Time, event: &SearchEvent, is_up: impl Fn(&Addr) -> bool) {
         let counts = |seed: &Addr| self.seeds.contains(seed) && !is_up(seed);
         match event {

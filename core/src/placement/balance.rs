@@ -1,4 +1,5 @@
-//! The load balancer: every node broadcasts its load, and the most senior member pins children to nodes.
+//! The load balancer: every node broadcasts its load, and the leader (the longest-serving member) assigns children to
+//! nodes.
 
 use alloc::vec::Vec;
 
@@ -47,7 +48,7 @@ impl Hub {
         if self.leads() {
             let nodes: Vec<NodeId> = self.view.members().keys().cloned().collect();
             let scoreboard = self.placement.balancer.scoreboard(&nodes, &options);
-            // The hook reports thousandths.
+            // Scores are kept in millionths, but the hook reports thousandths.
             let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
             self.hook(step, HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
         }
@@ -59,7 +60,7 @@ impl Hub {
         self.balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
     }
 
-    /// Whether this node is the leader of a complete view.
+    /// Whether this node is the leader, and all members have confirmed the current view.
     pub(crate) fn leads(&self) -> bool {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
@@ -73,8 +74,8 @@ impl Hub {
             && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
     }
 
-    /// The child's owners, filled up to the number of copies: first with nodes that already run it, then by the
-    /// scoreboard. `None` if no node could be added.
+    /// Extends the child's list of owners to the wanted number of copies: first with nodes that already run it, then
+    /// with nodes chosen by their load. `None` if no node could be added.
     pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
         let options = self.balancing().filter(|_| self.leads())?;
         let record = self.registry.record(key)?;
@@ -90,7 +91,8 @@ impl Hub {
             }
         }
         let mut candidates = self.view.takers(&subject);
-        // A locked leader chooses no new node. It only pins existing copies where they are.
+        // A leader without a quorum (locked) chooses no new node. It only assigns existing copies to the nodes where
+        // they run.
         while nodes.len() < self.view.copies() && !self.quorum.locked {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };

@@ -1,7 +1,8 @@
-//! Computes the grants of a child's home, as a pure function of all members' claims and of the target nodes.
+//! Computes the orders (grants) that a child's home, the member that decides its placement, sends to members. They are
+//! a pure function of the members' reported instances (claims) and of the nodes that should run the child (targets).
 //!
-//! Members may carry out the grants of one decision in any order, or not at all. Each executed grant changes a claim,
-//! and the home then decides again.
+//! Members may carry out the orders (grants) of one decision in any sequence, or not at all. Each executed order
+//! changes the instance that its member reports, and the deciding member then decides again.
 
 use core::cmp::Reverse;
 
@@ -21,25 +22,26 @@ pub(super) type Several<T> = SmallVec<[T; 3]>;
 pub(super) struct Claim<'a> {
     pub(super) node: &'a NodeId,
     pub(super) stamp: Stamp,
-    /// The fencing token, as lineage and counter.
+    /// The instance's fencing token as `(lineage, counter)`, where the lineage is the more significant part.
     pub(super) token: (u32, u64),
     /// The member's last instance failed, and its restart is waiting for a back-off.
     pub(super) backs_off: bool,
-    /// The claim is for a start other than the winner. Its member ends it without a grant; until then it counts as a
-    /// copy.
+    /// Whether the instance belongs to a start of the child that was removed or has lost to another start. Its member
+    /// ends it without being ordered to; until then it counts as a copy.
     pub(super) outdated: bool,
-    /// The member's boot, if it started the instance before it had met another node. Such a copy yields to any other,
-    /// and to one that an older process started alone.
+    /// The member's boot (incarnation number), if it started the instance before it had met another node. Such a copy
+    /// loses to any copy that was not started alone, and to a copy that an older process started alone.
     pub(super) alone: Option<Boot>,
 }
 
-/// A home's order to one member.
+/// An order to one member from a child's home, the member that decides where the child runs.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[cfg_attr(not(any(test, feature = "buggify")), expect(unreachable_pub, reason = "only simulations see it"))]
 pub struct Grant {
     /// The member that receives the grant.
     pub to: NodeId,
-    /// The member's claim, as the home saw it.
+    /// The state of the member's instance of the child (its claim) when the order was issued; `None` if it had no
+    /// instance.
     pub claim: Option<Stamp>,
     /// The action that the member must carry out.
     pub act: Act,
@@ -62,7 +64,8 @@ pub(super) struct How {
     pub(super) leased: bool,
 }
 
-/// The next grants for a declared child, at most one for each member. Empty once the child is placed as wanted.
+/// The next orders (grants) needed to bring a child's copies to the `targets`, at most one for each member. Empty once
+/// the child is placed as wanted.
 pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Several<Grant> {
     let mut child = Child { claims, targets, how, grants: Several::new() };
     if how.hands_over {
@@ -75,7 +78,8 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     } else {
         child.activate();
     }
-    // A promotion and a start each issue a token. Granted together, they would issue the same one.
+    // Postpone starts while a copy is being promoted. A promotion and a start each issue a fencing token, and if both
+    // were ordered together they would issue the same token.
     if how.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
         child.grants.retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
     }
@@ -96,7 +100,8 @@ impl<'a> Child<'a> {
         let wanted = self.targets.len();
         let serving = self.all(Running);
         let placed = serving.iter().filter(|claim| self.is_placed(claim)).count();
-        // Under hot swap a copy serves until its replacement does.
+        // Under hot swap an old copy keeps serving until its replacement serves. Count the old copies that still wait
+        // for a replacement.
         let replaced = if self.how.hot { serving.len().min(wanted) - placed.min(wanted) } else { 0 };
         let why = if self.how.hot && wanted > 0 && placed == wanted { StopReason::Moved } else { self.why() };
         self.end(serving.into_iter().skip(placed + replaced), why);
@@ -125,11 +130,12 @@ impl<'a> Child<'a> {
             return;
         }
         let mut serving = self.all(Running);
-        // Prefer the cluster's copy to one that was started alone, even if it must then move to the lone node.
+        // Prefer the cluster's copy to a copy that a node started before it found the cluster, even if the cluster's
+        // copy must then move to that node.
         serving.sort_by_key(|claim| claim.alone);
         if self.how.hot && !self.how.merges {
-            // At the end of a hot move both rows are `Running`, but only the later copy has the state. That copy stays,
-            // even if the target has since changed back.
+            // At the end of a hot move both copies are reported as `Running`, but only the later copy has the state.
+            // Keep that copy, even if the child has since been assigned back to the old node.
             serving.sort_by_key(|claim| Reverse(claim.rank()));
         }
         let mut kept = self.all(Kept);
@@ -150,7 +156,8 @@ impl<'a> Child<'a> {
     fn end_surplus(&mut self, surplus: &[&Claim<'_>]) {
         let act = if self.how.merges { Act::Keep { yields: true } } else { Act::End(StopReason::Superseded) };
         surplus.iter().for_each(|claim| self.grant(claim.node, act.clone()));
-        // A copy that has committed to a standby ignores grants until that standby serves or is gone.
+        // End the standbys too: a copy that has committed to handing its state to a standby ignores orders until that
+        // standby serves or is gone.
         self.end(self.all(Standby), StopReason::NotNeeded);
     }
 
@@ -163,8 +170,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Handles a child with kept states but no serving copy. The next copy gets the latest; the others are merged later
-    /// or dropped.
+    /// Handles a child that has no serving copy, but states kept from ended copies. The next copy gets the latest
+    /// state; older states are merged later or dropped.
     fn pass_on(&mut self, latest: &Claim<'_>, older: &[&'a Claim<'a>]) {
         if !self.how.merges && !older.is_empty() {
             return self.end_surplus(older);
@@ -198,8 +205,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// Handles a child with one serving copy and kept states elsewhere. A misplaced copy yields to a later state, and
-    /// moves only after the kept states are gone.
+    /// Handles a child that has one serving copy while other nodes still keep the state of ended copies. A misplaced
+    /// copy ends if one of those states is later than its own. Otherwise it moves once the kept states are gone.
     fn absorb(&mut self, one: &Claim<'_>, kept: &[&'a Claim<'a>]) {
         self.end(self.all(Standby), StopReason::NotNeeded);
         if !self.is_placed(one) && kept.iter().any(|claim| claim.rank() > one.rank()) {
@@ -232,7 +239,8 @@ impl<'a> Child<'a> {
     /// that includes a copy that is due to move, since its replacement may never come up.
     fn activate(&mut self) {
         let is_passive = |claim: &&Claim<'_>| claim.stamp.role == Role::Passive;
-        // With leases, a child's only copy must not get a later token than the replacement that is starting.
+        // Under hot swap a copy may be promoted while its replacement starts. The exception is a child's only copy when
+        // leases are in use: it must not get a later fencing token than its replacement.
         let overlaps = self.how.hot && !(self.how.leased && self.targets.len() == 1);
         let counts =
             |claim: &&Claim<'_>| !is_passive(claim) && !(overlaps && (claim.is(Starting) || claim.is(Standby)));
@@ -251,7 +259,8 @@ impl<'a> Child<'a> {
         }
     }
 
-    /// The claims in `state`: first those at targets, in target order, then the others by descending rank.
+    /// The instances (claims) in `state`: first those on target nodes, in the order of the targets, then the others by
+    /// descending `rank`.
     fn all(&self, state: RowState) -> Several<&'a Claim<'a>> {
         let mut claims: Several<_> = self.claims.iter().filter(|claim| claim.is(state)).collect();
         let place = |claim: &Claim<'_>| self.targets.iter().position(|node| *node == claim.node).unwrap_or(usize::MAX);
@@ -267,7 +276,7 @@ impl<'a> Child<'a> {
         self.targets.contains(&claim.node)
     }
 
-    /// The targets without a claim.
+    /// The target nodes that have no instance or kept state of the child.
     fn free(&self) -> Several<&'a NodeId> {
         self.targets.iter().copied().filter(|node| self.claim(node).is_none()).collect()
     }
@@ -289,7 +298,7 @@ impl<'a> Child<'a> {
 }
 
 impl<'a> Claim<'a> {
-    /// Whether the claim is for the winning start, and in this state.
+    /// Whether the instance is in `state`, and belongs to the child's current (winning) start.
     pub(super) fn is(&self, state: RowState) -> bool {
         !self.outdated && self.stamp.state == state
     }

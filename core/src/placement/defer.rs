@@ -1,5 +1,5 @@
-//! Lets a busy instance defer its move, up to a limit. The grant stays valid meanwhile, as it does while a move waits
-//! for its budget (rule M4 in `docs/placement.md`).
+//! Lets a busy instance defer its move, up to a limit. The order to move (the grant) stays valid meanwhile, as it does
+//! when a move waits because too many others are in progress (rule M4 in `docs/placement.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
@@ -78,7 +78,8 @@ impl Hub {
         let Some(&Deferral { limit, since }) = self.placement.deferrals.asked.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
-            // Only a plain cold move may wait here. In the other cases another copy already serves.
+            // An order to end the instance may be deferred only in a plain cold swap, where the new copy waits for the
+            // old copy to end. In the other cases another copy already serves.
             Some(Act::End(StopReason::Moved)) => {
                 !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
             }

@@ -1,8 +1,8 @@
-//! The pending grants of the installed view: those that this node has sent as a home, and those that it has yet to
-//! carry out.
+//! The pending placement orders (grants) of the current view: those that this node has sent as a child's home (its
+//! deciding member), and those that it has received and has yet to carry out.
 //!
-//! Both ends drop a grant by the same rule: when the claim that it names changes, when it is withdrawn, or with the
-//! view.
+//! Sender and receiver drop a grant by the same rule: when the state of the instance that it refers to changes, when it
+//! is withdrawn, or when the view changes.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -15,7 +15,8 @@ use crate::id::NodeId;
 use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
 
-/// A sent grant. Its member may still carry it out, or may have done so without the home knowing yet.
+/// A placement order (grant) that this node has sent. The receiver may still carry it out, or may have done so without
+/// this node knowing yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Pending {
     start: Dot,
@@ -46,7 +47,7 @@ pub(crate) struct Grants {
     pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
     received: BTreeMap<Key, Received>,
     parties: BTreeMap<NodeId, Party>,
-    /// Local children that must move in this view, but whose homes have not sent the grants yet.
+    /// Local children that must move in this view, but for which the deciding member (home) has not sent the order yet.
     expected: BTreeSet<Key>,
 }
 
@@ -55,19 +56,19 @@ impl Grants {
         self.pending.is_empty() && self.received.is_empty() && self.expected.is_empty()
     }
 
-    /// Whether a grant has passed between this node and another in this view.
+    /// Whether this node has sent a placement order (grant) to `node`, or received one from it, in the current view.
     pub(crate) fn involve(&self, node: &NodeId) -> bool {
         self.parties.contains_key(node)
     }
 
-    /// The starts that grants name.
+    /// The ids of the child starts that sent and received grants refer to.
     pub(crate) fn starts(&self) -> impl Iterator<Item = Dot> {
         let pending = self.pending.values().flatten().map(|pending| pending.start);
         pending.chain(self.received.values().map(|received| received.start))
     }
 
-    /// Drops all grants as the view ends. Returns the children with pending grants, each with whether a grant may have
-    /// led to a new claim.
+    /// Drops all grants when the view changes. Returns the children for which sent grants were still pending, each with
+    /// whether a grant may have started a new instance.
     pub(crate) fn end(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
         let pending = core::mem::take(self).pending.into_iter();
         pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))
@@ -115,19 +116,21 @@ impl Grants {
         keys
     }
 
-    /// Handles a member's new claim: drops a pending grant that names a different claim.
+    /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
+    /// issued for a different state.
     pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
         self.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
     }
 
-    /// Handles the end of a member's claim: drops the pending grant that names it.
+    /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
+    /// instance.
     pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
         let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
         self.drop_pending(key, |pending| its(&pending.grant));
     }
 
-    /// Handles a start that was moved to a new origin but keeps its local dot. Its grants were sent under the `former`
-    /// origin, so they are withdrawn like those of any removed start.
+    /// Handles a child start that was reissued under a new incarnation number, but keeps its local id `start`. Its
+    /// grants were sent under the old id, now `former`, so they are withdrawn like those of any removed start.
     pub(crate) fn rename(&mut self, key: &Key, start: Dot, former: Dot) {
         for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
             pending.start = former;
@@ -153,7 +156,8 @@ impl Grants {
             return false;
         }
         party.last = number;
-        // Bound the memory. At most, correct homes order this node to end all its instances and start as many new ones.
+        // Limit the number of stored grants, to bound memory. Correct members never exceed the limit: at most, they
+        // order this node to end all its instances and start as many new ones.
         match grant.filter(|_| self.received.len() < 2 * limits::ROWS) {
             Some(grant) => self.received.insert(key.clone(), grant),
             None => self.received.remove(key),
@@ -165,7 +169,8 @@ impl Grants {
         self.received.get(key)
     }
 
-    /// Drops the received grant for a child, because this node's claim has changed.
+    /// Drops the received grant for a child, because the state of this node's instance has changed since the grant was
+    /// issued.
     pub(crate) fn done(&mut self, key: &Key) {
         self.received.remove(key);
     }

@@ -1,5 +1,5 @@
-//! This node as the home of a child: it decides from all members' claims, and sends grants (rules H1 to H4 in
-//! `docs/placement.md`).
+//! This node as a child's home, the member that decides where the child runs. It decides from the instances that all
+//! members report (claims), and sends orders (grants). See rules H1 to H4 in `docs/placement.md`.
 
 use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
@@ -10,16 +10,16 @@ use crate::id::NodeId;
 use crate::protocol::{Act, Stamp, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};
 
-/// A home's decision for one child.
+/// The placement decision for one child, made by its home (the member responsible for placing it).
 #[derive(Debug, Default)]
 pub(super) struct Decision {
-    /// The winning start, or `None` if the child is not declared.
+    /// The id of the child's current (winning) start, or `None` if the registry has no start for the child.
     start: Option<Dot>,
     grants: Several<Grant>,
-    /// The targets differ from the owners, are too few, or are not mapped yet. A pin may fix that, as may a later view
-    /// with the same ring.
+    /// Whether the nodes chosen for the child differ from its owners or are too few, or the child has no mapping yet.
+    /// An explicit assignment (pin) may fix that, and so may a later view, even with the same hash ring.
     is_provisional: bool,
-    /// A member that runs a start which this node has not seen.
+    /// A member that runs an instance of the child for a start that this node has not received.
     unseen_start_on: Option<NodeId>,
 }
 
@@ -34,7 +34,8 @@ impl Decision {
 }
 
 impl Hub {
-    /// Decides for a child whose home is this node. Sends other members their grants, and returns this node's own.
+    /// Makes the placement decision for a child that this node is responsible for (as its home). Sends other members
+    /// their orders, and returns the action for this node itself.
     pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
         let mut decision = self.decision(key);
         if self.awaits_return(key) {
@@ -94,7 +95,7 @@ impl Hub {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }
 
-    /// Whether this node, as the home, promotes its own copy now.
+    /// Whether this node decides the child's placement (is its home), and has decided to make its own copy active now.
     pub(crate) fn promotes_itself(&self, key: &Key) -> bool {
         if self.config.redundancy.model() != Model::ActivePassive || !self.may_decide(key) {
             return false;
@@ -108,8 +109,9 @@ impl Hub {
         self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
     }
 
-    /// The grants that this node decides on as a child's home, empty if nothing needs to change. `None` if another node
-    /// decides, or the view is not complete. Changes no state.
+    /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
+    /// nothing needs to change. `None` if another node decides, or if not all members have confirmed the view. Changes
+    /// no state.
     #[cfg(any(test, feature = "buggify"))]
     #[must_use]
     pub fn decides(&self, id: &crate::id::ChildId) -> Option<alloc::vec::Vec<Grant>> {
@@ -117,7 +119,8 @@ impl Hub {
         self.may_decide(&key).then(|| self.decision(&key).grants.into_vec())
     }
 
-    /// Computes the home's decision from this node's registry and view.
+    /// Computes the placement decision for a child from this node's registry and view, as the child's deciding member
+    /// (home) would.
     pub(super) fn decision(&self, key: &Key) -> Decision {
         let Some(record) = self.registry.record(key) else { return Decision::default() };
         let is_unknown = |row: &&Row| !record.has(row.dot()) && !self.registry.context().covers(row.dot());

@@ -1,4 +1,5 @@
-//! Where children run. In each view one member, the child's *home*, decides that; the others obey its grants.
+//! Decides where children run. For each child, one member of the current view, the child's *home*, makes that decision
+//! and sends orders, called *grants*, which the other members carry out.
 //!
 //! | file | its job |
 //! |---|---|
@@ -12,7 +13,7 @@
 //! | `unreadable` | the members that cannot read a child's spec |
 //! | `steer`, `moves` | operators' requests |
 //!
-//! The rules (V1 to M4) and the argument are in `docs/placement.md`.
+//! The rules (V1 to M4) and the argument for their correctness are in `docs/placement.md`.
 
 mod balance;
 mod decide;
@@ -51,7 +52,8 @@ pub(crate) struct Placement {
 }
 
 impl Placement {
-    /// `pause` is the last pause or resume that an earlier incarnation knew.
+    /// Creates the placement state. `pause` is the last pause or resume of rebalancing that this node knew of before it
+    /// restarted.
     pub(crate) fn new(config: &HubConfig, pause: Option<Pause>, now: Time) -> Self {
         let mut placement = Self { pause: pause.filter(|pause| pause.version < 1 << 48), ..Self::default() };
         placement.switch(config, now);

@@ -12,10 +12,10 @@ use crate::time::Time;
 /// The progress of an operator's move.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Stage {
-    /// Waiting for all members to acknowledge this operation, so that no child is ended while its target or home is
-    /// lost.
+    /// Waiting for all members to acknowledge the operation with this number, which shows that they are reachable. So
+    /// no child is ended while its target node or its deciding member (home) is lost.
     Probing(u64),
-    /// This node has written this pin.
+    /// This node has written this assignment (pin), which places the child on the chosen node.
     Pinned(Assignment),
 }
 
@@ -30,7 +30,8 @@ pub(crate) struct Moving {
     pub(super) deadline: Time,
 }
 
-/// The moves that operators have requested on this node, by start. Each step checks a few, round-robin.
+/// The moves that operators have requested on this node, keyed by the id of the child's start. Each step checks a few
+/// of them, round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PendingMoves {
     moving: BTreeMap<Dot, Moving>,
@@ -82,7 +83,7 @@ impl PendingMoves {
         next
     }
 
-    /// The starts that are being moved.
+    /// The start ids of the children that are being moved.
     pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> {
         self.moving.keys().copied()
     }

@@ -1,5 +1,5 @@
-//! This node as a member: it receives grants from homes, and carries each out when it can (rules M1 to M4 in
-//! `docs/placement.md`).
+//! This node as the receiver of placement orders (grants) from each child's deciding member (home). It carries each
+//! order out when it can (rules M1 to M4 in `docs/placement.md`).
 
 use super::grants::Received;
 use super::targets::targets;
@@ -13,11 +13,12 @@ use crate::registry::{Dot, Key, Record, Row};
 use crate::spec::Role;
 
 impl Hub {
-    /// Handles a grant or a withdrawal that arrived for this node in a member's stream.
+    /// Handles a placement order (grant) for this node, or its withdrawal, that arrived in a member's stream of
+    /// changes.
     pub(crate) fn receive_grant(&mut self, step: &mut Step<'_>, from: &NodeId, start: Dot, grant: &WireGrant) {
         let key = Key::new(&grant.id);
-        // Publish the row even if the view differs here: once a withdrawal is acknowledged, the home assumes that it
-        // has seen every effect of the grant.
+        // On a withdrawal, publish the state of this node's instance even if the sender's view differs: once the
+        // withdrawal is acknowledged, the sender assumes that it has seen every effect of the grant.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
         if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
             self.publish(&key);
@@ -30,8 +31,8 @@ impl Hub {
         }
     }
 
-    /// The action that the home has granted, once this node may carry it out: the view is complete, and the grant's
-    /// start is the winner here.
+    /// The action that this node was ordered to take for the child, once it may carry it out: all members have
+    /// confirmed the view, and the order refers to the start that this node regards as current (`winner`).
     pub(super) fn granted(&mut self, key: &Key, winner: Option<Dot>, mine: Option<&Row>) -> Option<Act> {
         let grant = self.placement.grants.received(key)?;
         if grant.claim != mine.map(Row::stamp) {
@@ -42,8 +43,8 @@ impl Hub {
         (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
-    /// Whether this node starts and ends its copies without grants, as under `Autonomous`. Never with leases: tokens
-    /// grow only if one home orders the starts.
+    /// Whether this node starts and ends its copies without orders (grants), as under `Autonomous`. Never true with
+    /// leases: fencing tokens are only sure to grow if a single member orders a child's starts.
     pub(crate) fn acts_alone(&self) -> bool {
         self.config.migration == Migration::Autonomous && !self.config.partition.is_leased()
     }
@@ -60,11 +61,13 @@ impl Hub {
             return None;
         }
         match self.decision(key).act_of(&self.me.node) {
-            // During a pause, only a complete view shows which copies stay where they are.
+            // While rebalancing is paused, start a copy only after all members have confirmed the view. Only then is it
+            // known which copies stay where they are.
             Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !self.awaits_balancer(key) && self.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
-                // Announce again: without grants, this node cannot notice that the home missed the announcement.
+                // If this node cannot read the child's spec, announce that again. Without grants, it cannot notice that
+                // the child's deciding member (home) missed the announcement.
                 self.announce_unreadable(key);
                 self.work.stay(key);
                 None
@@ -72,7 +75,7 @@ impl Hub {
         }
     }
 
-    /// Advances this node's claim on a child: carries out the granted action, or a step that needs no grant.
+    /// Advances this node's instance of a child: carries out the ordered action `act`, or a step that needs no order.
     pub(super) fn obey(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
         #[cfg(feature = "sabotage")]
@@ -107,8 +110,8 @@ impl Hub {
         }
     }
 
-    /// Whether a grant would end a serving copy in favour of another that is itself ending. The home withdraws such a
-    /// grant when it sees the other copy end.
+    /// Whether an order would end a serving copy in favour of another copy that is itself ending. The deciding member
+    /// (home) withdraws such an order when it sees the other copy end.
     fn yields_to_ending_copy(&self, key: &Key, mine: &Row, act: &Act) -> bool {
         matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
             && mine.state == RowState::Running
@@ -116,7 +119,8 @@ impl Hub {
             && !self.has_rival(key, mine.sequence)
     }
 
-    /// Starts a granted copy, unless it must wait for a back-off or a move budget. The grant stays valid meanwhile.
+    /// Starts a copy as ordered, unless it must wait for a back-off or because too many moves are in progress. The
+    /// order stays valid meanwhile.
     pub(super) fn run(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) {
         let room = match act {
             Act::Run => None,
@@ -146,8 +150,8 @@ impl Hub {
         self.stop_instance(step, key, mine.sequence, why);
     }
 
-    /// Frees the move budget of a child that has left this node, if enough copies serve already. Otherwise the child
-    /// counts against the budget until its next copy serves.
+    /// Stops counting a child that has left this node against the limit on concurrent moves, if enough copies serve
+    /// already. Otherwise the child counts until its next copy serves.
     pub(super) fn free_room(&mut self, key: &Key) {
         if !self.migrations.has_left(key) {
             return;

@@ -1,8 +1,8 @@
-//! Pins: the nodes that a start is assigned to. They come from the caller, an operator or the load balancer, or from a
-//! home that avoids a cordoned node.
+//! Pins: explicit assignments of a child to nodes. They come from the caller, an operator or the load balancer, or from
+//! the child's deciding member (home) when it avoids a cordoned node.
 //!
-//! A pin is a preference, which any member may write. A home that has not received it yet may cause an extra move, but
-//! never a duplicate copy.
+//! A pin is a preference, which any member may write. If the child's deciding member has not received the pin yet, it
+//! may cause an extra move, but never a duplicate copy.
 
 use alloc::vec::Vec;
 
@@ -15,18 +15,19 @@ use crate::protocol::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
 
 impl Hub {
-    /// Applies a pin that was received, or written here.
+    /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
     pub(crate) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
         let taken = self.registry.assign(key, dot, assignment);
         if taken == Assigned::Taken {
             step.look_at(key);
-            // The row of a copy may have come before the pin that makes its node an owner.
+            // Recheck a waiting start request: the report of a running copy may have arrived before the assignment that
+            // makes its node an owner.
             self.recheck_start(step, key);
         }
         taken
     }
 
-    /// Pins the winning start of a child to nodes, and broadcasts that.
+    /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
     pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.registry.record(key).and_then(Record::winner)?;
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
@@ -38,7 +39,8 @@ impl Hub {
         Some(assignment)
     }
 
-    /// As the home, pins nodes for the copies that have no target. Returns whether it wrote a pin.
+    /// As the child's deciding member (home), chooses nodes for the copies that have none, and records them in an
+    /// assignment (pin). Returns whether it wrote one.
     pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
         let nodes = match self.config.distribution {
             Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(key),
@@ -52,9 +54,10 @@ impl Hub {
         next.distribution == Distribution::Guided && self.config.distribution != Distribution::Guided
     }
 
-    /// Prepares a switch to the guided distribution, under which no node replaces an absent pinned node. Each child for
-    /// which this node is such a replacement is pinned to its current targets. The pins must precede this node's next
-    /// mark, so that every home has them before it decides. The scan is therefore not split into slices.
+    /// Prepares a switch to the guided distribution, under which no other node stands in for an absent assigned
+    /// (pinned) node. Each child for which this node stands in is pinned to its current nodes. The pins must be sent
+    /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
+    /// not spread over several steps.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
         if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
             return;
@@ -77,8 +80,9 @@ impl Hub {
         self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
     }
 
-    /// Chooses the mapping of a child that lacks one: first its pinned nodes, then those that run it, then others by its
-    /// hash. Absent pinned nodes get the places that are left.
+    /// Chooses the nodes for a child that has no mapping under the guided distribution: first its assigned (pinned)
+    /// nodes, then nodes that run it, then others by its hash. Assigned nodes that are absent get any places that are
+    /// left.
     pub(super) fn in_place(&self, key: &Key) -> Option<Vec<NodeId>> {
         let record = self.registry.record(key)?;
         let subject = record.subject(key).filter(|subject| self.lacks_mapping(subject))?;
@@ -112,8 +116,8 @@ impl Hub {
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
-        // Write no pin if the only reason is an unreadable spec: the child should move to its owner once that can read
-        // it.
+        // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
+        // to that owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
         if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
             return None;
@@ -122,7 +126,8 @@ impl Hub {
         (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
     }
 
-    /// Whether a cordon keeps a node from starting a copy of a child. A pin overrides it.
+    /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
+    /// assignment of the child to that node overrides the cordon.
     pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::IgnoreCordon) {

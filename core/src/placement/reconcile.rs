@@ -1,5 +1,5 @@
-//! Reconciles the children that have changed. Other flows only queue them, with [`Step::look_at`] or as ranges of work,
-//! so reconciliation is never re-entered.
+//! Reconciles changed children, that is, brings their instances in line with their placement. Other code only queues
+//! children, with [`Step::look_at`] or as ranges of work, so reconciliation is never re-entered.
 
 use alloc::vec::Vec;
 
@@ -17,13 +17,15 @@ impl Hub {
         }
     }
 
-    /// Decides for a child if this node is its home, then carries out this node's own action.
+    /// Makes the placement decision for a child if this node is responsible for it (is its home), then carries out this
+    /// node's own action.
     fn reconcile(&mut self, step: &mut Step<'_>, key: &Key) {
         let record = self.registry.record(key);
         let winner = record.and_then(Record::winner).map(|start| start.dot);
         let mine = record.and_then(Record::mine).cloned();
         if !self.view.is_complete() && record.is_some_and(|record| self.is_concerned(key, record)) {
-            // Queue the child explicitly: if the next complete view has the same ring, no changed range will cover it.
+            // Queue the child for when all members have confirmed the view. If the hash ring is the same by then, no
+            // changed hash range would cause the child to be checked.
             self.work.wait(key);
         }
 
@@ -32,7 +34,8 @@ impl Hub {
         if self.acts_alone() {
             act = self.unasked(key).or(act);
         } else if !is_home && self.is_redistributing() {
-            // Track expected grants, so that the hooks that end a redistribution follow those of the moved children.
+            // Track whether this node still expects an order for the child, so that the hooks for the end of a
+            // redistribution fire after the hooks for the moved children.
             let is_expected = mine.is_some() && act.is_none() && self.decision(key).act_of(&self.me.node).is_some();
             self.placement.grants.set_expected(key, is_expected);
         }
@@ -52,7 +55,7 @@ impl Hub {
             || self.acts_alone()
     }
 
-    /// Reconciles children that were waiting for a move budget which now has room.
+    /// Reconciles children that were held back by a limit on concurrent moves, now that the limit allows more.
     pub(crate) fn reconcile_queued(&mut self, step: &mut Step<'_>) {
         if !Room::ALL.into_iter().any(|room| self.migrations.has_waiting_for(room)) {
             return;
@@ -71,7 +74,8 @@ impl Hub {
 
     /// Processes a bounded slice of the queued ranges of children.
     pub(crate) fn work_slice(&mut self, step: &mut Step<'_>) {
-        // Installing a view has already used up this step's share of work.
+        // Skip the backlog if this step has switched to a new view, since that has already used up the step's share of
+        // work.
         if self.work.is_empty() || self.is_congested() || step.installed {
             return;
         }
@@ -107,7 +111,8 @@ impl Hub {
         looked
     }
 
-    /// Removes the rows of retired hosts from a range.
+    /// Removes from a range of the registry the hidden instance records (rows), such as those of lost members. Returns
+    /// how many entries it visited.
     fn sweep_pass(&mut self, step: &mut Step<'_>, pass: Pass, host: HostIx, most: usize) -> usize {
         if self.registry.is_visible(host) || self.registry.rows_of(host) == 0 {
             self.work.swept(host);
@@ -121,9 +126,10 @@ impl Hub {
         looked
     }
 
-    /// Handles a hidden row that was removed from the registry.
+    /// Handles the removal of a hidden instance record (row) from the registry.
     pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
-        // If the member is still in the view, its newer listing omitted the row, which confirms the claim's end.
+        // If the member is still in the view, the record was removed because the member's newer list of instances
+        // omitted it. That confirms that the instance has ended.
         let member = &self.registry.host(row.host).member;
         let confirmed = self.view.has(member);
         let has_ended = confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.inb.has_listed());

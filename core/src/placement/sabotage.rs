@@ -1,4 +1,4 @@
-//! The deliberate defects of placement.
+//! Deliberate defects in placement, which tests switch on to show that their checks catch them.
 
 use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
@@ -10,7 +10,8 @@ use crate::spec::Role;
 use crate::view::Owners;
 
 impl Hub {
-    /// The grants of a home with a deliberate defect. `None` if no such defect is configured.
+    /// The placement orders (grants) that result when a deliberate defect distorts the decision. `None` if no such
+    /// defect is configured.
     pub(super) fn decide_wrongly<'a>(
         &self,
         claims: &[Claim<'a>],

@@ -30,7 +30,8 @@ impl Hub {
             Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
-            // A joining node does not know the current pause yet, so its own version could be outranked.
+            // Reject these requests while joining. The node does not know the hub's current state yet, such as the
+            // latest pause, so its change could lose to an earlier change with a higher version.
             Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
                 if self.phase == Phase::Joining =>
             {
@@ -66,7 +67,8 @@ impl Hub {
             Steer::Unset { name } => self.withdraw_order(step, &name),
             Steer::Forget { node } => {
                 let forgotten = self.forget_name(&node);
-                // The name may count in the quorum although it was forgotten before, or never took part.
+                // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
+                // in the quorum although it was forgotten before, or never took part in the hub.
                 if self.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
             }
             #[expect(deprecated, reason = "drivers of the frozen interface send it")]
@@ -142,8 +144,9 @@ impl Hub {
 
     // ---- moving a child to a node
 
-    /// Pins a child to a node once all members have acknowledged a probe, which shows that they are reachable. The home
-    /// then moves the child, and the caller is answered when the child serves on that node.
+    /// Assigns (pins) a child to a node once all members have acknowledged a probe, which shows that they are
+    /// reachable. The child's deciding member (home) then moves it, and the caller is answered when the child serves on
+    /// that node.
     fn migrate(
         &mut self,
         step: &mut Step<'_>,
@@ -162,7 +165,8 @@ impl Hub {
         if let Some(reason) = self.unreadable_on(&to, &key) {
             return Err(SteerError::Unreadable { id: child.clone(), node: to, reason: reason.clone() });
         }
-        // A cordoned owner starts a copy only if a pin names it.
+        // A cordoned node starts a copy only if the child is explicitly assigned (pinned) to it, even if it is already
+        // the owner.
         let needs_pin = self.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
         if self.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
@@ -179,8 +183,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Advances a few moves, and answers those that have finished. Any input may unblock any move, so an input restarts
-    /// the pass. A tick only continues a pass that is under way.
+    /// Advances a few operator moves, and answers those that have finished. Any input may unblock any move, so each
+    /// input schedules all moves for another check. A tick only continues a round of checks that is under way.
     pub(crate) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
         if !is_only_a_tick || !self.placement.moves.on_the_way.has_unchecked_moves() {
             self.placement.moves.on_the_way.recheck_all();
@@ -212,7 +216,8 @@ impl Hub {
                 Err(SteerError::Unanswered(moving.key.id.clone()))
             };
         }
-        // Absent pinned nodes stay in the pin as far as there is room: in a guided hub no other node replaces them.
+        // Keep absent nodes in the child's assignment (pin) as far as there is room: under the guided distribution no
+        // other node replaces them.
         let pinned = subject.assigned.map_or(&[][..], |assigned| &assigned.nodes);
         let mut nodes = Vec::from([moving.to.clone()]);
         for node in self.view.owners(&subject).into_iter().chain(pinned) {
@@ -247,7 +252,8 @@ impl Hub {
         }
     }
 
-    /// Fails the waiting callers as the hub closes. Moves whose pins were broadcast continue without this node.
+    /// Fails the waiting callers as the hub closes. A move whose new assignment was already broadcast continues without
+    /// this node.
     pub(crate) fn abandon_moves(&mut self, step: &mut Step<'_>) {
         let moving = core::mem::take(&mut self.placement.moves.on_the_way).into_callers();
         let draining = core::mem::take(&mut self.placement.moves.draining).into_iter().map(|(caller, _)| caller);

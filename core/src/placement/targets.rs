@@ -15,11 +15,12 @@ use crate::id::NodeId;
 use crate::protocol::{Phase, RowState};
 use crate::view::{Members, Owners, Seat};
 
-/// The inputs, apart from the claims, that determine a child's targets.
+/// The inputs that determine which nodes should run a child (its targets), apart from its existing instances (claims).
 #[derive(Clone, Debug)]
 pub(super) struct Wanted<'a> {
     pub(super) members: &'a Members,
-    /// The owners according to pins and distribution, in order of preference.
+    /// The child's owners according to its explicit assignment (pin) and the distribution strategy, in order of
+    /// preference.
     pub(super) owners: Owners<'a>,
     /// The owners that may not start a copy, because they are cordoned or cannot read the spec.
     pub(super) cordoned: Owners<'a>,
@@ -50,14 +51,16 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
         }
     }
     if targets.is_empty() {
-        // The target was lost in the middle of a move, so the child restarts where its state is kept.
+        // No target is left, as when the target is lost in the middle of a move. Restart the child on the node that
+        // keeps its state.
         let kept =
             claims.iter().filter(|claim| claim.is(RowState::Kept) && wanted.members.get(claim.node).is_some_and(keeps));
         targets.extend(kept.max_by_key(|claim| claim.rank()).map(|claim| claim.node));
     }
     if wanted.paused && targets.len() > wanted.copies {
         let claim = |node: &NodeId| running.iter().find(|claim| claim.node == node);
-        // A draining node keeps a copy only in place of a cordoned owner, never of an owner that could start one.
+        // Sort draining nodes last. A draining node may keep a copy in place of a cordoned owner, but never in place of
+        // an owner that could start a copy.
         let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
         let standing = |claim: &&Claim<'a>| (claim.is(RowState::Running), Reverse(claim.alone));
         targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(standing))));

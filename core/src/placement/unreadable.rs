@@ -1,8 +1,8 @@
 //! Members that cannot read a child's spec: their release lacks its kind, or has other types for its arguments.
 //!
-//! Each member announces the children that it cannot read before it confirms (marks) a view. A child's home then skips
-//! that member, provided that another node can run the child. If none can, the member tries to start the child anyway,
-//! so that the failure is visible.
+//! Each member announces the children that it cannot read before it confirms (marks) a view. The member that decides a
+//! child's placement then skips that member, provided that another node can run the child. If no node can, the member
+//! tries to start the child anyway, so that the failure is visible.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -20,7 +20,7 @@ use crate::registry::{Dot, Key, Record};
 use crate::steering::SteerError;
 use crate::view::Owners;
 
-/// The starts that members cannot read, with their reasons.
+/// The children whose specs this node or other members cannot read, with the reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Unreadable {
     mine: BTreeMap<Key, (Dot, SmolStr)>,
@@ -48,7 +48,7 @@ impl Unreadable {
 }
 
 impl Hub {
-    /// Records and announces that the driver cannot read the spec of a child's winning start.
+    /// Records and announces that the driver cannot read the child's current spec.
     pub(super) fn cannot_read(&mut self, step: &mut Step<'_>, id: &ChildId, reason: SmolStr) -> Result<(), SteerError> {
         let key = Key::new(id);
         let dot = self.winner_of(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
@@ -67,7 +67,7 @@ impl Hub {
         }
     }
 
-    /// Announces a slice of the starts that this node cannot read. Returns whether more may be left.
+    /// Announces the next group of children whose specs this node cannot read. Returns whether more may be left.
     pub(crate) fn announce_unreadable_slice(&mut self) -> bool {
         let Some(from) = self.placement.unreadable.unannounced.take() else { return false };
         let slice = self.placement.unreadable.mine.range((from, Bound::Unbounded)).take(self.config.slice());
@@ -98,7 +98,7 @@ impl Hub {
         members.push((peer.member.clone(), dot, bounded(reason)));
     }
 
-    /// Why a member of the view cannot read the winning start of a child, if it has announced that.
+    /// The reason why `node`, a member of the view, cannot read the child's current spec, if it has announced one.
     pub(crate) fn unreadable_on(&self, node: &NodeId, key: &Key) -> Option<&SmolStr> {
         let (dot, reason) = if *node == self.me.node {
             self.placement.unreadable.mine.get(key).map(|(dot, reason)| (dot, reason))?
@@ -110,7 +110,8 @@ impl Hub {
         (self.winner_of(key) == Some(*dot)).then_some(reason)
     }
 
-    /// The owners to skip because they cannot read the spec. Empty unless the child runs or can be pinned elsewhere.
+    /// The owners to skip because they cannot read the spec. Empty unless the child already runs on another node, or
+    /// can be assigned to one.
     pub(super) fn passed_over<'a>(
         &self,
         subject: &Subject<'_>,
@@ -134,8 +135,9 @@ impl Hub {
         unable
     }
 
-    /// The nodes that a home may pin in place of a skipped owner, in order of preference. A custom distribution chooses
-    /// them as if only the members that can read the spec were there, so that its constraints hold.
+    /// The nodes to which the child may be assigned in place of a skipped owner, in order of preference. A custom
+    /// distribution chooses them as if only the members that can read the spec were there, so that its constraints
+    /// hold.
     pub(super) fn substitutes<'a>(&'a self, key: &Key, subject: &Subject<'_>, claims: &[Claim<'a>]) -> Owners<'a> {
         match self.config.distribution {
             Distribution::ConsistentHashing => self.view.takers(subject),

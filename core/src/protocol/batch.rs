@@ -10,46 +10,50 @@ use super::{
 use crate::id::Member;
 use crate::wire::bounded;
 
-/// A batch's position in the initial listing of a stream, which contains all of the sender's rows.
+/// Whether a batch is part of the listing that opens a member's stream of changes. The listing contains the records
+/// (rows) of all the sender's instances.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Snapshot {
-    /// This batch has only changes.
+    /// The batch contains only changes, and is not part of the listing.
     #[default]
     Not,
     /// Part of the listing; more follows.
     Part,
-    /// The last part of the listing. The receiver removes rows from older streams that the listing did not include.
+    /// The last part of the listing. The receiver then removes the instance records that came from the sender's older
+    /// streams, and that the listing did not include.
     Last,
 }
 
-/// Changes, in the order in which they are to be applied: starts, stops, rows, rows that are gone, failures, the mark
-/// of an installed view, grants. A row is the registry's entry for one instance.
+/// A batch of changes, applied in this order: starts, stops, rows, removed rows, failures, the sender's confirmation
+/// (mark) of a view, and placement orders (grants). A row is the registry's entry for one instance.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(remote = "Self")]
 pub struct Batch {
-    /// The members that issued the starts named in this batch. A dot's `origin` is an index into this list.
+    /// The members that issued the child starts named in this batch. The `origin` of a start's id (dot) is an index
+    /// into this list.
     #[serde(with = "bounded::list")]
     pub origins: Vec<Member>,
-    /// Children declared.
+    /// The children that were added to the registry, with their specs.
     #[serde(with = "bounded::list")]
     pub starts: Vec<WireEntry>,
     /// Children removed.
     #[serde(with = "bounded::list")]
     pub stops: Vec<WireStop>,
-    /// The sender's rows that appeared or changed.
+    /// The records (rows) of the sender's instances that are new or have changed.
     #[serde(with = "bounded::list")]
     pub rows: Vec<WireRow>,
-    /// The sender's rows that are gone.
+    /// The records (rows) of the sender's instances that were removed.
     #[serde(with = "bounded::list")]
     pub gone: Vec<WireGone>,
     /// Starts that failed on the sender.
     #[serde(with = "bounded::list")]
     pub failures: Vec<WireFailure>,
-    /// Whether the rows are part of the stream's listing.
+    /// Whether `rows` is part of the full listing of the sender's instances that opens its stream.
     pub snapshot: Snapshot,
     /// The sender's phase, if it has changed.
     pub phase: Option<Phase>,
-    /// The sender has installed this view, and all of its rows for that view are in this batch or earlier ones.
+    /// The sender has switched to this view, and the records of all its instances for that view are in this batch or
+    /// earlier ones.
     pub installed: Option<Mark>,
     /// Explicit assignments to nodes (pins) for starts in this batch or earlier ones. The receiver applies them before
     /// the starts.
@@ -57,11 +61,12 @@ pub struct Batch {
     pub assigns: Vec<WireAssign>,
     /// The sender's attributes, if they have changed.
     pub attributes: Option<Attributes>,
-    /// Under gossip, the batch's position in the sender's change log: from 1, without gaps, and the same for all
-    /// receivers. In a listing, the log position that the listing covers. Otherwise 0.
+    /// Under gossip, the batch's position in the sender's change log, which counts from 1 without gaps and is the same
+    /// for all receivers. In a full listing of the sender's instances, the log position that the listing covers.
+    /// Otherwise 0.
     pub log: u64,
-    /// In a listing's last part, the highest fencing token that the sender knows, because the copy that held it may no
-    /// longer have a row. Otherwise 0.
+    /// In the last part of a full listing of instances, the highest fencing token that the sender knows; otherwise 0.
+    /// It is sent separately because the instance that held the token may no longer be listed.
     pub token: u64,
     /// The sequence numbers of those `rows` that are restarts of a child that exited on its own.
     #[serde(with = "bounded::list")]
@@ -69,7 +74,7 @@ pub struct Batch {
     /// The new pause state of rebalancing, if it has changed.
     #[serde(skip)]
     pub pause: Option<Pause>,
-    /// The grants that the sender issues as the home (the deciding member) of children.
+    /// The placement orders (grants) that the sender issues for the children whose placement it decides.
     #[serde(skip)]
     pub grants: Vec<WireGrant>,
     /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::id::Boot;
 use crate::wire::bounded;
 
-/// Asks a host about calls that the sender has sent there, and that have no answer.
+/// Asks a node about the calls that the sender has sent to it, and that are still unanswered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallInquiry {
-    /// The boot with which the sender's process began. It may have sent the calls under any boot since.
+    /// The boot (incarnation number) with which the sender's process began. A running node can raise its boot, so the
+    /// calls may have been sent under this boot or any later one.
     pub first_boot: Boot,
     /// The numbers of the calls.
     #[serde(with = "bounded::list")]
@@ -20,16 +21,16 @@ pub struct CallInquiry {
     pub repeat: bool,
 }
 
-/// The answer to a [`CallInquiry`]. It omits the calls that the host is still working on.
+/// The answer to a [`CallInquiry`]. It omits the calls that the answering node is still working on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct CallReport {
-    /// The calls that have not arrived. The host drops them if they arrive later.
+    /// The calls that have not arrived. The answering node drops them if they arrive later.
     #[serde(with = "bounded::list")]
     pub missed: Vec<u64>,
-    /// The calls whose replies the host has sent, and can send again.
+    /// The calls whose replies the answering node has sent, and can send again.
     #[serde(with = "bounded::list")]
     pub answered: Vec<u64>,
-    /// The calls of which the host no longer knows whether they were handled, or with which reply.
+    /// The calls for which the answering node no longer knows whether they were handled, or no longer has the reply.
     #[serde(with = "bounded::list")]
     pub unknown: Vec<u64>,
 }
@@ -43,7 +44,7 @@ pub struct WireTrace {
     pub span_id: [u8; 8],
     /// The trace flags.
     pub flags: u8,
-    /// The header `tracestate`.
+    /// The value of the W3C `tracestate` header.
     #[serde(deserialize_with = "bounded::bytes")]
     pub state: Bytes,
 }

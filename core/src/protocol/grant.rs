@@ -7,25 +7,26 @@ use crate::driver::StopReason;
 use crate::id::{ChildId, NodeId};
 use crate::spec::Role;
 
-/// A grant, or its withdrawal. It travels in the home's stream to all members, and only `to` obeys it.
+/// A grant (an order from the member that decides a child's placement), or its withdrawal. It travels in that member's
+/// stream of changes to all members, but only `to` obeys it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireGrant {
     /// The child.
     pub id: ChildId,
-    /// The id of the child's start. If the child was declared more than once, it is the start that the home considers
-    /// the winner.
+    /// The id of the child's start. If the child was declared more than once, this is the start that the grant's sender
+    /// considers the winner.
     pub dot: WireDot,
     /// The member that must carry out the grant.
     pub to: NodeId,
     /// The hash and the epoch of the view in which the grant is valid.
     pub view: (u64, u64),
-    /// Increases with each of the sender's grants. It reveals duplicates, since under gossip a batch can be applied
-    /// twice.
+    /// Increases with each of the sender's grants. The receiver uses it to detect duplicates, since under gossip a
+    /// batch of changes can be applied twice.
     pub number: u64,
-    /// The highest token that the home has seen.
+    /// The highest fencing token counter that the sender has seen.
     pub token: u64,
-    /// The child's instance on `to` (that member's claim) as the home saw it, if any. The grant expires when that claim
-    /// changes.
+    /// The state of the child's instance on `to`, if there is one, as the sender saw it. The grant expires when that
+    /// state changes.
     pub claim: Option<Stamp>,
     /// The action to carry out; `None` withdraws the last grant for this child.
     pub act: Option<Act>,
@@ -44,11 +45,11 @@ impl WireGrant {
 /// The state of a member's instance of a child (its claim on the child) at one moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stamp {
-    /// The sequence of its instance.
+    /// The instance's sequence number on its node.
     pub sequence: u64,
     /// The instance's lifecycle state.
     pub state: RowState,
-    /// Its role.
+    /// The instance's role: active or passive.
     pub role: Role,
 }
 
@@ -74,9 +75,10 @@ pub enum Act {
         /// True if another copy already serves, so this copy ends even if its snapshot fails.
         yields: bool,
     },
-    /// Send the state to this standby, named by node and sequence, and let it serve.
+    /// Send the child's state to the standby instance with this node and sequence number, and let the standby serve.
     HandOver(NodeId, u64),
-    /// Send the kept state to this serving instance, named by node and sequence, which merges it.
+    /// Send the kept state to the serving instance with this node and sequence number, which merges it into its own
+    /// state.
     Merge(NodeId, u64),
     /// Make the local copy active.
     Promote,

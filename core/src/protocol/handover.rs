@@ -17,7 +17,7 @@ pub enum HandoverStep {
     Offer {
         /// The size of the state, in bytes.
         len: u64,
-        /// Its checksum (XXH3, 64 bits).
+        /// The state's checksum (XXH3, 64 bits).
         checksum: u64,
         /// Whether the target adopts or merges the state.
         why: StateUse,
@@ -37,10 +37,10 @@ pub enum HandoverStep {
         /// The offset up to which the source may send.
         granted: u64,
     },
-    /// The target instance has accepted the state, or the reason why it has not.
+    /// Reports that the target instance has accepted the state, or gives the reason why it has not.
     Taken(Result<(), SmolStr>),
-    /// Lets the target instance serve. The source will not serve again unless the target is lost. The target's updated
-    /// row acknowledges this.
+    /// Lets the target instance serve. The source will not serve again unless the target is lost. The target
+    /// acknowledges this by broadcasting its instance's new state.
     Commit,
     /// Cancels the move: the source keeps serving, and the target instance must end.
     Abort,
@@ -49,13 +49,13 @@ pub enum HandoverStep {
     OfferWithId {
         /// The size of the state, in bytes.
         len: u64,
-        /// Its checksum (XXH3, 64 bits).
+        /// The state's checksum (XXH3, 64 bits).
         checksum: u64,
         /// Whether the target adopts or merges the state.
         why: StateUse,
         /// The state's id, which stays the same whichever instance offers it.
         id: u64,
-        /// The ids of the last states that went into this one, oldest first.
+        /// The ids of the most recent other states that this state already includes, oldest first.
         #[serde(with = "bounded::list")]
         includes: Vec<u64>,
     },
@@ -64,11 +64,12 @@ pub enum HandoverStep {
 /// How an instance is to use the state of another copy.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum StateUse {
-    /// The instance succeeds that copy and continues from its state.
+    /// The instance replaces the other copy, and continues from that copy's state.
     Handover,
-    /// That copy lost to the instance when a partition healed. The instance may merge the state into its own.
+    /// When a partition healed, the instance was kept and the other copy had to end. The instance may merge that copy's
+    /// state into its own.
     Merge {
-        /// The fencing token of the copy that lost. A state is merged at most once per token.
+        /// The fencing token of the copy that had to end. A state is merged at most once per token.
         token: Token,
     },
 }

@@ -1,7 +1,7 @@
 //! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
 //!
-//! These types are private, so that they can grow: drivers see a [`Packet`](crate::driver::Packet). `docs/wire.md`
-//! explains how to change one.
+//! These types are private, so that they can be extended: drivers (the code that does the I/O) see only a
+//! [`Packet`](crate::driver::Packet). `docs/wire.md` explains how to change a message.
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
@@ -47,9 +47,9 @@ pub enum Message {
     Keepalive,
     /// A datagram of the membership protocol.
     Swim(#[serde(deserialize_with = "bounded::bytes")] Bytes),
-    /// Reports that the sender's link to `member` closed, and that the member's host refuses new connections.
+    /// Reports that the sender's link to `member` closed, and that the member's machine refuses new connections.
     Refused {
-        /// The member whose host refuses connections.
+        /// The member whose machine refuses connections.
         member: Member,
     },
     /// A message for one of the receiver's hubs.
@@ -92,19 +92,19 @@ pub enum Message {
         /// The piece.
         #[serde(deserialize_with = "bounded::bytes")]
         bytes: Bytes,
-        /// Whether the message ends with it.
+        /// Whether this is the last piece of the message.
         is_last: bool,
     },
 }
 
 impl Message {
-    /// Whether it carries a message between hubs, or a part of one.
+    /// Whether this message carries a message between hubs, or a piece of one.
     pub(crate) fn is_for_hubs(&self) -> bool {
         matches!(self, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. } | Message::Part { .. })
     }
 
-    /// Whether a receiver may handle this message ahead of its backlog, so that a busy node does not look dead. A
-    /// member's goodbye is not urgent: the messages that it overtook would be dropped.
+    /// Whether a receiver may handle this message ahead of its backlog, so that a busy node does not look dead. An
+    /// announcement that a member leaves is not urgent: any of its messages that it overtook would be dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
@@ -156,7 +156,7 @@ pub enum Phase {
 /// A message between two members of a hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum HubMessage {
-    /// Opens or resumes the streams between two members.
+    /// Opens or resumes the streams of changes between two members.
     Hello(Box<Hello>),
     /// One message of the sender's numbered stream of changes.
     Batch {
@@ -173,8 +173,8 @@ pub enum HubMessage {
         epoch: u32,
         /// The number of the last applied batch.
         number: u64,
-        /// The epoch and next batch number of the sender's own stream to the receiver, or zeros without one. The
-        /// acknowledgement counts once the receiver has applied that stream up to this position.
+        /// The epoch and next batch number of the sender's own stream to the receiver, or zeros if there is none. The
+        /// acknowledgement counts only once the receiver has applied that stream up to this position.
         told: (u32, u64),
     },
     /// Asks for a new stream with an epoch above `epoch`, because the sender cannot follow the current one.
@@ -226,11 +226,11 @@ pub enum HubMessage {
         round: u32,
         /// The first hash of the range.
         from: u64,
-        /// The last hash of the range that this listing is complete for.
+        /// The last hash that this listing covers.
         to: u64,
         /// The starts that the responder has seen so far.
         context: WireContext,
-        /// The members that `dots` and `entries` refer to.
+        /// The members that issued the starts in `dots` and `entries`, which refer to them by index.
         #[serde(with = "bounded::list")]
         origins: Vec<Member>,
         /// The starts that the requester has already seen, by id only.
@@ -259,7 +259,7 @@ pub enum HubMessage {
     },
     /// The answer to a [`HubMessage::Call`].
     CallReply {
-        /// The caller's number.
+        /// The caller's number for the call.
         number: u64,
         /// The answer.
         #[serde(deserialize_with = "bounded::reply")]
@@ -267,11 +267,11 @@ pub enum HubMessage {
     },
     /// One batch of `origin`'s stream, forwarded by gossip.
     Rumor {
-        /// The member that made the changes. The batch contains only that member's rows.
+        /// The member that made the changes. The only instances that the batch reports are that member's own.
         origin: Member,
         /// The hash of the view that `told` refers to.
         view: u64,
-        /// One bit for each member of that view, by name: whether the rumor was sent to it.
+        /// One bit for each member of that view, in order of name: whether this batch was already sent to it.
         #[serde(deserialize_with = "bounded::bytes")]
         told: Bytes,
         /// The changes, with their position in the origin's change log.
@@ -281,8 +281,8 @@ pub enum HubMessage {
     LeaseAsk {
         /// The requester's round number, which increases with each round.
         round: u64,
-        /// The ballot ([`Mark::ballot`]) under which the requester is about to issue fencing tokens. The receiver
-        /// records it.
+        /// The ballot ([`Mark::ballot`], a part of each fencing token) that the requester is about to use in the tokens
+        /// that it issues. The receiver records it.
         ballot: u64,
         /// The requester's quorum state.
         known: Known,
@@ -293,20 +293,20 @@ pub enum HubMessage {
         round: u64,
         /// Whether the responder grants the lease.
         granted: bool,
-        /// The epoch of the responder's current view, or zero if it has not yet sent its [`Mark`] for that view.
+        /// The epoch of the responder's current view, or zero if it has not yet announced that view with a [`Mark`].
         mark: u64,
         /// Whether the responder counts towards a quorum.
         standing: Standing,
         /// The responder's quorum state.
         known: Known,
     },
-    /// Gives back what the receiver granted to the sender in all rounds up to `round`: leases, and any promise to admit
-    /// the sender as a new member.
+    /// Releases everything that the receiver granted to the sender in all rounds up to `round`: leases, and any promise
+    /// to admit the sender as a new member.
     LeaseRelease {
         /// The sender's last round.
         round: u64,
     },
-    /// The sender's updated quorum memory, sent when new node names have become members.
+    /// The sender's updated record of the cluster's size, names and losses, sent when new names have become members.
     Memory(WireMemory),
     /// How busy the sender is.
     Load(LoadSample),
@@ -325,25 +325,25 @@ pub enum HubMessage {
         /// The step of the transfer.
         step: HandoverStep,
     },
-    /// An operator has reset the cluster's size at the sender: a restarted receiver may count towards the quorum again
-    /// without first learning its lost state from a quorum of members. It is sent once, so that it does not apply to
-    /// later incarnations.
+    /// Reports that an operator has reset the cluster's size at the sender. A restarted receiver may then count towards
+    /// the quorum again without first recovering its lost state from a quorum of members. It is not sent to later
+    /// incarnations of the receiver, since it must not apply to them.
     Reset(WireMemory),
-    /// Asks the receiver to declare a child, unless it is declared. All get-or-starts of one child go to the same
-    /// member, its starter. A [`HubMessage::CallReply`] brings the decision.
+    /// Asks the receiver to declare a child, unless it is already declared. All get-or-starts of one child go to the
+    /// same member, called its starter. The starter's decision comes back in a [`HubMessage::CallReply`].
     StartOnce {
         /// The sender's number for this request, from the same sequence as its calls.
         number: u64,
-        /// The child.
+        /// The spec of the child to declare.
         spec: Arc<ChildSpec>,
-        /// How long the sender waits.
+        /// How long the sender waits for the decision.
         timeout: Duration,
     },
     /// Asks for the outcome of calls that have no answer.
     CallInquiry(CallInquiry),
     /// The answer to a [`HubMessage::CallInquiry`].
     CallReport(CallReport),
-    /// Announces instances of the sender that handle no further message, and whose exit will end their children.
+    /// Announces instances on the sender that will handle no more messages, and whose exit ends their child for good.
     Finishing {
         /// The instances.
         #[serde(with = "bounded::list")]
@@ -351,27 +351,27 @@ pub enum HubMessage {
     },
     /// Announces whether the sender wishes to leave. Members take turns to leave, so that a quorum stays.
     Departure {
-        /// The sender's place in the order of leaves, the lowest first. 0 if it is leaving; `None` if it stays.
+        /// The sender's place in the queue to leave, lowest first. 0 if it is already leaving; `None` if it stays.
         ticket: Option<u64>,
         /// The highest ticket that the sender has seen. Its next one will be higher.
         clock: u64,
         /// Whether the sender wants a `Departure` in return.
         answer: bool,
     },
-    /// Asks to remove a name from the quorum, because an operator has forgotten that node at the sender. Repeated in
-    /// each lease round until the name is removed. Since protocol version 4.
+    /// Asks to remove a node's name from the quorum, because an operator has run `forget` for that node at the sender.
+    /// Repeated in each lease round until the name is removed. Since protocol version 4.
     Retire {
-        /// The epoch of the sender's quorum memory.
+        /// The epoch of the sender's quorum state (`Known::epoch`).
         epoch: u32,
-        /// The name.
+        /// The name to remove.
         node: NodeId,
     },
-    /// Asks which children were started without the sender, which kept their states while its hub was locked. Answered
-    /// by [`HubMessage::History`] once the view is complete at the receiver.
+    /// Asks which children were started elsewhere while the sender's hub was locked (had no quorum) and kept their
+    /// states. Answered by [`HubMessage::History`] once all members have announced the view to the receiver.
     HistoryAsk {
-        /// The hash and the epoch of the sender's complete view.
+        /// The hash and the epoch of the sender's view, which all members have installed.
         view: (u64, u64),
-        /// The ballot of the sender's last complete view before the lock.
+        /// The ballot (see `Mark::ballot`) of the last view that was confirmed at the sender before its hub locked.
         since: u64,
     },
     /// The answer to a [`HubMessage::HistoryAsk`].
@@ -398,7 +398,7 @@ pub enum HubMessage {
         /// The caller's span.
         trace: Arc<WireTrace>,
     },
-    /// Bytes for a layer above the receiver's hub.
+    /// Opaque data for a layer built on top of the receiver's hub, such as subscriptions.
     Datagram {
         /// The bytes.
         #[serde(with = "bounded::payload")]
@@ -407,12 +407,12 @@ pub enum HubMessage {
 }
 
 impl HubMessage {
-    /// Whether the message is meaningful only under its sender's partition strategy.
+    /// Whether the message is about the quorum, and so applies only if both nodes use the same partition strategy.
     pub(crate) fn is_about_quorum(&self) -> bool {
         matches!(self, Self::LeaseAsk { .. } | Self::LeaseGrant { .. } | Self::Memory(_) | Self::Reset(_))
     }
 
-    /// Whether it announces that its sender leaves, or has left.
+    /// Whether this message announces that its sender is leaving, or has left.
     pub(crate) fn is_farewell(&self) -> bool {
         match self {
             HubMessage::Bye => true,
@@ -432,9 +432,8 @@ pub struct Hello {
     pub terms: WireTerms,
     /// The sender's phase.
     pub phase: Phase,
-    /// The boot that appears in the sender's pids and in the ids of its starts. The sender's current boot can be
-    /// higher: a running node raises its boot, for example on learning that an earlier process of its name had a higher
-    /// one.
+    /// The boot (incarnation number) in the sender's pids and in the ids of its starts. Its current boot can be higher:
+    /// a running node raises its boot, for example on learning that an earlier process of its name had a higher one.
     pub minted: Boot,
     /// The sender's position in the receiver's stream: the epoch, and the next batch number that it expects.
     pub position: Option<(u32, u64)>,
@@ -444,19 +443,19 @@ pub struct Hello {
     pub answer: bool,
     /// The sender's attributes.
     pub attributes: Attributes,
-    /// The sender's quorum memory.
+    /// The sender's record of the cluster's size, names and losses.
     pub memory: WireMemory,
-    /// The sender's record of the receiver's name. Set only if the sender ignores the receiver as superseded or
-    /// forgotten.
+    /// The newest incarnation of the receiver's name that the sender knows. Set only if the sender ignores the
+    /// receiver, because a newer incarnation has replaced it or an operator has declared it gone for good.
     pub known: Option<WireLife>,
 }
 
 /// The unique id (dot) of one start of a child: the member that issued the start, and that member's counter.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct WireDot {
-    /// Index into the table of origins.
+    /// The member that issued the start, as an index into the enclosing message's `origins`.
     pub origin: u16,
-    /// The start's number among those that its origin issued.
+    /// The start's number among all starts that this member issued.
     pub counter: u64,
 }
 
@@ -478,7 +477,7 @@ pub struct Pause {
     pub version: u64,
     /// The node that wrote this value.
     pub by: NodeId,
-    /// Whether copies stay where they are although they belong elsewhere.
+    /// Whether rebalancing is paused: running copies stay on their nodes even if they now belong elsewhere.
     pub paused: bool,
 }
 
@@ -492,16 +491,17 @@ pub struct Assignment {
     pub version: u64,
     /// The node that wrote this pin.
     pub by: NodeId,
-    /// The assigned nodes. A view skips those that cannot own children in it.
+    /// The assigned nodes. Placement skips those that cannot own children in the current view.
     #[serde(with = "bounded::list")]
     pub nodes: Vec<NodeId>,
-    /// Whether the pin was written under a distribution that replaces absent nodes. A guided hub does not treat such a
-    /// pin as a mapping. Nodes before protocol version 4 keep and forward this flag, but neither set nor read it.
+    /// Whether the pin was written under a distribution that replaces absent nodes. Under the guided distribution,
+    /// where callers choose the nodes, such a pin does not count as a caller's choice. Nodes before protocol version 4
+    /// keep and forward this flag, but neither set nor read it.
     pub is_preference: bool,
 }
 
 impl Assignment {
-    /// About how many bytes it takes in a message.
+    /// The approximate size of this pin in a message, in bytes.
     pub(crate) fn size(&self) -> usize {
         let names = self.nodes.iter().map(|node| node.as_str().len() + 1);
         names.sum::<usize>() + self.by.as_str().len() + 12
@@ -519,7 +519,7 @@ pub struct WireAssign {
     pub assignment: Assignment,
 }
 
-/// One stop: the starts it observed and removes.
+/// One stop of a child. It removes the starts that the stopping node knew of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireStop {
     /// The child.
@@ -552,13 +552,13 @@ pub struct WireRow {
     pub id: ChildId,
     /// The id of the start that this instance runs.
     pub dot: WireDot,
-    /// The instance's sequence.
+    /// The instance's sequence number on the sender.
     pub sequence: u64,
-    /// Its token's lineage.
+    /// The lineage (the most significant part) of the instance's fencing token.
     pub lineage: u32,
-    /// Its token's counter; 0 while the instance waits for the end of a back-off.
+    /// The counter of the instance's fencing token; 0 while the instance waits for the end of a back-off.
     pub token: u64,
-    /// Its role.
+    /// The instance's role: active or passive.
     pub role: Role,
     /// The instance's lifecycle state.
     pub state: RowState,
@@ -569,7 +569,7 @@ pub struct WireRow {
 pub struct WireGone {
     /// The child.
     pub id: ChildId,
-    /// The instance's sequence.
+    /// The instance's sequence number on the sender.
     pub sequence: u64,
 }
 

@@ -36,17 +36,18 @@ pub enum Standing {
 /// within one epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Known {
-    /// How often an operator has reset the cluster's size.
+    /// Increases whenever the cluster's size may fall: with an operator's reset, a change of the partition strategy, or
+    /// the removal of nodes from the quorum.
     pub epoch: u32,
     /// The largest known cluster size in this epoch.
     pub size: u32,
     /// The most significant part of the hub's fencing tokens: see [`Token::lineage`](crate::id::Token::lineage).
     pub lineage: u32,
-    /// The highest known ballot: see [`Mark::ballot`].
+    /// The highest known ballot, the part of a fencing token that grows with each confirmed view: see [`Mark::ballot`].
     pub ballot: u64,
 }
 
-/// A member that was lost.
+/// A member that was recently lost from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireLoss {
     /// Its name.

@@ -1,4 +1,5 @@
-//! Causal contexts and incarnations, as messages carry them.
+//! The wire form of causal contexts (the sets of starts that members have seen), and of the known incarnations of
+//! nodes.
 
 use alloc::vec::Vec;
 
@@ -36,10 +37,10 @@ pub struct WireContext {
 /// A member's record of one node name in the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct WireLife {
-    /// Its newest incarnation.
+    /// The newest known incarnation of the name.
     pub member: Member,
-    /// The boot in the ids of the starts that this incarnation issues. It can be lower than `member.boot`, which a node
-    /// may raise while it runs.
+    /// The boot (incarnation number) in the ids of the starts that this incarnation issues. It can be lower than
+    /// `member.boot`, which a node may raise while it runs.
     pub mints: Boot,
     /// An operator has declared that this incarnation will never return.
     pub forgotten: bool,

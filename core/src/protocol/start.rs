@@ -23,7 +23,7 @@ const STARTER: u64 = u64::MAX;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Decision {
     Started,
-    /// The child is declared already, or the cluster is changing.
+    /// The child is already declared, or the cluster is changing. The requester must check the child again.
     LookAgain,
     Failed(String),
 }

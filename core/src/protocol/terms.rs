@@ -1,6 +1,7 @@
-//! The named fields of a hello: the settings, the protocol version, and the instances that were started alone.
+//! The named fields of a `Hello` message: the sender's settings, its protocol version, and which of its instances it
+//! started before it had met another node.
 //!
-//! On the wire they are one list of names and values as text. A release ignores the names that it does not know.
+//! On the wire these fields form one list of names and values, as text. A node ignores names that it does not know.
 
 use alloc::vec::Vec;
 
@@ -47,18 +48,19 @@ pub struct WireTerms {
     pub seen: u64,
     /// The setting that an operator changed in this generation, if any.
     pub ordered: Option<SmolStr>,
-    /// Operators' orders: each ordered setting, with each configured value that the order replaces.
+    /// The settings that operators have changed at run time, each with every configured value that the change replaces.
     pub orders: Vec<Field>,
-    /// The sender's configured values that orders override.
+    /// The sender's configured values that are overridden by an operator's change at run time.
     pub overridden: Vec<Field>,
     /// The sender's highest protocol version. `None` in version 2.
     pub protocol: Option<u16>,
-    /// The sequence of the last instance that the sender started before it had met another node, or 0. Since version 4.
+    /// The sequence number of the last instance that the sender started before it had met another node, or 0 if there
+    /// is none. Since protocol version 4.
     pub lone: u64,
 }
 
 impl WireTerms {
-    /// The entries of all lists.
+    /// The names and values in all five lists of settings.
     pub(crate) fn settings(&self) -> impl Iterator<Item = &Field> {
         self.all.iter().chain(&self.shared).chain(&self.wished).chain(&self.orders).chain(&self.overridden)
     }
@@ -90,7 +92,8 @@ impl WireTerms {
 impl From<Vec<Field>> for WireTerms {
     fn from(mut list: Vec<Field>) -> Self {
         let mut terms = Self::default();
-        // The list itself becomes `all`: a copy would double the memory that a hostile hello can claim.
+        // Reuse the list as `all`: a copy would double the memory that a hostile `Hello` message can make this node
+        // allocate.
         list.retain(|(name, value)| {
             let number = || value.parse::<u64>().unwrap_or(0);
             let small = || u32::try_from(number()).unwrap_or(u32::MAX);

@@ -1,8 +1,10 @@
-//! The promises that a node keeps on its disk, so that it counts towards a quorum at once after a restart.
+//! The promises to other members, such as granted leases, that a node saves on its disk, so that it counts towards a
+//! quorum at once after a restart.
 //!
-//! A vote counts only once the disk holds its promises: that the node will wait out the asker's lease, and that it
-//! knows the epoch. A view is confirmed only once a quorum's disks hold its ballot. A node whose disk fails keeps
-//! answering, so it delays no view, and its votes for the members that the disk names still count.
+//! A node's vote for a lease counts only once its disk holds two promises: that the node will wait for that lease to
+//! expire, and that it knows the current epoch of the quorum state. A view is confirmed only once a quorum's disks hold
+//! its ballot (the part of fencing tokens that grows with each view). A node whose disk fails keeps answering, so it
+//! delays no view, and its votes still count for the members already saved on the disk.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -22,25 +24,29 @@ use crate::wire::bounded;
 /// later one.
 const PENDING: usize = 8;
 
-/// The state that a restarted node needs in order to count at once. This is the layout of a section of the state file.
+/// The state that a restarted node needs in order to count towards a quorum at once. This struct defines the layout of
+/// a section of the state file.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Promises {
-    /// The incarnation that made them.
+    /// The incarnation of this node that made the promises.
     by: Boot,
     /// The partition strategy, as text. The promises are void under any other strategy.
     rule: SmolStr,
-    /// How long after a grant all instances that relied on it have ended.
+    /// How long after this node grants a lease all instances that relied on that lease are certain to have ended.
     fence: Duration,
     known: Known,
     #[serde(with = "bounded::list")]
     names: Vec<NodeId>,
-    /// The newcomers that were promised a place among the names.
+    /// The number of node names can be limited. These are the newcomers to which this node has promised a place within
+    /// that limit.
     #[serde(with = "bounded::list")]
     newcomers: Vec<Member>,
-    /// The members that may be serving on this node's vote. Includes this node until it has released its lease.
+    /// The members that may be serving under a lease that this node voted for. Includes this node until it has released
+    /// its own lease.
     #[serde(with = "bounded::list")]
     grantees: Vec<Member>,
-    /// The names that an operator has forgotten, and that still count.
+    /// The nodes that an operator has declared gone for good (`forget`), but whose names still count in the quorum's
+    /// size.
     #[serde(with = "bounded::list")]
     forgotten: Vec<NodeId>,
 }
@@ -55,11 +61,12 @@ pub(crate) struct Disk {
     pending: VecDeque<(u64, Promises)>,
     /// The promises that the disk holds for certain, whichever of the pending writes have reached it.
     held: Option<Promises>,
-    /// For each member, the round to answer again when a write is confirmed.
+    /// For each member whose lease request depends on a pending write, the round to answer again once a write is
+    /// confirmed.
     owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
-    /// The ballot of the restored promises, until `take_restored_ballot` takes it.
+    /// The ballot (a part of fencing tokens) in the restored promises, until `take_restored_ballot` takes it.
     restored_ballot: Option<u64>,
 }
 
@@ -90,7 +97,8 @@ impl Disk {
 }
 
 impl Quorum {
-    /// Makes this node keep its promises on a disk, and takes over those of `last`, its previous incarnation.
+    /// Makes this node keep its promises on a disk, and takes over `last`, the promises that its previous incarnation
+    /// saved.
     pub(crate) fn mount(&mut self, last: Option<&Promises>, now: Time) {
         self.disk.is_present = true;
         let Some(last) = last.filter(|last| self.guards_names() && last.rule == self.partition.to_smolstr()) else {
@@ -100,7 +108,7 @@ impl Quorum {
         self.memory.join(last.known);
         self.memory.join_names(last.known.epoch, &last.names, self.names_to_learn());
         last.newcomers.iter().for_each(|member| self.memory.promise(member, 0));
-        // The time of each grant is unknown, so it counts as given now.
+        // The disk does not record when each lease was granted, so treat them all as granted now.
         let given = now + last.fence.saturating_sub(self.lease.spans().fence);
         last.grantees.iter().for_each(|member| self.lease.give(member, 0, given));
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
@@ -109,7 +117,8 @@ impl Quorum {
         self.disk.restored_ballot = Some(last.known.ballot);
     }
 
-    /// The highest ballot that an earlier incarnation has voted for, if the disk shows it. Later calls return `None`.
+    /// Returns the highest ballot (a part of fencing tokens) that an earlier incarnation voted for, if it was restored
+    /// from the disk. Later calls return `None`.
     pub(crate) fn take_restored_ballot(&mut self) -> Option<u64> {
         self.disk.restored_ballot.take().filter(|_| self.disk.restored_from.is_some())
     }
@@ -119,7 +128,7 @@ impl Quorum {
         self.disk.latest.clone()
     }
 
-    /// Whether the disk must hold a promise before it counts.
+    /// Whether this node's promises count only once they are saved on its disk.
     fn needs_disk(&self) -> bool {
         self.disk.is_present && self.guards_names()
     }
@@ -130,7 +139,8 @@ impl Quorum {
         self.witnesses_needed.is_none() && (!self.needs_disk() || self.disk.held.as_ref().is_some_and(holds))
     }
 
-    /// Whether the disk holds all names and all promises of places.
+    /// Whether the disk holds the current member names, and all newcomers that were promised a place among them. Always
+    /// true if promises need not be saved.
     pub(super) fn has_saved_places(&self) -> bool {
         !self.needs_disk() || self.disk.held.as_ref().is_some_and(|held| self.has_places_of(held))
     }
@@ -141,7 +151,8 @@ impl Quorum {
             && promises.newcomers.iter().cloned().eq(self.memory.newcomers())
     }
 
-    /// The quorum state, with only the ballot and lineage that the disk holds.
+    /// The quorum state to report to other members. If promises must be saved, its parts of fencing tokens (ballot and
+    /// lineage) are the values on the disk, not those in memory.
     pub(super) fn recorded(&self) -> Known {
         let known = self.memory.known();
         if !self.needs_disk() {
@@ -177,8 +188,9 @@ impl Quorum {
 }
 
 impl Hub {
-    /// Writes the promises if they have changed. A node that does not count, or has no witnesses yet, writes none, so
-    /// its next incarnation recovers from a quorum.
+    /// Writes the promises to the disk if they have changed. A node writes none if it does not count towards a quorum,
+    /// or if it is a newcomer that too few members know yet. Its next incarnation must then recover its state from a
+    /// quorum.
     pub(crate) fn save_promises(&mut self, step: &mut Step<'_>) {
         let quorum = &self.quorum;
         let has_any = quorum.needs_disk() && quorum.standing == Standing::Counted && quorum.witnesses_needed.is_none();
@@ -192,7 +204,8 @@ impl Hub {
         self.quorum.disk.requested(number);
     }
 
-    /// Handles a confirmed write: repeats the answers that waited for the disk, and evaluates this node's own round.
+    /// Handles a confirmed write: sends again the answers to lease requests that waited for the disk, and evaluates
+    /// this node's own round of lease requests.
     pub(crate) fn promises_saved(&mut self, step: &mut Step<'_>) {
         if self.quorum.disk.pending.is_empty() {
             return;
@@ -209,14 +222,15 @@ impl Hub {
         }
     }
 
-    /// Handles evidence that this node's name had the incarnation `boot`. If that incarnation is newer than the
+    /// Handles evidence that this node's name once had the incarnation `boot`. If that incarnation is newer than the
     /// restored promises, they are outdated: they come from a backup, or a later run saved none. The node then waits
-    /// like one without a disk.
+    /// before it counts towards a quorum, like a node without a disk.
     pub(crate) fn had_incarnation(&mut self, boot: Boot) {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
         let is_later = |writer: &mut Boot| boot != self.me.boot && boot.0 > writer.0.saturating_add(1);
         let is_outdated = self.phase == Phase::Joining && self.quorum.disk.restored_from.take_if(is_later).is_some();
-        // The node may have switched to a rule without promises since, under which no round would end the wait.
+        // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
+        // without them, and then no lease round would ever end the wait.
         if is_outdated && self.quorum.guards_names() {
             self.quorum.standing = Standing::Waiting;
         }

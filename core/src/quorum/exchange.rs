@@ -1,4 +1,5 @@
-//! Members exchange and merge their quorum memories. An operator's reset replaces them.
+//! Members exchange and merge their quorum memories: their records of the cluster's size, node names and lost members.
+//! An operator's reset replaces these records.
 
 use alloc::vec::Vec;
 
@@ -11,11 +12,12 @@ use crate::protocol::{HubMessage, Known, Phase, Standing, WireLoss, WireMemory};
 use crate::request::ResetError;
 
 impl Hub {
-    /// Merges the quorum state in a member's lease message. Returns whether the message counts.
+    /// Merges the quorum state in a member's lease message. Returns false if the message must not count, because its
+    /// sender is in another epoch of the quorum state.
     ///
-    /// A lease message carries no names, and a cluster size is safe only together with its names. So between nodes of
-    /// protocol version 4 the message counts only if both are in the same epoch. Otherwise the node that is ahead sends
-    /// its whole memory.
+    /// A lease message carries no node names, and a cluster size is safe to adopt only together with its names. So
+    /// between nodes of protocol version 4, the message counts only if both are in the same epoch. Otherwise the node
+    /// in the later epoch sends its whole quorum state, including the names.
     pub(super) fn meet_epoch(&mut self, step: &mut Step<'_>, from: &Member, theirs: Known) -> bool {
         let epoch = self.quorum.memory.known().epoch;
         if theirs.epoch == epoch || self.protocol_of(&from.node).min(self.max_protocol()) < 4 {
@@ -28,11 +30,12 @@ impl Hub {
         false
     }
 
-    /// Merges another member's memory. Names are merged before the view is refreshed: they may leave no place for that
-    /// member itself.
+    /// Merges another member's quorum state and node names. The names are merged before the view is refreshed, because
+    /// they may fill the limit on names and so exclude that member itself.
     fn learn(&mut self, step: &mut Step<'_>, known: Known, names: Option<&[NodeId]>) {
         let before = self.quorum.memory.known();
-        // A reset begins a new lineage. A new epoch without a new lineage comes from a step that shrank the cluster.
+        // An operator's reset also raises the lineage (the most significant part of fencing tokens). So a new epoch
+        // without a higher lineage comes from a step that shrank the cluster.
         let is_step = known.epoch > before.epoch && known.lineage <= before.lineage && self.quorum.guards_names();
         if let Some(names) = names.filter(|_| is_step) {
             self.follow_step(step, known, names);
@@ -51,7 +54,7 @@ impl Hub {
         }
         if after != before {
             self.review(step);
-            // The new memory may have room for names that were rejected before.
+            // Refresh the view, because the merged state may now allow nodes that were rejected before.
             self.refresh_view(step);
         }
     }
@@ -61,8 +64,9 @@ impl Hub {
         self.quorum.has_room_for(node, beside) && !self.awaits_listing(node)
     }
 
-    /// Whether `node` is missing from the quorum's names, and must first send a memory of this epoch that lists it.
-    /// After the first epoch names may have been removed, and a peer that takes part may not know of its own removal.
+    /// Whether `node` is missing from the quorum's names, and is admitted only once it sends a list of names from the
+    /// current epoch that includes it. After the first epoch names may have been removed, and a running peer may not
+    /// know that its own name was.
     pub(crate) fn awaits_listing(&self, node: &NodeId) -> bool {
         let memory = &self.quorum.memory;
         memory.known().epoch > 0
@@ -71,9 +75,9 @@ impl Hub {
             && self.protocol_of(node).min(self.max_protocol()) >= 4
     }
 
-    /// Adds the view's counting members to the quorum's names. With `unlisted`, that includes those that have yet to
-    /// list themselves. Returns whether this node's own name is new. The quorum's size may change, so open requests are
-    /// recounted.
+    /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds
+    /// those that would otherwise have to wait (see `awaits_listing`). Returns whether this node's own name was newly
+    /// added. The quorum's size may change, so the acknowledgements of open requests are counted again.
     fn admit_members(&mut self, unlisted: bool) -> bool {
         self.requests.recount();
         let had_name = self.quorum.memory.names().contains(&self.me.node);
@@ -89,12 +93,13 @@ impl Hub {
         !had_name && self.quorum.memory.names().contains(&self.me.node) && self.quorum.guards_names()
     }
 
-    /// This node's quorum memory in wire format.
+    /// This node's record of the cluster's size, node names and losses, in wire format.
     pub(crate) fn wire_memory(&self, now: crate::time::Time) -> WireMemory {
         let memory = &self.quorum.memory;
         if self.config.partition == Partition::Divergence {
-            // Send `known` even without a quorum: tokens keep the lineage from an earlier partition strategy, and a
-            // switch to another strategy must begin above the current epoch.
+            // Send `known` even though this strategy uses no quorum: fencing tokens keep their lineage (most
+            // significant part) from an earlier strategy, and a switch to another strategy must begin above the current
+            // epoch.
             return WireMemory { known: memory.known(), ..WireMemory::default() };
         }
         let micros = |span: core::time::Duration| u64::try_from(span.as_micros()).unwrap_or(u64::MAX);
@@ -106,12 +111,12 @@ impl Hub {
         }
     }
 
-    /// Merges another member's quorum memory, including its names and losses.
+    /// Merges another member's record of the cluster, including its node names and its lost members.
     pub(crate) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.learn(step, theirs.known, Some(&theirs.names));
         let most = self.quorum.names_to_learn();
-        // Trust only members' lists, since an outsider may wrongly consider itself a member. Names of absent nodes are
-        // skipped.
+        // Accept a full list of names only from a known member, since an outsider may wrongly consider itself a member.
+        // Names of absent nodes are skipped.
         if self.quorum.admits_without_promise()
             && theirs.names.len() >= most
             && self.quorum.memory.names().contains(from)
@@ -134,11 +139,12 @@ impl Hub {
         self.review(step);
         self.refresh_view(step);
         self.save_promises(step);
-        // The member may just have been accepted, or have had its first chance to answer.
+        // Send the member the current lease request if it has not answered: it may only now have been accepted, or have
+        // become able to answer.
         self.ask_member(step, from);
     }
 
-    /// Applies an operator's reset. Another message may have brought its epoch already.
+    /// Applies an operator's reset, even if this node has already learned the reset's epoch from another message.
     pub(crate) fn receive_reset(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.remember(step, from, theirs);
         self.quorum.reset_by_operator |= theirs.known.epoch >= self.quorum.memory.known().epoch;
@@ -163,7 +169,7 @@ impl Hub {
         }
     }
 
-    /// Evaluates the custom rule on the view's members and the lost ones.
+    /// Evaluates the user's custom partition rule on the members of the view and the lost members.
     fn evaluate_custom_rule(&mut self) {
         let Partition::Custom(rule) = &self.config.partition else { return };
         let members = self.view.members().iter().filter(|(_, seat)| seat.counts());

@@ -1,8 +1,9 @@
-//! The lease on which a node serves, and the grants by which it lets others serve.
+//! This node's lease (its time-limited right to serve), and the leases that it grants to other nodes.
 //!
-//! A node asks all members, in numbered rounds. A round that a quorum grants lets it serve until one lease after it
-//! *asked*. After each grant a member counts a longer period, the *fence*, by the end of which all instances that
-//! relied on the grant have ended. Until then it does not mark (agree to) a view without that node.
+//! A node asks all members for a lease, in numbered rounds. If a quorum grants a round, the node may serve for one
+//! lease duration from the moment when it *asked*. After each grant, the granting member times a longer period, the
+//! *fence*, by the end of which all instances that relied on the grant have ended. Until then it does not agree to a
+//! view without that node.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -21,7 +22,7 @@ pub(crate) struct Spans {
     /// How often a node asks for a new lease. A network outage may begin just before a round, so the node survives
     /// outages of `lease - every`, less the time to reconnect.
     pub(crate) every: Duration,
-    /// How long after a grant all instances that relied on it have ended.
+    /// How long after a lease is granted all instances that relied on it are certain to have ended.
     pub(crate) fence: Duration,
 }
 
@@ -36,22 +37,24 @@ impl Spans {
     }
 }
 
-/// The view that a round confirms: all members are in this node's view, and have recorded its ballot. The round must
-/// begin after all marks have arrived; otherwise the members need not have been in the view at the same instant.
+/// The view that a lease round is to confirm. The round checks that all members have installed this view, and that a
+/// quorum has recorded its ballot. It must begin after all members have announced the view; otherwise they might not
+/// all have been in the view at the same instant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Confirm {
     /// The epoch of the view.
     pub(crate) epoch: u64,
-    /// The view's ballot, computed from the members' marks.
+    /// The view's ballot (the part of fencing tokens that grows with each confirmed view), computed from the ballots
+    /// that the members announced with the view.
     pub(crate) ballot: u64,
-    /// The lineage that the ballot belongs to.
+    /// The lineage (the most significant part) of the fencing tokens that use this ballot.
     pub(crate) lineage: u32,
 }
 
-/// Why a node runs a round.
+/// Why a node runs a round of lease requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Purpose {
-    /// To read the quorum's memory, and to get a place among its names.
+    /// To learn the cluster's history from a quorum after a restart, and to get a place among the allowed node names.
     Recover,
     /// To extend the lease.
     Renew,
@@ -64,13 +67,15 @@ pub(crate) enum Purpose {
 pub(crate) struct Answer {
     /// The round that it answers.
     pub(crate) round: u64,
-    /// Whether the member has this node in its view, and will wait out the fence.
+    /// Whether the member grants the lease: it has this node in its view, and will agree to no view without this node
+    /// until the instances that rely on the lease have ended.
     pub(crate) granted: bool,
-    /// The epoch of the member's installed view, or zero if it has not marked that view yet.
+    /// The epoch of the member's installed view, or zero if it has not announced that view yet.
     pub(crate) mark: u64,
     /// Whether the member counts towards a quorum.
     pub(crate) standing: Standing,
-    /// The quorum state that the member would still know after a restart that lets it count at once.
+    /// The member's quorum state. If the member saves its promises on a disk, the parts of fencing tokens are the saved
+    /// values, which it would still know after a restart.
     pub(crate) known: Known,
 }
 
@@ -81,7 +86,7 @@ impl Answer {
     }
 }
 
-/// The lease of this node, and its grants.
+/// This node's own lease, and the leases that it has granted to other members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Lease {
     spans: Spans,
@@ -93,11 +98,11 @@ pub(crate) struct Lease {
     purpose: Purpose,
     /// The number of the first round in the current series of rounds with the same purpose.
     since: u64,
-    /// The confirmation is pending, so rounds repeat sooner in case an answer is lost.
+    /// Whether a view still awaits confirmation. If so, rounds repeat sooner, in case an answer is lost.
     unconfirmed: bool,
     /// Each member's latest answer to a round from `since` on.
     answers: BTreeMap<NodeId, Answer>,
-    /// For each member, when the last round began for which it has voted.
+    /// For each member, the start time of the latest round in which it voted for this node's lease.
     votes: BTreeMap<Member, Time>,
     until: Option<Time>,
     /// This node has released its lease for good.
@@ -125,8 +130,9 @@ impl Lease {
         self.spans
     }
 
-    /// Begins a round and returns its number. Answers to earlier rounds with the same purpose still count, except in a
-    /// recovery: a member's promise of a place may have been returned since.
+    /// Begins a round and returns its number. Answers to earlier rounds with the same purpose still count, except for
+    /// `Purpose::Recover`: this node may since have given back the place among the node names that an answer promised
+    /// it.
     pub(crate) fn ask(&mut self, now: Time, purpose: Purpose) -> u64 {
         self.round += 1;
         if purpose != self.purpose || purpose == Purpose::Recover {
@@ -245,8 +251,8 @@ impl Lease {
         self.votes.clear();
     }
 
-    /// Switches to new durations. The current lease is capped at the new length, and no grant's fence ends earlier than
-    /// before.
+    /// Switches to new durations. The current lease is capped at the new length. The wait for a lease that this node
+    /// has already granted (its fence) never ends earlier than it would have before.
     pub(crate) fn switch(&mut self, spans: Spans, now: Time) {
         let (until, sooner) = (self.until, self.spans.fence.saturating_sub(spans.fence));
         self.clear();
@@ -255,7 +261,8 @@ impl Lease {
         self.spans = spans;
     }
 
-    /// Takes a lease without asking a quorum. For a node that has served under a rule without leases until now.
+    /// Takes a lease without asking a quorum. Used when a serving node switches from a partition strategy without
+    /// leases to one with leases.
     pub(crate) fn take_without_round(&mut self, now: Time) {
         self.until = Some(now + self.spans.lease);
     }
@@ -296,7 +303,8 @@ impl Lease {
         }
     }
 
-    /// When the fences of all grants to non-members have passed; `None` if they have.
+    /// The time by which all instances that relied on this node's grants to non-members will have ended; `None` if that
+    /// time has passed.
     pub(crate) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.spans.fence;
         self.given.retain(|member, (given, _)| members(member) || *given + fence > now);
@@ -351,7 +359,8 @@ mod tests {
         assert!(!lease.is_due(at(374)) && lease.is_due(at(375)));
     }
 
-    /// A lost answer must not delay a view by an eighth of a long lease.
+    /// Rounds normally repeat after an eighth of the lease. With a long lease, a lost answer must not delay the
+    /// confirmation of a view for that long.
     #[test]
     fn unconfirmed_rounds_repeat_sooner() {
         let mut lease = Lease::new(Spans::new(Duration::from_secs(80), Duration::ZERO, Duration::ZERO, 0));

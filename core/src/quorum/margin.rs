@@ -19,9 +19,9 @@ use crate::time::Time;
 pub struct Margin {
     /// How many nodes make a quorum.
     pub needed: u32,
-    /// The nodes that count and are not leaving.
+    /// The nodes that count towards the quorum and are not leaving.
     pub counting: Vec<NodeId>,
-    /// The nodes that count until they have left.
+    /// The nodes that are leaving. They count towards the quorum until they have left.
     pub leaving: Vec<NodeId>,
     /// The nodes that are up but do not count yet, because they have just started.
     pub waiting: Vec<NodeId>,
@@ -57,14 +57,14 @@ fn len(nodes: &[NodeId]) -> u32 {
     u32::try_from(nodes.len()).unwrap_or(u32::MAX)
 }
 
-/// The first few names, for a message.
+/// Formats the first few names as a comma-separated list, for use in a message.
 pub(crate) fn list(nodes: &[NodeId]) -> String {
     const MOST: usize = 8;
     let first = nodes.iter().take(MOST).map(NodeId::as_str).collect::<Vec<_>>().join(", ");
     if nodes.len() > MOST { format!("{first} and {} more", nodes.len() - MOST) } else { first }
 }
 
-/// Why a hub is locked on one node. It displays as the cause.
+/// Why a hub is locked (may run no children) on one node. `Display` prints the cause.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Lock {
@@ -90,7 +90,7 @@ impl Lock {
         }
     }
 
-    /// How an operator ends the lock.
+    /// Advice for the operator on how to end the lock.
     #[must_use]
     pub fn remedy(&self) -> String {
         let missing = |margin: &Margin| match margin.absent.as_slice() {
@@ -149,7 +149,7 @@ impl fmt::Display for Lock {
 }
 
 impl Quorum {
-    /// Whether the rule is one that counts nodes.
+    /// Whether the partition strategy is based on counting nodes, so that a `Margin` can be computed.
     pub(crate) fn has_margin(&self) -> bool {
         !matches!(self.partition, Partition::Divergence | Partition::Custom(_))
     }

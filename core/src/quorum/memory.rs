@@ -1,4 +1,5 @@
-//! The cluster history that a quorum depends on (size, names, losses and ballots), and how nodes merge it.
+//! The cluster history that a quorum depends on, and how nodes merge it: the cluster's size, its node names, its lost
+//! members, and the highest ballot (the part of a fencing token that grows with each confirmed view).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -17,9 +18,11 @@ pub(crate) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
-    /// Newcomers that this node has promised one of the limited places for names, each with its boot and last round.
+    /// The number of node names can be limited. These are the newcomers to which this node has promised a place within
+    /// that limit, each with its boot and the last lease round in which it asked.
     promised: BTreeMap<NodeId, (Boot, u64)>,
-    /// Lost names, and when each loss expires. The time of the loss may lie before this node's clock began.
+    /// The names of lost members, each with the time at which its loss stops counting. The time of the loss itself is
+    /// not stored, since it may lie before this node's clock began.
     lost: BTreeMap<NodeId, Time>,
     /// The boot that each lost member had when it was lost.
     lost_boots: BTreeMap<NodeId, Boot>,
@@ -40,7 +43,8 @@ impl Memory {
         &self.names
     }
 
-    /// Merges another node's epoch, size, lineage and ballot. Returns whether anything changed.
+    /// Merges another node's quorum state: its epoch, the cluster size, and the leading parts of fencing tokens
+    /// (lineage and ballot). Returns whether anything changed.
     pub(crate) fn join(&mut self, theirs: Known) -> bool {
         let before = self.known;
         if theirs.epoch > before.epoch {
@@ -63,7 +67,8 @@ impl Memory {
         }
     }
 
-    /// Resolves concurrent admissions beyond the limit: every member keeps the first `most` names.
+    /// Adds `names` if they are from the current epoch, then keeps only the `most` names that sort first. So members
+    /// that concurrently admitted too many nodes all keep the same names.
     pub(crate) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
         if epoch == self.known.epoch {
             self.names.extend(names.cloned());
@@ -73,7 +78,7 @@ impl Memory {
         }
     }
 
-    /// Records that `name` is a member, and clears any promise or loss for it.
+    /// Records that `name` is a member. It then no longer counts as lost, or as a newcomer that was promised a place.
     pub(crate) fn admit(&mut self, name: &NodeId) {
         self.names.insert(name.clone());
         self.promised.remove(name);
@@ -81,8 +86,8 @@ impl Memory {
         self.lost_boots.remove(name);
     }
 
-    /// Whether `to` has one of the `most` places for names, or is promised one by this call. `behind` is the number of
-    /// other newcomers that have priority.
+    /// Whether `to` has a place among the `most` node names that are allowed. Promises it a place if one is still free
+    /// after the `behind` other newcomers that have priority.
     pub(crate) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
@@ -95,12 +100,12 @@ impl Memory {
         gives
     }
 
-    /// Records that `to` was promised a place in `round`.
+    /// Records that the newcomer `to` was promised a place among the allowed node names in lease round `round`.
     pub(crate) fn promise(&mut self, to: &Member, round: u64) {
         self.promised.insert(to.node.clone(), (to.boot, round));
     }
 
-    /// The newcomers that are promised a place.
+    /// The newcomers that were promised a place among the allowed node names.
     pub(crate) fn newcomers(&self) -> impl Iterator<Item = Member> {
         self.promised.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
     }
@@ -112,17 +117,18 @@ impl Memory {
         }
     }
 
-    /// Whether a name is a member, or was promised a place.
+    /// Whether `name` is a member, or was promised a place among the allowed node names.
     pub(crate) fn has_place(&self, name: &NodeId) -> bool {
         self.names.contains(name) || self.promised.contains_key(name)
     }
 
-    /// The names that have a place, or are promised one.
+    /// The node names that count towards the limit on names: those of members, and of newcomers that were promised a
+    /// place.
     pub(crate) fn places(&self) -> impl Iterator<Item = &NodeId> {
         self.names.iter().chain(self.promised.keys())
     }
 
-    /// How many places are taken.
+    /// How many of the allowed node names are in use by members or promised to newcomers.
     pub(crate) fn taken(&self) -> usize {
         self.names.len() + self.promised.len()
     }
@@ -132,22 +138,26 @@ impl Memory {
         self.known.size = self.known.size.max(size);
     }
 
-    /// Raises the highest known ballot to at least `ballot`.
+    /// Raises the highest known ballot (the part of a fencing token that grows with each confirmed view) to at least
+    /// `ballot`.
     pub(crate) fn record(&mut self, ballot: u64) {
         self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
     }
 
-    /// Begins a new lineage, whose tokens outrank all earlier ones.
+    /// Increments the lineage, the most significant part of a fencing token, so that new tokens outrank all earlier
+    /// ones.
     pub(crate) fn begin_lineage(&mut self) {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
-    /// Raises the lineage to at least `lineage`, which an earlier incarnation knew.
+    /// Raises the lineage (the most significant part of a fencing token) to at least `lineage`, which was already in
+    /// use.
     pub(crate) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
 
-    /// An operator's reset: sets the size, begins a new lineage, and forgets all names and losses.
+    /// Applies an operator's reset: sets the cluster size, forgets all names and losses, and begins a new lineage, so
+    /// that new fencing tokens outrank all earlier ones.
     pub(crate) fn reset(&mut self, size: u32) {
         self.begin_epoch(self.known.epoch.saturating_add(1), size);
         self.begin_lineage();
@@ -172,7 +182,8 @@ impl Memory {
         self.names = names;
     }
 
-    /// Drops the names for which `is_gone` holds. Their losses expire as usual.
+    /// Drops the names for which `is_gone` returns true. If they were recorded as lost, they still count as lost until
+    /// that record expires.
     pub(crate) fn drop_names(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
         self.names.retain(|name| !is_gone(name));
         self.lost_boots.retain(|name, _| !is_gone(name));
@@ -297,7 +308,8 @@ mod tests {
         assert!(gives(&mut memory, "d", 2));
     }
 
-    /// If a newcomer were counted twice, another newcomer could be denied the last place.
+    /// Node names are limited to a number of places. If an admitted newcomer still counted as promised too, another
+    /// newcomer could be denied the last place.
     #[test]
     fn admitted_newcomer_takes_only_one_place() {
         let mut memory = Memory::new(0);

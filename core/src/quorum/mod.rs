@@ -1,5 +1,6 @@
-//! Partition tolerance: whether this part of the cluster may serve. This module has the quorum rules and their memory
-//! of the cluster, the leases that keep a verdict safe when nodes' views differ, and the fencing tokens.
+//! Partition tolerance: decides whether this part of the cluster may serve. This module has the quorum rules, the
+//! cluster history that they depend on, the fencing tokens, and the leases that keep the decision safe when nodes
+//! disagree about the membership.
 
 mod disk;
 mod exchange;
@@ -37,38 +38,43 @@ pub(crate) struct Quorum {
     pub(crate) connected: u32,
     /// The memory's epoch, and the quorum's size, when `connected` was counted.
     counted_at: (u32, Option<u32>),
-    /// The custom rule's verdict on the installed view.
+    /// Whether the user's custom partition rule allows serving with the members of the current view.
     pub(crate) custom: Verdict,
     /// The hub is locked: no child may run on this node.
     pub(crate) locked: bool,
-    /// Locking stops the instances over several steps. Those with a sequence above this one are still to be stopped.
+    /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
+    /// this value are still to be stopped.
     locking: Option<u64>,
     token: u64,
     /// This incarnation has held a quorum at some time.
     pub(crate) seen: bool,
-    /// Some view of this incarnation had enough members for a quorum.
+    /// Whether this node has had enough members for a quorum at any time since it started.
     met: bool,
     /// Whether this node counts towards a quorum. After a restart it first waits until any leases that it granted
     /// before, and no longer remembers, have expired.
     pub(crate) standing: Standing,
     /// When the wait after a restart ends.
     pub(crate) waits_until: Time,
-    /// This node's mark for the installed view, once it is sent.
+    /// This node's mark (its announcement that it has installed the current view and reported all its instances), once
+    /// it is sent.
     pub(crate) marked: Option<Mark>,
-    /// When this node may mark the installed view, if it must first wait for the fence of a grant.
+    /// When this node may announce that it has installed the current view. Set while it waits out a lease that it
+    /// granted to a node outside the view.
     pub(crate) mark_at: Option<Time>,
-    /// The ballot of the tokens that this node hands out.
+    /// The ballot in the fencing tokens that this node issues: the part of a token that grows with each confirmed view.
     pub(crate) ballot: u64,
-    /// The lineage of the tokens that this node hands out.
+    /// The lineage (the most significant part) of the fencing tokens that this node issues.
     pub(crate) lineage: u32,
-    /// An operator's reset has arrived, so this node may recover without reading from a quorum.
+    /// Whether an operator's reset has arrived. If so, this node may count again after a restart without first reading
+    /// the cluster's history from a quorum.
     pub(crate) reset_by_operator: bool,
-    /// The epoch of an operator's reset on this node, and the peers that were joining then.
+    /// The epoch of the last reset that an operator made on this node, and the peers that were joining then. The reset
+    /// is sent to those peers again, in case they missed it.
     last_reset: Option<(u32, Vec<Member>)>,
     /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster, know
     /// its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
-    /// The promises that this node's disk holds.
+    /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
     disk: disk::Disk,
     /// A deliberate defect: half of a quorum is enough.
     #[cfg(feature = "sabotage")]
@@ -133,7 +139,8 @@ impl Quorum {
         self.memory.known().size.max(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX))
     }
 
-    /// How many grants make a lease; `None` when this hub needs none.
+    /// How many members must grant a lease before this node holds it. `None` if the hub's partition rule uses no
+    /// leases.
     pub(crate) fn needed(&self) -> Option<u32> {
         #[cfg(feature = "sabotage")]
         if self.halved {
@@ -156,7 +163,7 @@ impl Quorum {
         }
     }
 
-    /// The verdict on the installed view.
+    /// Whether the members of the current view hold the quorum under the hub's partition rule.
     pub(crate) fn verdict(&self, now: Time) -> Verdict {
         let lost = match &self.partition {
             Partition::Custom(_) => return self.custom,
@@ -175,7 +182,8 @@ impl Quorum {
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);
-        // A newcomer's name may arrive before the newcomer enters the view. Meanwhile the lease alone decides.
+        // A newcomer's name may arrive, and raise the size of the quorum, before the newcomer enters the view. Until it
+        // enters, the lease alone decides whether this node may serve.
         let (epoch, needed) = self.counted_at;
         let awaits_newcomer =
             !self.locked && epoch == self.memory.known().epoch && needed.is_some_and(|needed| self.connected >= needed);
@@ -221,7 +229,7 @@ impl Quorum {
         most_names(&self.partition, self.memory.known().size).map(|most| most as usize)
     }
 
-    /// The most names that this node accepts from other nodes' memories.
+    /// The maximum number of node names that this node accepts when it merges another node's record of the cluster.
     pub(crate) fn names_to_learn(&self) -> usize {
         match &self.partition {
             Partition::MajorityQuorum { track_max_size: true, .. } => crate::config::limits::MEMBERS,
@@ -248,25 +256,29 @@ impl Quorum {
         matches!(self.partition, Partition::MajorityQuorum { track_max_size: true, .. })
     }
 
-    /// Whether members admit newcomers without a quorum's promise, although the number of names is limited.
+    /// Whether members admit a newcomer without a quorum first promising it a place among the limited number of node
+    /// names.
     pub(crate) fn admits_without_promise(&self) -> bool {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 
-    /// Whether a quorum decides which names count: the rule has leases, and a restarted node must recover to count.
+    /// Whether a node name counts only after a quorum has accepted it. That is so if the rule uses leases, and a
+    /// restarted node must recover the cluster's history before it counts.
     pub(crate) fn guards_names(&self) -> bool {
         self.needed().is_some() && !self.admits_without_promise()
     }
 
-    /// Whether other names fill all places. This node must then not advertise itself as a member.
+    /// Whether the limit on node names is already reached without `me`. This node must then not advertise itself as a
+    /// member.
     pub(crate) fn is_one_too_many(&self, me: &NodeId) -> bool {
         let is_full = self.most_names().is_some_and(|most| self.memory.names().len() >= most);
         is_full && !self.grows() && !self.memory.names().contains(me)
     }
 
-    /// Whether, and how, a restarted node that has finished waiting may count again: a quorum has answered, or all
-    /// possible names have waited. A newcomer replaces no remembered name, which may be part of a quorum elsewhere.
-    /// `before_me` are the peers whose names sort before this node's.
+    /// Whether, and how, a restarted node that has waited out its old leases may count towards the quorum again. Either
+    /// a quorum must have answered it, or all possible nodes must be present and have finished waiting too. A newcomer
+    /// cannot stand in for an absent node, which may be part of a quorum elsewhere. `before_me` are the peers whose
+    /// names sort before this node's.
     pub(crate) fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
@@ -274,7 +286,8 @@ impl Quorum {
             return Some(Recovery::FromQuorum);
         }
         if self.reset_by_operator {
-            // Places are given in order of name, so that several newcomers do not all take the last one.
+            // The number of node names is limited. Free places go to newcomers in order of name, so that several do not
+            // all take the last place.
             let names = self.memory.names();
             let new = before_me.iter().filter(|node| !names.contains(**node)).count();
             let has_place = match &self.partition {
@@ -286,14 +299,14 @@ impl Quorum {
         let is_missing = |name: &NodeId| name != me && !self.lease.answers().contains_key(name);
         let most = self.most_names()?;
         let all = counted + waited + 1 >= most && !self.memory.names().iter().any(is_missing);
-        // If there are too many nodes, those whose names sort first count. A `Waiting` answer may mean that another
-        // node was promised the place.
+        // If there are too many nodes, those whose names sort first count. A `Waiting` answer also rules this node out,
+        // since it may mean that its place was promised to another node.
         let has_place = self.grows() || (before_me.len() < most && count(Standing::Waiting) == 0);
         (all && has_place).then_some(Recovery::AllThere)
     }
 
-    /// Whether this node runs rounds: to get a lease if it `takes_part` in the hub, or to recover its memory after a
-    /// restart.
+    /// Whether this node sends rounds of lease requests: to get a lease if it `takes_part` in the hub, or to recover
+    /// the cluster's history after a restart.
     pub(crate) fn asks(&self, takes_part: bool) -> bool {
         let may_ask = match self.standing {
             Standing::Counted => takes_part,
@@ -303,7 +316,8 @@ impl Quorum {
         may_ask && self.needed().is_some() && !self.lease.is_released()
     }
 
-    /// The next deadline: the end of the restart wait, a loss's expiry, a lease timer or a delayed mark.
+    /// The next deadline: the end of the wait after a restart, the expiry of a recorded loss, a lease timer, or the
+    /// delayed announcement that the view is installed (`mark_at`).
     pub(crate) fn deadline(&self, takes_part: bool) -> Option<Time> {
         let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
         let ages = self.memory.ages_at().filter(|_| !self.losses_count_for().is_zero());
@@ -312,11 +326,12 @@ impl Quorum {
     }
 }
 
-/// How a restarted node came to count again.
+/// How a restarted node came to count towards the quorum again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Recovery {
-    /// The node has recovered its memory from a quorum.
+    /// The node has read the cluster's history from a quorum.
     FromQuorum,
-    /// All possible names are present, and their old grants have expired. The last tokens may be unknown.
+    /// All nodes that the cluster can have are present, and the leases that they granted before restarting have
+    /// expired. The latest fencing tokens may be unknown.
     AllThere,
 }

@@ -1,4 +1,4 @@
-//! Lease rounds: a node asks its members, answers their requests, and evaluates their answers.
+//! Lease rounds: a node asks the other members for a lease, evaluates their answers, and answers their own requests.
 
 use alloc::vec::Vec;
 
@@ -9,7 +9,8 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 
 impl Hub {
-    /// Begins a round: asks the view's members for a lease or, while this node recovers, all peers for their memory.
+    /// Begins a round of requests: asks the view's members for a lease or, while this node recovers from a restart,
+    /// asks all peers for their record of the cluster's history.
     pub(super) fn begin_round(&mut self, step: &mut Step<'_>) {
         let purpose = if self.quorum.standing == Standing::Counted {
             self.wanted_confirm().map_or(Purpose::Renew, Purpose::Confirm)
@@ -36,7 +37,8 @@ impl Hub {
         }
     }
 
-    /// Gives back the places promised to this node if a member has rejected it, so that another newcomer can get them.
+    /// If any member has rejected this newcomer, releases the places among the allowed node names that other members
+    /// promised it, so that another newcomer can get them.
     fn give_places_back(&self, step: &mut Step<'_>) {
         let answers = self.quorum.lease.answers();
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
@@ -50,7 +52,7 @@ impl Hub {
         }
     }
 
-    /// Evaluates the answers so far.
+    /// Evaluates the answers that the current lease round has received so far.
     pub(super) fn round_answered(&mut self, step: &mut Step<'_>) {
         match self.quorum.standing {
             Standing::Waiting => {}
@@ -70,7 +72,8 @@ impl Hub {
         let (needed, own) = (self.quorum.needed().unwrap_or(u32::MAX), self.quorum.votes_for(&self.me));
         self.quorum.lease.renew(needed, own, counts);
         if self.quorum.lease.is_held(step.now) && !core::mem::replace(&mut self.quorum.seen, true) {
-            // This is the first lease. The view completed without a confirming round, and now needs one.
+            // This is the node's first lease. The view completed without a lease round to confirm it, so reopen it for
+            // such a round.
             self.reopen_view(step);
         }
     }
@@ -92,13 +95,13 @@ impl Hub {
         self.quorum.standing = Standing::Counted;
         self.quorum.lease.clear();
         if self.phase != Phase::Joining {
-            // The node had lost its name while it ran, and takes one again.
+            // This node's name was dropped from the quorum while the node was running, so add the name again.
             self.note_members(step, &[]);
         }
     }
 
-    /// The confirmation that a round must obtain for the installed view. `None` if the view is complete, or until all
-    /// members have marked it.
+    /// The view epoch and token parts that a lease round must confirm for the current view. `None` if the view is
+    /// already complete, or if some member has not yet marked it (announced that it has installed it).
     fn wanted_confirm(&self) -> Option<Confirm> {
         if self.view.is_complete() {
             return None;
@@ -108,15 +111,17 @@ impl Hub {
             ballot = ballot.max(self.peers.get(node)?.mark_of(&self.view)?.ballot);
         }
         let lineage = self.quorum.memory.known().lineage;
-        // The ballot is at least that of the highest token seen.
+        // Never choose a ballot below the one in the highest fencing token seen.
         let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.quorum.token()));
         Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
     }
 
-    /// Whether the view, which all members have marked, is complete. With leases they must hold a quorum, and a round
-    /// begun after the marks must find all of them still in it (rule V3 in `docs/placement.md`).
+    /// Whether the view, which all members have marked (announced as installed), is now complete. With leases the
+    /// members must hold a quorum, and a lease round begun after the marks must find all of them still in the view
+    /// (rule V3 in `docs/placement.md`).
     pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
-        // A leaving node that has released its lease begins no rounds, and owns nothing.
+        // A leaving node that has released its lease needs no confirmation: it begins no lease rounds, and owns no
+        // children.
         if !self.quorum.is_leased() || self.quorum.lease.is_released() {
             return true;
         }
@@ -158,7 +163,8 @@ impl Hub {
         self.quorum.needed().is_some_and(|needed| votes >= needed as usize)
     }
 
-    /// Whether this node runs rounds, either for a lease or to recover its memory after a restart.
+    /// Whether this node sends rounds of lease requests, either to get a lease or to recover the cluster's history
+    /// after a restart.
     pub(crate) fn asks_leases(&self) -> bool {
         self.quorum.asks(self.phase != Phase::Joining)
     }
@@ -171,7 +177,8 @@ impl Hub {
         if self.meet_epoch(step, from, known) {
             self.quorum.memory.record(ballot);
         } else if known.epoch > self.quorum.memory.known().epoch {
-            // The answer shows the asker that this node lacks its epoch.
+            // The asker is in a newer epoch. Refuse, and include this node's older epoch, so that the asker sends its
+            // newer state.
             let (standing, known) = (Standing::Waiting, self.quorum.memory.known());
             let refusal = HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known };
             return self.send_first(step, from, refusal);
@@ -179,10 +186,11 @@ impl Hub {
         self.answer_round(step, from, round);
     }
 
-    /// Answers a member's request. An answer that promises more than the disk holds is repeated once the disk has it.
+    /// Answers a member's lease request. If the answer depends on state that is not saved to disk yet, it is sent again
+    /// after the save.
     pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
         // The member may have released its lease before its request arrived, or while the answer waited for the disk.
-        // Another grant would make the next view wait out the fence for a lease that the member no longer uses.
+        // Do not grant it again: the next view would have to wait out a lease that the member no longer uses.
         if self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && peer.has_released(round)) {
             return;
         }
@@ -204,7 +212,8 @@ impl Hub {
         if counts && (!votes || known != self.quorum.memory.known()) {
             reached!(AnswerAwaitsDisk);
             self.quorum.disk.owe_answer(to, round);
-            // Older versions treat any grant as a vote, and any mark as proof of a recorded ballot.
+            // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
+            // saved. So withhold the mark, and grant only if the grant is a vote.
             if self.protocol_of(&to.node) < 4 {
                 (granted, mark) = (granted && votes, 0);
             }
@@ -212,7 +221,8 @@ impl Hub {
         if counts && (self.quorum.witnesses_needed.is_some() || (granted && !votes)) {
             standing = Standing::Waited;
         } else if counts && !votes {
-            // With `Waited` a recovering node would give up on the quorum's memory, and begin a new lineage.
+            // Do not answer `Waited`: a recovering asker would then stop waiting for a quorum's history, and begin a
+            // new lineage (series) of fencing tokens.
             standing = Standing::Waiting;
         }
         self.send_first(step, to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
@@ -223,8 +233,9 @@ impl Hub {
         self.phase == Phase::Ready || self.attributes.seniority > 0
     }
 
-    /// The standing that this node reports to an asker: `Counted` only if the asker has or gets a place. Newcomers are
-    /// ordered by name, so that all members promise the last place to the same one.
+    /// The `Standing` that this node reports to a node that asks for a lease: `Counted` only if the asker has or gets a
+    /// place among the allowed node names. Newcomers are ordered by name, so that all members promise the last place to
+    /// the same newcomer.
     fn standing_for(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.quorum.memory;
@@ -247,7 +258,8 @@ impl Hub {
             return;
         }
         if !answer.granted && self.quorum.standing == Standing::Counted && self.quorum.memory.known().epoch > 0 {
-            // The member may lack this node's name, which it accepts only from a memory's list of names.
+            // The member may have refused because it does not know this node's name. It accepts names only from a
+            // `Memory` message, so send one.
             self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
         }
         if self.quorum.lease.answered(from, answer) {
@@ -269,7 +281,8 @@ impl Hub {
         self.save_promises(step);
     }
 
-    /// Releases the lease of a leaving node that runs nothing, so that the others need not wait for the fence.
+    /// Releases the lease of a leaving node that runs nothing, so that the other members need not wait for the lease to
+    /// expire.
     pub(crate) fn release_lease(&mut self, step: &mut Step<'_>) {
         let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
         if !leaves || self.quorum.lease.is_released() || !self.has_ended() {

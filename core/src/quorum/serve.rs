@@ -1,4 +1,5 @@
-//! Locks and unlocks a hub, and marks its views. Every step evaluates the verdict first.
+//! Locks a hub when it may not serve, unlocks it again, and announces (marks) the views that it installs. Every step
+//! first checks whether the hub may serve.
 
 use alloc::vec::Vec;
 
@@ -11,14 +12,15 @@ use crate::registry::Key;
 use crate::time::Time;
 
 impl Hub {
-    /// Until when this node may serve by the lease that it holds, if it needs one.
+    /// The time at which this node's lease (its right to serve) ends. `None` if it holds no lease.
     #[must_use]
     pub fn leased_until(&self) -> Option<Time> {
         self.quorum.lease.until()
     }
 
-    /// Locks or unlocks the hub according to the current verdict. Returns whether it did either. Both change the view:
-    /// locking raises this node's term, and unlocking may admit new members.
+    /// Locks the hub if it may no longer serve, or unlocks it if it may serve again. Returns whether it did either.
+    /// Both change the view: locking raises this node's `term` attribute, which is part of the view, and unlocking may
+    /// admit new members.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         if self.config.partition == Partition::Divergence && !self.quorum.locked {
             return false;
@@ -36,9 +38,9 @@ impl Hub {
         true
     }
 
-    /// Ends all instances, keeping the states that they hand over. Raises this node's `term`, an attribute that is part
-    /// of the hash of a view, so that all members mark a new view. That is needed because this node's copy of their
-    /// rows may be stale by the time it serves again.
+    /// Ends all instances, keeping the states that they hand over. Also raises this node's `term`, an attribute that is
+    /// part of a view's hash, so that all members install and announce a new view. That is needed because this node's
+    /// record of their instances may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
         reached!(LockByLease, if self.quorum.needed().is_some_and(|needed| self.quorum.connected >= needed));
         self.quorum.locked = true;
@@ -65,7 +67,8 @@ impl Hub {
         if self.view.is_complete() {
             self.work.add_ranges([(0, u64::MAX)], crate::hub::work::Job::Reconcile);
         } else {
-            // Nothing could start in a view that completed under the lock, so all children need reconciling.
+            // Nothing could start in a view that completed while the hub was locked, so make the next complete view
+            // reconcile all children.
             self.view.forget();
         }
     }
@@ -101,8 +104,8 @@ impl Hub {
         }
     }
 
-    /// Marks the installed view, once nothing can still run on a lease that this node has granted to a node outside the
-    /// view (rule V2 in `docs/placement.md`).
+    /// Marks the current view (announces that this node has installed it), but only once nothing can still run on a
+    /// lease that this node has granted to a node outside the view (rule V2 in `docs/placement.md`).
     pub(crate) fn mark_view(&mut self, step: &mut Step<'_>) {
         let view = &self.view;
         self.quorum.mark_at = self.quorum.lease.fenced_at(step.now, |member| view.has(member));
@@ -119,7 +122,8 @@ impl Hub {
         }
     }
 
-    /// Handles the quorum's timers: expired losses, the wait after a restart, a delayed mark and the next round.
+    /// Handles the quorum's timers: the expiry of recorded losses, the wait after a restart, the delayed announcement
+    /// of a view, and the next lease round.
     pub(crate) fn expire_quorum(&mut self, step: &mut Step<'_>) {
         if matches!(self.config.partition, Partition::DynamicQuorum { .. }) {
             self.quorum.memory.age(step.now);

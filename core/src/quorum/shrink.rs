@@ -1,9 +1,9 @@
 //! Takes names out of the quorum: those that an operator forgets, and those of nodes that leave a cluster which has
 //! grown. `docs/ALGORITHM.md` argues why that is safe, and `simtests/tests/protocol/roster.rs` is its model.
 //!
-//! The first member of a complete view takes the steps, each in a new epoch of the memory. A step either drops names
-//! and keeps the size, or lowers the size by one. So the quorums before and after it share a member. The next step
-//! waits until a quorum has recorded the last one.
+//! The cluster shrinks in steps, which the first member of a complete view takes. Each step begins a new epoch of the
+//! quorum's `Memory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and
+//! after a step share a member. The next step waits until a quorum has recorded the previous one.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
@@ -13,20 +13,21 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
 
-/// The work that is left to make the cluster smaller. Every member keeps it, since any may become the first member of a
-/// view, which takes the steps.
+/// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
+/// the list, since any of them may become first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Shrinking {
-    /// The names to drop, each with whether the operator asked this node. If so, it repeats the request to the others.
+    /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
+    /// the other members.
     names: BTreeMap<NodeId, bool>,
-    /// The size to reach, as far as the remaining names allow.
+    /// The cluster size to shrink to. The size never falls below the number of names that remain.
     size: Option<u32>,
-    /// The epochs of the view and of the memory in which this node took its last step.
+    /// The view's epoch and the `Memory`'s epoch at this node's last shrinking step.
     stepped: Option<(u64, u32)>,
 }
 
 impl Shrinking {
-    /// The names that an operator has forgotten at this node, and that still count.
+    /// The node names that an operator has asked this node to forget, and that still count towards the quorum.
     pub(super) fn ordered(&self) -> impl Iterator<Item = &NodeId> {
         self.names.iter().filter(|(_, ordered)| **ordered).map(|(node, _)| node)
     }
@@ -45,7 +46,8 @@ impl Quorum {
 }
 
 impl Hub {
-    /// Begins to remove a name that an operator has forgotten. Returns false if it is up or has no place in the quorum.
+    /// Begins to remove a node that an operator has asked the cluster to forget. Returns false if that node is up or is
+    /// not among the quorum's names.
     pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
         self.drop_forgotten_names();
         let retires = self.is_removable(node);
@@ -57,7 +59,8 @@ impl Hub {
         retires
     }
 
-    /// Under a rule without leases no quorum depends on the names, so each node drops the forgotten ones by itself.
+    /// Drops the node names that an operator has asked to forget, if the partition rule uses no leases. No quorum
+    /// depends on the names then, so each node can drop them by itself.
     pub(super) fn drop_forgotten_names(&mut self) {
         if self.quorum.needed().is_none() {
             let incarnations = self.part.incarnations();
@@ -65,8 +68,8 @@ impl Hub {
         }
     }
 
-    /// Handles a member's request to remove a name. A request from another epoch is ignored: the name may have
-    /// returned.
+    /// Handles a member's request to remove a node's name from the quorum. A request from another epoch is ignored,
+    /// since that node may have rejoined in between.
     pub(crate) fn retire_asked(&mut self, epoch: u32, node: &NodeId) {
         if epoch == self.quorum.memory.known().epoch && self.is_removable(node) {
             self.quorum.plan_removal(node, false, 1);
@@ -87,7 +90,8 @@ impl Hub {
         !is_here && self.quorum.needed().is_some() && self.quorum.memory.has_place(node)
     }
 
-    /// Drops the removals that are done or whose node is back, and repeats those that the operator ordered here.
+    /// Drops the pending removals that are done or whose node is back. Sends the members a new request for each
+    /// remaining removal that the operator ordered at this node.
     pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>) {
         self.prune_removals();
         let memory = &self.quorum.memory;
@@ -112,7 +116,7 @@ impl Hub {
         self.quorum.memory.shrinking = shrinking;
     }
 
-    /// Takes the next step, if there is one and this node is the one to take it.
+    /// Takes the next step in shrinking the cluster, if one is pending and this node is the view's first ready member.
     pub(super) fn shrink(&mut self, step: &mut Step<'_>) {
         let shrinking = &self.quorum.memory.shrinking;
         if shrinking.names.is_empty() && shrinking.size.is_none() {
@@ -131,7 +135,8 @@ impl Hub {
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else { return };
         let names: BTreeSet<NodeId> =
             memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
-        // The first step in a view never lowers the size. It outranks any step that an earlier view left unfinished.
+        // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
+        // left unfinished.
         let lowers = dropped.is_empty() && *stepped == Some((self.view.epoch(), known.epoch));
         reached!(SizeLowered, if lowers);
         self.take_step(step, epoch, size - u32::from(lowers), names);
@@ -141,16 +146,18 @@ impl Hub {
         self.begin_round(step);
     }
 
-    /// Adopts the memory that results from one or more shrinking steps of other members.
+    /// Adopts the epoch, size and node names that result from one or more steps by which other members shrank the
+    /// cluster.
     pub(super) fn follow_step(&mut self, step: &mut Step<'_>, theirs: Known, names: &[NodeId]) {
         let names: BTreeSet<NodeId> = names.iter().take(self.quorum.names_to_learn()).cloned().collect();
         let mut size = theirs.size;
         if theirs.epoch - 1 == self.quorum.memory.known().epoch && self.quorum.grows() {
-            // The step's author may not have known of a newcomer, whose vote counts in the earlier epoch.
+            // Keep the size large enough for both sets of names: the member that took the step may not have known of a
+            // newcomer whose vote counts in the earlier epoch.
             size = size.max(u32::try_from(names.union(self.quorum.memory.names()).count()).unwrap_or(u32::MAX));
         }
         if self.quorum.standing == Standing::Counted && !names.contains(&self.me.node) {
-            // This node's name does not count. Like a newcomer, the node must ask a quorum for a place.
+            // This node's name is not among the new names. Like a newcomer, the node must ask a quorum to admit it.
             (self.quorum.standing, self.quorum.reset_by_operator) = (Standing::Waited, false);
             self.quorum.witnesses_needed = None;
             self.quorum.lease.clear();
@@ -162,8 +169,9 @@ impl Hub {
         self.quorum.memory.step_to(epoch, size, names);
         self.quorum.lease.discard_votes();
         self.requests.recount();
-        // A member's lease may rest on a quorum of the earlier names, with which later quorums need not overlap.
-        // A leaving member that has released its lease needs no fence.
+        // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a
+        // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
+        // its lease is skipped.
         for peer in self.peers.values().filter(|peer| self.view.has(&peer.member)) {
             if peer.phase == Some(Phase::Ready) || self.quorum.lease.grantees().any(|member| *member == peer.member) {
                 self.quorum.lease.give(&peer.member, 0, step.now);

@@ -1,8 +1,9 @@
 //! Changes the partition strategy, or the durations of its leases, in a running hub.
 //!
-//! In a switch between two rules with leases, only one side of a partition serves at any time: the names are kept, both
-//! quorums are majorities of them, and a member grants leases only under its own rule. In a switch from a rule without
-//! leases, that holds once all members have confirmed a view under the new rule.
+//! During a switch between two rules that use leases, only one side of a partition serves at any time: the node names
+//! are kept, both quorums are majorities of those names, and a member grants leases only under its own rule. After a
+//! switch from a rule without leases, the same guarantee holds once all members have confirmed a view under the new
+//! rule.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -17,7 +18,8 @@ use crate::steering::Hindrance;
 use crate::time::Time;
 
 impl Hub {
-    /// Why the present members could not serve under this rule, or could not all be members.
+    /// The reason why the hub cannot switch to `partition`, if any: the present members would lack a quorum, or would
+    /// exceed the rule's limit on node names.
     pub(crate) fn misfit(&self, partition: &Partition) -> Option<Hindrance> {
         if *partition == self.quorum.partition {
             return None;
@@ -26,7 +28,7 @@ impl Hub {
         let staying: Vec<Member> = staying.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut names = self.names_that_stay();
-        // A joiner that has a place under the present rule must find one under the next.
+        // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.
         let joins = |peer: &&Peer| peer.phase == Some(Phase::Joining) && self.quorum.has_room_for(&peer.member.node, 0);
         names.extend(self.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
         let (members, names) = (count(staying.len()), count(names.len()));
@@ -55,8 +57,9 @@ impl Hub {
         self.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
     }
 
-    /// Switches to the rule in the hub's configuration. The node that writes the change begins a new epoch of the
-    /// memory, which discards the old rule's sizes. The other nodes adopt the epoch and names from `theirs`.
+    /// Switches to the partition rule in the hub's configuration. The node that makes the change begins a new epoch of
+    /// the quorum's `Memory`, which discards the old rule's cluster size. The other nodes adopt the epoch and names
+    /// from `theirs`.
     pub(crate) fn switch_rule(&mut self, now: Time, theirs: Option<&WireMemory>) {
         let (epoch, names) = match theirs {
             Some(theirs) => (theirs.known.epoch, theirs.names.iter().cloned().collect()),

@@ -201,12 +201,12 @@ fn learned_names_are_capped_by_the_rule() {
     }
 }
 
-/// A restarted node has forgotten its grants. It counts again once a quorum has answered it, or once all possible names
-/// have waited.
+/// A restarted node has forgotten the leases that it granted. It counts towards the quorum again once a quorum has
+/// answered it, or once all possible nodes are present and have waited out their old leases.
 #[test]
 fn recovery_needs_a_quorum_or_all_names() {
-    // The quorum is three of five names. Each case: peers that count, peers that have waited, whether an operator has
-    // reset, and the expected recovery.
+    // The quorum is three of five nodes. Each case lists the number of peers that answer `Counted`, the number that
+    // answer `Waited`, whether an operator has reset the quorum, and the expected recovery.
     let cases = [
         (3, 0, false, Some(Recovery::FromQuorum)),
         (3, 1, true, Some(Recovery::FromQuorum)),
@@ -223,8 +223,8 @@ fn recovery_needs_a_quorum_or_all_names() {
         let mut quorum = quorum(fixed(3, true));
         quorum.reset_by_operator = reset_by_operator;
         let standings = [alloc::vec![Standing::Counted; counted], alloc::vec![Standing::Waited; waited]].concat();
-        // Add a peer that answers `Waiting`. Then there may be too many nodes, and another may have been promised this
-        // node's place.
+        // Add a peer that answers `Waiting`. That rules out `AllThere` unless an operator has reset: there may be too
+        // many nodes, and another node may have been promised this node's place.
         answers(&mut quorum, Time::ZERO, &[standings.clone(), alloc::vec![Standing::Waiting]].concat());
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
         assert_eq!(
@@ -234,7 +234,7 @@ fn recovery_needs_a_quorum_or_all_names() {
         );
         answers(&mut quorum, Time::ZERO, &standings);
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery, "{counted} count, {waited} have waited");
-        // An absent name may be part of a quorum elsewhere, so it rules out `Recovery::AllThere`.
+        // A known node that is absent may be part of a quorum elsewhere, so it rules out `Recovery::AllThere`.
         quorum.memory.admit(&name("me"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), recovery);
         let expected = recovery.filter(|recovery| *recovery == Recovery::FromQuorum || reset_by_operator);
@@ -242,7 +242,8 @@ fn recovery_needs_a_quorum_or_all_names() {
         quorum.memory.admit(&name("missing"));
         assert_eq!(quorum.recovers(&name("me"), &others[..4]), expected, "{counted} count, {waited} have waited");
     }
-    // After an operator's reset only one of the waiting nodes may take the last place.
+    // Four of the five allowed names are taken. After an operator's reset, only the newcomer whose name sorts first may
+    // become the fifth.
     let mut quorum = quorum(fixed(3, true));
     (0..4).for_each(|at| quorum.memory.admit(&name(&alloc::format!("n{at}"))));
     quorum.reset_by_operator = true;
@@ -280,7 +281,8 @@ fn quorum_deadline_is_the_earliest_timer() {
     assert_eq!(self::quorum(Partition::Divergence).deadline(true), None);
 }
 
-/// After the fence, a lost node's lease must be over on both nodes' clocks, however they drift.
+/// The fence is the wait for a lost node's lease to expire. After it, the lease must be over on the clocks of both the
+/// lost and the waiting node, however they drift.
 #[test]
 fn fence_allows_for_clock_drift() {
     let [lease, stop, pause] = [3, 5, 1].map(Duration::from_secs);

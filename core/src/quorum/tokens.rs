@@ -1,28 +1,29 @@
 //! Fencing tokens under a quorum. A token consists of a ballot, which a quorum has recorded before its use, and a
 //! counter within that ballot.
 //!
-//! The members of a confirmed view compute its ballot from each other's marks: one more than the highest that any of
-//! them has recorded. Each member records the ballot before any token of it is handed out. A later confirmed view
-//! shares a member with this one, so its ballot and all its tokens are higher.
+//! The members of a confirmed view choose its ballot as one more than the highest ballot that any of them reported on
+//! installing the view. Each member records the new ballot before any token with it is issued. Any two confirmed views
+//! share a member, so the later view has a higher ballot and higher tokens.
 
-/// The width of the counter within a ballot, in bits. It limits the number of starts by one node in one view.
+/// The number of low bits of a fencing token that hold its counter. It limits the number of starts by one node in one
+/// view.
 const BITS: u32 = 32;
 
-/// The highest ballot there can be.
+/// The highest possible ballot (the upper part of a fencing token).
 pub(crate) const MOST: u64 = (1 << (63 - BITS)) - 1;
 
-/// The first token of a ballot.
+/// The lowest fencing token whose upper part is `ballot`.
 pub(crate) const fn first(ballot: u64) -> u64 {
     (if ballot < MOST { ballot } else { MOST }) << BITS
 }
 
-/// The ballot of a token.
+/// Extracts a fencing token's ballot: the bits above its counter.
 pub(crate) const fn ballot(token: u64) -> u64 {
     token >> BITS
 }
 
-/// The next token in this node's ballot `own`, where `seen` is the highest token known to be in use. `None` if `seen`
-/// is from a later ballot, or if the ballot is used up.
+/// The next fencing token with this node's ballot (upper part) `own`, where `seen` is the highest token known to be in
+/// use. `None` if `seen` has a later ballot, or if the counter within `own` is used up.
 pub(crate) fn next(own: u64, seen: u64) -> Option<u64> {
     let token = (seen + 1).max(first(own));
     (ballot(token) == own.min(MOST)).then_some(token)

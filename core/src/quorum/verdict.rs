@@ -28,7 +28,8 @@ pub const fn majority(size: u32) -> u32 {
     size / 2 + 1
 }
 
-/// Whether a part with this count may serve. A custom rule is not evaluated here, and always gives `Held`.
+/// Whether a part of the cluster with these member counts may serve. A custom rule is not evaluated here, and always
+/// gives `Held`.
 #[must_use]
 pub fn verdict(partition: &Partition, count: Count) -> Verdict {
     let held = match partition {
@@ -43,8 +44,8 @@ pub fn verdict(partition: &Partition, count: Count) -> Verdict {
     if held { Verdict::Held } else { Verdict::Lost }
 }
 
-/// How many members' grants make a lease. `None` under a rule that lets several parts serve at once, since a lease
-/// would guarantee nothing there.
+/// How many members must grant a lease before a node holds it. `None` under a rule that lets several parts of the
+/// cluster serve at once, since a lease would guarantee nothing there.
 #[must_use]
 pub fn grants(partition: &Partition, size: u32) -> Option<u32> {
     match partition {
@@ -54,7 +55,8 @@ pub fn grants(partition: &Partition, size: u32) -> Option<u32> {
     }
 }
 
-/// The most names for which any two quorums have a member in common; `None` where there is no such number.
+/// The largest number of node names for which any two quorums still have a member in common. `None` if the rule has no
+/// such number.
 #[must_use]
 pub fn most_names(partition: &Partition, size: u32) -> Option<u32> {
     match partition {

@@ -1,4 +1,5 @@
-//! The rare branches, and their counters. These belong to the process, so they are no part of any node's state.
+//! The rarely taken branches of the protocol, and how often each was taken. The counters are global to the process, so
+//! they are not part of any node's state.
 
 use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
@@ -15,97 +16,103 @@ macro_rules! branches {
 
 branches! {
     // Quorum
-    /// Locking the hub must end more instances than one step examines.
+    /// Locking the hub takes several steps, because there are more instances to end than one step handles.
     LockInSlices,
     /// A lease expires although the view still holds a quorum.
     LockByLease,
-    /// A view is not marked until the lease of an outsider has been waited out.
+    /// A node delays announcing a view until it has waited out a lease that it granted to a node outside that view.
     MarkAwaitsFence,
     /// A leaver releases its lease while this node waits that lease out.
     ReleaseEndsFence,
-    /// A node that counts is asked for a lease from outside its view.
+    /// A node that counts towards the quorum refuses a lease to a node outside its view.
     LeaseRefused,
-    /// A restarted node reads its memory from a quorum.
+    /// A restarted node recovers the cluster's history from a quorum.
     RecoveredFromQuorum,
-    /// No quorum remembers the tokens, so a restarted node begins a lineage.
+    /// No quorum remembers the latest fencing tokens, so a restarted node begins a new lineage (series) of tokens.
     LineageBegun,
-    /// A newcomer gets no place among a limited number of names.
+    /// A newcomer is refused because the limit on node names leaves no place for it.
     PlaceRefused,
     /// A step lowers the size of the cluster.
     SizeLowered,
-    /// A vote is repeated once the disk holds its promise.
+    /// An answer to a lease request must be sent again once the state that it depends on is saved to disk.
     AnswerAwaitsDisk,
     // Views
-    /// A view changes while more instances start than one step examines.
+    /// A view changes while so many instances are starting that reporting them takes several steps.
     ClaimsInSlices,
-    /// A member has not marked the view in time.
+    /// A member is dropped from the view because it did not announce in time that it has installed the view.
     SilentMemberDropped,
-    /// A view ends while a grant may still lead to a start.
+    /// A view ends while an order to start a child (a grant) is still pending, and may have been carried out.
     ViewEndsGrantToRun,
-    /// A view gains a member that has acted without this node.
+    /// A view gains a member that was already active before it knew of this node, as when a partition heals.
     SidesMeet,
-    /// A member has marked a view with the same members under a higher epoch.
+    /// A member has announced a view with the same members under a higher epoch, so this node adopts that epoch.
     EpochFollowed,
-    /// A leave waits for a joiner that needs the declared set.
+    /// A node delays leaving because a joining node still needs the set of declared children from it.
     LeaveDeferred,
     // Grants
-    /// A home withdraws a pending grant.
+    /// A child's home (the member that decides where it runs) withdraws a pending order, or grant.
     GrantWithdrawn,
-    /// A grant arrives from another view, or from a former home.
+    /// A grant (a placement order) arrives from another view, or from a member that no longer decides where the child
+    /// runs.
     GrantOfOtherView,
-    /// The claim that a grant names has changed meanwhile.
+    /// A grant (a placement order) is dropped because the receiver's instance of the child has changed since the grant
+    /// was issued.
     GrantForOtherClaim,
-    /// A granted start waits for the budget of moves.
+    /// An order to start a child has to wait because the limit on concurrent moves is reached.
     GrantAwaitsRoom,
-    /// A member runs a start that its home has not seen.
+    /// A member runs a child whose start has not yet reached the child's home (the member that decides where it runs).
     StartUnseenByHome,
     // Handover
-    /// A grant names a standby that may hold an older state.
+    /// A handover is aborted because the standby copy chosen to take over may hold an older state.
     StandbyAborted,
     /// A snapshot arrives after its move was given up.
     SnapshotTooLate,
-    /// A successor is lost after `Commit`.
+    /// The copy that was to take over is lost after the handover's `Commit`, so the old, frozen copy resumes.
     FrozenCopyResumes,
-    /// A successor is lost after `Commit`, and a complete view has shown that it has ended.
+    /// Like `FrozenCopyResumes`, but under leases, where a complete view must first show that the new copy has ended.
     ResumedUnderLeases,
-    /// A successor's node has left the view, but may still hold a lease.
+    /// The node that was to take over a child has left the view, but may still hold a lease.
     SuccessorInDoubt,
-    /// A frozen copy returns its buffered messages, since its `Commit` has no outcome yet.
+    /// A copy that is frozen for a handover returns its buffered messages to their senders, since its `Commit` is still
+    /// unanswered.
     CommitUnanswered,
-    /// No copy has taken a kept state in time.
+    /// A state that was kept for a handover is dropped because no copy took it over in time.
     KeptStateExpires,
-    /// A copy is offered a state that it has merged.
+    /// A copy is offered a state that it has already merged.
     MergeOfferedAgain,
-    /// The view has changed while a copy stood by.
+    /// A standby copy needs a new fencing token before it serves, because the view changed while it waited.
     TokenRenewedToServe,
-    /// A state that was kept through a lock is the newest.
+    /// A child's state that was kept while the hub was locked proves to be the newest.
     LockedStateProven,
-    /// A state that was kept through a lock may be stale.
+    /// A child's state that was kept while the hub was locked is dropped, because it may be stale.
     LockedStateDropped,
     // Replication
     /// A stop arrives before the start that it removes.
     StopBeforeStart,
-    /// An assignment arrives before its start.
+    /// A child's assignment to nodes (its pin) arrives before the start that it belongs to.
     PinBeforeStart,
-    /// A new stream repeats rows that rumors have overtaken.
+    /// A member's new stream of changes repeats instance records for which gossip has already delivered newer versions.
     RowBehindRumor,
     /// A superseded or forgotten incarnation sends a message.
     PastIncarnationRejected,
-    /// All names have acknowledged the past incarnations of one name, so these are closed.
+    /// All nodes have acknowledged one node's past incarnations, so those incarnations are closed (no longer tracked
+    /// individually).
     IncarnationsClosed,
     // Restores
-    /// A disk was saved under a boot that is not below the node's current boot.
+    /// The data restored from disk was saved under a boot number at least as high as the node's current one.
     DiskFromLaterBoot,
-    /// A node that was ready at once goes back to joining, to wait for other disks.
+    /// A node that was ready as soon as it started goes back to joining after a restore, to wait for other nodes to
+    /// restore from their disks.
     RestoreRejoins,
     // Requests
-    /// A child is claimed again before all members know of its stop.
+    /// A member reports an instance of a stopped child before all members know of the stop, so the stop request waits
+    /// again.
     StopReopened,
-    /// A node is lost while a stop waits for its instance.
+    /// A node is lost while a stop request waits for an instance on that node to end.
     StopUnconfirmed,
-    /// A start expires before enough members have acknowledged it.
+    /// A start request times out before enough members have acknowledged it.
     StartUnrecorded,
-    /// A get-or-start reaches a node that no longer decides for its name.
+    /// A get-or-start request reaches a node that is no longer responsible for starting that child.
     StarterHasChanged,
     /// The caller of an open get-or-start gives up.
     GetterCancelled,

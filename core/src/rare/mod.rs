@@ -5,8 +5,8 @@
 #[cfg_attr(not(feature = "internals"), allow(dead_code, unreachable_pub, reason = "only `internals` reads them"))]
 pub(crate) mod branches;
 
-/// Counts one pass through a branch of `branches.rs`, if the condition holds. Only simulations evaluate the
-/// condition, so it must have no effect.
+/// Counts one pass through a rare branch listed in `branches.rs`, if the condition holds. Only simulations evaluate the
+/// condition, so it must have no side effects.
 macro_rules! reached {
     ($branch:ident $(, if $condition:expr)?) => {
         #[cfg(feature = "buggify")]

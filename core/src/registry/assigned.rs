@@ -1,7 +1,7 @@
-//! Assignments (pins): the nodes chosen for a start whose owners do not follow from its id alone.
+//! Assignments (pins): the nodes chosen to run a child, where its id alone does not determine them.
 //!
-//! An assignment is a register attached to a start's dot. Any member may write it, and the highest value wins. It is
-//! removed with its start, so it can never bring back a stopped child.
+//! An assignment is a value attached to one start of a child, which is identified by its dot (unique id). Any member
+//! may write it, and the highest value wins. It is removed with its start, so it can never bring back a stopped child.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -25,8 +25,9 @@ pub(crate) enum Assigned {
     Gone,
 }
 
-/// The maximum number of buffered assignments. An assignment can overtake its start if the two come from different
-/// members. Further ones are dropped, and anti-entropy fetches them later.
+/// The maximum number of assignments that are buffered until their starts arrive. An assignment can overtake its start
+/// if the two come from different members. Assignments beyond the limit are dropped, and anti-entropy fetches them
+/// later.
 const MAX_EARLY: usize = 4_096;
 
 /// Assignments that arrived before their starts.
@@ -72,7 +73,7 @@ impl Early {
         self.given.retain(|dot, _| is_kept(*dot));
     }
 
-    /// Drops the buffered assignments for starts of this origin.
+    /// Drops the buffered assignments for the starts that were accepted by the incarnation with index `origin`.
     pub(super) fn forget(&mut self, origin: u16) {
         self.retain(|dot| dot.origin() != origin);
     }
@@ -84,7 +85,7 @@ impl Early {
 }
 
 impl Registry {
-    /// The assignment of a start that is declared.
+    /// The nodes that this start of a child is assigned to. `None` if the start is not declared or has no assignment.
     pub(crate) fn assignment(&self, key: &Key, dot: Dot) -> Option<&Assignment> {
         self.records.get(key)?.starts.iter().find(|start| start.dot == dot)?.assigned.as_deref()
     }

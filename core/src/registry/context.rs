@@ -1,6 +1,6 @@
-//! The causal context: the set of all dots (start ids) that a node has seen. For each incarnation it stores one
-//! counter, plus the few dots beyond a gap. The closed incarnations of a node, whose starts all count as seen, share
-//! one entry.
+//! The causal context: the set of all dots (start ids) that a node has seen. For each incarnation it stores the counter
+//! up to which all dots were seen, plus the few seen dots above that counter. A node's closed incarnations (past ones
+//! whose starts all count as seen) share one entry.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -13,7 +13,8 @@ use crate::id::{Boot, NodeId};
 /// The counter value that covers all starts of an incarnation.
 pub(crate) const ALL: u64 = u64::MAX;
 
-/// A causal context over interned origins.
+/// The set of start ids (dots) that a node has seen, grouped by origin: the index of the incarnation that accepted the
+/// start.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Context {
     seen: Vec<Seen>,
@@ -71,7 +72,7 @@ impl Context {
         self.seen.get(usize::from(dot.origin())).is_some_and(|seen| seen.covers(dot.counter()))
     }
 
-    /// Whether any start of this origin was seen.
+    /// Whether any start was seen from the incarnation with index `origin`.
     pub(crate) fn knows(&self, origin: u16) -> bool {
         self.seen.get(usize::from(origin)).is_some_and(|seen| !seen.is_empty())
     }
@@ -80,22 +81,23 @@ impl Context {
         self.slot(dot.origin()).insert(dot.counter());
     }
 
-    /// Adds all starts of `origin` up to and including `upto`.
+    /// Records as seen all starts of the incarnation `origin` whose counters are at most `upto`.
     pub(crate) fn raise(&mut self, origin: u16, upto: u64) {
         self.slot(origin).raise(upto);
     }
 
-    /// The boot up to which a name's incarnations are closed.
+    /// The boot up to which the incarnations of `node` are closed, which means that all their starts count as seen.
     pub(crate) fn closed(&self, node: &NodeId) -> Option<Boot> {
         self.closed.get(node).copied()
     }
 
-    /// Every node name that has closed incarnations, with its last closed boot.
+    /// Every node that has closed incarnations (those whose starts all count as seen), with its last closed boot.
     pub(crate) fn all_closed(&self) -> impl Iterator<Item = (&NodeId, Boot)> {
         self.closed.iter().map(|(node, boot)| (node, *boot))
     }
 
-    /// Closes a node's incarnations up to boot `upto`. The caller must raise their origins to [`ALL`].
+    /// Closes a node's incarnations up to boot `upto`, so that all their starts count as seen. The caller must also
+    /// raise the counter of each of these incarnations to [`ALL`].
     pub(crate) fn close(&mut self, node: &NodeId, upto: Boot) {
         let closed = self.closed.entry(node.clone()).or_insert(upto);
         *closed = upto.max(*closed);
@@ -106,7 +108,7 @@ impl Context {
         *self.slot(origin) = Seen::default();
     }
 
-    /// Adds the dots that `other` has seen, but not its closed names.
+    /// Adds the dots that `other` has seen. Does not merge its `closed` map.
     pub(crate) fn join(&mut self, other: &Context) {
         for (origin, seen) in (0u16..).zip(&other.seen) {
             if !seen.is_empty() {
@@ -119,7 +121,8 @@ impl Context {
         }
     }
 
-    /// A digest of the context. It depends on this node's origin indices, so nodes cannot compare it.
+    /// A digest of the context. It depends on the indices that this node has given to incarnations, so it cannot be
+    /// compared between nodes.
     pub(crate) fn print(&self) -> u64 {
         let closed = self.closed.values().fold(0, |print, boot| mix(print ^ boot.0));
         let seen = |print, (origin, upto, beyond): (u16, u64, &Counters)| {
@@ -128,7 +131,8 @@ impl Context {
         self.iter().fold(closed, seen)
     }
 
-    /// For each origin that is not closed: its index, the highest contiguous counter, and the counters beyond a gap.
+    /// For each incarnation that is not closed: its index, the counter up to which all its starts were seen, and the
+    /// higher counters that were also seen.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (u16, u64, &Counters)> {
         (0u16..)
             .zip(&self.seen)
@@ -136,7 +140,8 @@ impl Context {
             .map(|(origin, seen)| (origin, seen.upto, &seen.beyond))
     }
 
-    /// One origin's highest contiguous counter, and its counters beyond a gap.
+    /// For the incarnation with index `origin`: the counter up to which all its starts were seen, and the higher
+    /// counters that were also seen.
     pub(crate) fn of(&self, origin: u16) -> Option<(u64, &Counters)> {
         self.seen.get(usize::from(origin)).map(|seen| (seen.upto, &seen.beyond))
     }

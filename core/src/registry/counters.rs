@@ -1,5 +1,6 @@
-//! A set of counters as a sparse bitmap. A joining node receives starts in hash order, so nearly all counters lie
-//! beyond a gap until the last start arrives. A million of them must still fit the processor's cache.
+//! A set of start counters, stored as a sparse bitmap. A joining node receives starts in hash order rather than counter
+//! order, so it must track nearly every counter individually until the last start arrives. The bitmap lets a million of
+//! them fit the processor's cache.
 
 use alloc::collections::BTreeMap;
 

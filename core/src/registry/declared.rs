@@ -1,4 +1,5 @@
-//! The declared set: applies starts and stops, and computes the digests and listings that anti-entropy exchanges.
+//! The declared set (the children that should exist): applies starts and stops to it, and computes the digests and
+//! listings that anti-entropy exchanges.
 
 use alloc::boxed::Box;
 use alloc::sync::Arc;
@@ -10,8 +11,8 @@ use crate::id::{ChildId, Member};
 use crate::protocol::Assignment;
 use crate::spec::ChildSpec;
 
-/// The maximum number of concurrent starts of one child: all must fit into one message. Every node keeps those with the
-/// lowest rank, regardless of arrival order.
+/// The maximum number of concurrent starts of one child, since all must fit into one message. If there are more, every
+/// node keeps those that sort first by `rank`, regardless of arrival order.
 pub(crate) const MAX_STARTS: usize = 1_024;
 
 /// The result of applying a start.
@@ -40,7 +41,7 @@ impl Registry {
         &self.seen
     }
 
-    /// Adds all counters of `origin` up to `last` to the context.
+    /// Records as seen all starts of the incarnation `origin` whose counters are at most `last`.
     pub(crate) fn see_upto(&mut self, origin: u16, last: u64) {
         self.seen.raise(origin, last);
     }
@@ -126,7 +127,8 @@ impl Registry {
     }
 
     /// Lists the declared starts with hashes from `from` to `to`. Ends early after `budget` bytes, `most` entries, or
-    /// `most` visited children. The last limit matters on a joining node, which has many rows but few starts.
+    /// `most` visited children. The last limit matters on a joining node, which knows many children's instances but few
+    /// of their starts.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
         let mut part = ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new() };
         let (mut bytes, mut last) = (0, from);
@@ -155,8 +157,8 @@ impl Registry {
         part
     }
 
-    /// The local starts with hashes from `from` to `to` that a peer has removed: its context covers them, but its
-    /// listing lacks them. Visits about `most` children, and also returns the hash at which it stopped.
+    /// The local starts with hashes from `from` to `to` that a peer has removed: the peer has seen them (`peer`), but
+    /// no longer lists them (`listed`). Visits about `most` children, and also returns the hash at which it stopped.
     pub(crate) fn removed_at(
         &self,
         from: u64,

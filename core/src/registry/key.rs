@@ -19,8 +19,8 @@ impl Key {
     }
 }
 
-/// The unique id of a start: the incarnation that accepted it (a 16-bit index into the registry's origins), and a
-/// 48-bit counter. Packed into one word, since each child stores two dots.
+/// The unique id of a start: the incarnation that accepted it (a 16-bit index into the registry's table of
+/// incarnations), and a 48-bit counter. Packed into one word, since each child stores two dots.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Dot(u64);
 

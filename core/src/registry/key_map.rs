@@ -15,15 +15,15 @@ use super::{Key, RangeStart};
 
 /// The mean number of entries in a bucket at which the map grows. It shrinks at a mean of one.
 const LOAD: usize = 3;
-/// A bucket of this length takes no more entries. Only ids that were chosen to collide fill one.
+/// The maximum number of entries in a bucket. Only ids that were deliberately chosen to collide reach it.
 const FULL: usize = 32;
-/// A map with fewer entries is in the processor's cache anyway.
+/// The number of entries below which `prefetch` does nothing, since so small a map is in the processor's cache anyway.
 const CACHED: usize = 2_048;
 
 /// A map that iterates in the order of its keys. Maps with equal entries are equal, whatever their history.
 #[derive(Clone)]
 pub(crate) struct KeyMap<V> {
-    /// Never empty. Each bucket is sorted, and has no spare capacity.
+    /// The buckets, of which there is always at least one. Each is sorted, and has no spare capacity.
     buckets: Vec<Vec<(Key, V)>>,
     /// The entries whose buckets were full, so that colliding ids cost no more than a B-tree does.
     overflow: BTreeMap<Key, V>,
@@ -50,8 +50,8 @@ impl<V> KeyMap<V> {
         search(bucket, key).ok().map(|at| &mut bucket[at].1).or_else(|| self.overflow.get_mut(key))
     }
 
-    /// Loads the buckets of these hashes into the processor's cache. The loads overlap, which those of separate lookups
-    /// do not.
+    /// Loads the buckets of these hashes into the processor's cache. The processor can run these memory loads in
+    /// parallel, whereas separate lookups would wait for each in turn.
     pub(crate) fn prefetch(&self, hashes: impl Iterator<Item = u64>) {
         if self.len < CACHED {
             return;
@@ -142,7 +142,7 @@ impl<V> KeyMap<V> {
 
 /// The position of `key` in a bucket, or the position at which it belongs.
 fn search<V>(bucket: &[(Key, V)], key: &Key) -> Result<usize, usize> {
-    // A scan lets the processor fetch the entries together, which a binary search does not.
+    // Use a linear scan: it lets the processor fetch the entries in parallel, which a binary search does not.
     let is_before = |other: &Key| other.hash < key.hash || (other.hash == key.hash && other.id < key.id);
     let at = bucket.iter().filter(|(other, _)| is_before(other)).count();
     if bucket.get(at).is_some_and(|(other, _)| other == key) { Ok(at) } else { Err(at) }

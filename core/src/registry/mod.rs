@@ -3,7 +3,8 @@
 //!
 //! The declared set is a delta observed-remove map (Almeida, Shoker, Baquero: "Delta state replicated data types",
 //! 2018). Only a user's start creates a dot (a unique id), and a stop removes the dots that it observed. A causal
-//! context records every dot ever seen, in one number for each incarnation. A placement has one writer: its host.
+//! context records every dot ever seen, in one number for each incarnation. A placement has one writer: the member that
+//! runs the instance.
 
 mod assigned;
 #[cfg(feature = "buggify")]
@@ -65,7 +66,7 @@ pub struct Placement {
     pub token: Token,
 }
 
-/// One start that is declared.
+/// One start of a child that no stop has removed yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Start {
     pub(crate) dot: Dot,
@@ -75,28 +76,29 @@ pub(crate) struct Start {
 }
 
 impl Start {
-    /// Whether a pin or labels affect its owners.
+    /// Whether the start is pinned to nodes or requires node labels, either of which affects where the child runs.
     pub(crate) fn is_exception(&self) -> bool {
         self.assigned.is_some() || !self.spec.requires.is_empty()
     }
 }
 
-/// The declared starts and the rows of one child.
+/// The declared starts of one child, and its rows (each member's record of its instance of the child).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Record {
     /// Concurrent starts, the winner first.
     starts: Few<Start>,
-    /// The hosts' claims on the child. Includes those of retired hosts until they are swept.
+    /// Each member's record of its instance of the child. Includes hidden records, such as those of lost members, until
+    /// a sweep removes them.
     rows: Few<Row>,
 }
 
 impl Record {
-    /// The winning start, from which instances are started.
+    /// The start that wins among the child's concurrent starts. Instances are created from its spec.
     pub(crate) fn winner(&self) -> Option<&Start> {
         self.starts.first()
     }
 
-    /// The inputs that determine the child's owners. `None` if the child is not declared.
+    /// The inputs that determine which nodes should run the child. `None` if the child is not declared.
     pub(crate) fn subject<'a>(&'a self, key: &Key) -> Option<Subject<'a>> {
         let start = self.winner()?;
         Some(Subject { hash: key.hash, spec: Some(&start.spec), assigned: start.assigned.as_deref() })
@@ -110,7 +112,7 @@ impl Record {
         self.starts.iter().any(|start| start.dot == dot)
     }
 
-    /// This node's own claim.
+    /// The row that records this node's own instance of the child, if any.
     pub(crate) fn mine(&self) -> Option<&Row> {
         self.rows.iter().find(|row| row.host == ME)
     }
@@ -142,10 +144,11 @@ pub struct Registry {
     /// A deliberate defect: removals are forgotten.
     #[cfg(feature = "sabotage")]
     pub(crate) forgetful: bool,
-    /// A deliberate defect: rows of members that are gone are shown.
+    /// A deliberate defect: the instances of members that are gone remain visible.
     #[cfg(feature = "sabotage")]
     pub(crate) shows_gone: bool,
-    /// A deliberate defect: swept rows still count as references to their origins.
+    /// A deliberate defect: when a sweep removes a row, the reference count of the incarnation that accepted its start
+    /// is not decremented.
     #[cfg(feature = "sabotage")]
     pub(crate) miscounts: bool,
 }
@@ -242,7 +245,7 @@ impl Registry {
         self.records.prefetch(ids.map(|id| stable_hash(id.as_str().as_bytes())));
     }
 
-    /// The records from `from` to the end of the hash `to`, in order.
+    /// The records from `from` up to and including those with the hash `to`, in order.
     pub(crate) fn range(&self, from: &RangeStart, to: u64) -> impl Iterator<Item = (&Key, &Record)> {
         let records = self.records.iter_from(from).take_while(move |(key, _)| key.hash <= to);
         records.inspect(|_| self.looks.add(1))

@@ -1,4 +1,5 @@
-//! Interns the incarnations that dots refer to as small indices, and reclaims the indices of closed ones.
+//! Gives a small index to each origin (the node incarnation that accepted a start), for use in start ids. Reclaims the
+//! indices of closed incarnations: past ones whose starts all count as seen.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -8,14 +9,15 @@ use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 
-/// The maximum number of incarnations in a registry. Beyond it, starts and rows of new incarnations are rejected.
+/// The maximum number of node incarnations that a registry tracks. Beyond it, the starts accepted by further
+/// incarnations are rejected, as are the records of their instances.
 pub(crate) const MAX_ORIGINS: usize = 60_000;
 
 /// One incarnation of a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Origin {
     member: Member,
-    /// How many starts and rows refer to this incarnation.
+    /// How many declared starts and rows (records of instances) refer to this incarnation.
     carried: u32,
 }
 
@@ -76,7 +78,7 @@ impl Origins {
     }
 }
 
-/// A digest of the dots seen from one incarnation.
+/// A digest of the start ids seen from one incarnation: all counters up to `upto`, and those in `beyond`.
 pub(crate) fn digest_of_seen(boot: Boot, upto: u64, beyond: impl IntoIterator<Item = u64>) -> u64 {
     let mut text = Vec::with_capacity(24);
     for word in [boot.0, upto].into_iter().chain(beyond) {
@@ -112,7 +114,7 @@ impl Registry {
         self.origins.index.iter().map(|(member, at)| (member, *at))
     }
 
-    /// Whether any declared start or row refers to this origin.
+    /// Whether any declared start or row (record of an instance) refers to the incarnation with index `origin`.
     pub(crate) fn carries(&self, origin: u16) -> bool {
         self.origins.slots[usize::from(origin)].carried > 0
     }
@@ -123,8 +125,8 @@ impl Registry {
         self.origins.index.len()
     }
 
-    /// Merges a peer's context into this node's. Call it only after a full comparison with that peer: otherwise starts
-    /// that this node has not received would count as removed.
+    /// Merges a peer's context (the start ids that it has seen) into this node's. Call it only after a full comparison
+    /// with that peer: otherwise starts that this node has not received would count as removed.
     pub(crate) fn join_context(&mut self, peer: &Context) {
         self.seen.join(peer);
         for (node, upto) in peer.all_closed() {
@@ -142,7 +144,8 @@ impl Registry {
         self.early.prune(&self.seen);
     }
 
-    /// Closes a node's incarnations up to boot `upto` in `context`, which came from another node.
+    /// Like `close`, but changes `context`, which came from another node: all starts of `node` up to boot `upto` then
+    /// count as seen in it.
     pub(crate) fn close_in(&self, context: &mut Context, node: &NodeId, upto: Boot) {
         context.close(node, upto);
         for (_, at) in self.origins.of(node, Boot(0), upto) {
@@ -150,8 +153,9 @@ impl Registry {
         }
     }
 
-    /// Finds incarnations that could be closed: those that satisfy `is_past`, except the last `spared` of each node.
-    /// Returns each node's name, its last such boot, and a digest of the dots seen from those incarnations.
+    /// Finds incarnations that need no longer be tracked individually: those that satisfy `is_past`, except the last
+    /// `spared` of each node. For each node it returns the name, the highest boot found, and a digest of the start ids
+    /// seen from the incarnations found.
     pub(crate) fn past(
         &self,
         spared: impl Fn(&NodeId) -> usize,
@@ -182,8 +186,8 @@ impl Registry {
         self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed)
     }
 
-    /// Frees the indices of closed incarnations that no start or row refers to. `named` must return true for every
-    /// origin whose dots are held outside the registry.
+    /// Frees the indices of closed incarnations (those whose starts all count as seen) that no start or instance record
+    /// refers to. `named` must return true for every index that is still used in a `Dot` outside the registry.
     pub(crate) fn reclaim(&mut self, named: impl Fn(u16) -> bool) {
         let closed = |member: &Member| self.seen.closed(&member.node).is_some_and(|closed| member.boot <= closed);
         let idle = |at: u16| self.origins.slots[usize::from(at)].carried == 0;
@@ -202,8 +206,8 @@ impl Registry {
         }
     }
 
-    /// Moves the starts of `former` to `new`; their old dots count as removed. Returns the renamed starts, and the new
-    /// index of `former`.
+    /// Reattributes the starts that incarnation `former` accepted to incarnation `new`. Their old ids count as removed.
+    /// Returns the affected starts, and the new index of `former`.
     pub(crate) fn rename_origin(&mut self, former: &Member, new: &Member) -> Option<(Vec<(Key, Dot)>, u16)> {
         let at = self.origins.index.remove(former)?;
         self.looks.add(self.records.len());

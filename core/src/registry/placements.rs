@@ -1,4 +1,5 @@
-//! Placements: which member runs which child. Only its host writes a row, and readers skip the rows of retired hosts.
+//! Placements: which member runs which child. Each instance has a record, or row, that only the member running it (its
+//! host) writes. Readers skip the rows of retired hosts, such as lost members.
 
 use alloc::vec::Vec;
 
@@ -8,24 +9,24 @@ use crate::id::{Boot, ChildId, Member, NodeId, Pid, Token};
 use crate::protocol::{RowState, Stamp};
 use crate::spec::Role;
 
-/// The index of a host, that is, of one member's stream of rows. A member that reconnects with a new stream gets a new
-/// index.
+/// The index of a `Host`: one member's stream of rows (records of its instances). A member that reconnects with a new
+/// stream gets a new index.
 pub(crate) type HostIx = u32;
 
-/// The host index of this node's own rows.
+/// The index of the `Host` under which this node records its own instances.
 pub(crate) const ME: HostIx = 0;
 
-/// One member's stream of rows.
+/// The source of a set of rows (records of instances): one member, for the duration of one stream of its changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Host {
     /// The member that writes these rows.
     pub(crate) member: Member,
-    /// The boot in this host's pids. It is the boot that the member's process started with, even if the member has
-    /// since raised its boot above a higher one that its name has had.
+    /// The boot number that appears in this host's pids: the number that the member's process started with. It stays
+    /// the same even if the member later raises its boot to outrank an earlier incarnation of the same node.
     minted: Boot,
     /// Whether readers see this host's rows.
     visible: bool,
-    /// The number of this host's rows. A sweep is done when it reaches zero.
+    /// The number of this host's rows. The cleanup of a retired host is done when it reaches zero.
     rows: usize,
 }
 
@@ -35,7 +36,8 @@ impl Host {
     }
 }
 
-/// One host's claim to run a child. There is a row for each child, so the fields are ordered to avoid padding.
+/// One member's record that it has, or is about to have, an instance of a child. There is a row for each child, so the
+/// fields are ordered to avoid padding.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Row {
     pub(crate) sequence: u64,
@@ -53,7 +55,7 @@ impl Row {
     /// The token of an instance that has not been started yet. Real tokens count from 1.
     pub(crate) const NO_TOKEN: u64 = 0;
 
-    /// A new, unpublished claim.
+    /// Creates the row of an instance that is starting. The row has not been broadcast yet.
     pub(crate) fn new(host: HostIx, dot: Dot, sequence: u64, lineage: u32, token: u64) -> Self {
         let (role, state) = (Role::Active, RowState::Starting);
         Self { sequence, token, dot, host, lineage, role, state, published: false }
@@ -81,10 +83,11 @@ impl Row {
 }
 
 impl Registry {
-    /// Allocates a host index for the rows of a member's new stream.
+    /// Allocates the index under which the rows (records of instances) from a member's new stream of changes are
+    /// stored.
     pub(crate) fn add_host(&mut self, member: Member, minted: Boot) -> HostIx {
         let host = Host::new(member, minted);
-        // Reuse the index of a retired host whose rows have all been swept.
+        // Reuse the index of a retired (hidden) host that has no rows left.
         let free = (1..self.hosts.len()).find(|&at| !self.hosts[at].visible && self.hosts[at].rows == 0);
         let at = free.unwrap_or(self.hosts.len());
         if at == self.hosts.len() {
@@ -95,7 +98,7 @@ impl Registry {
         HostIx::try_from(at).unwrap_or(HostIx::MAX)
     }
 
-    /// Records that this node's boot was raised. Its pids keep the original boot.
+    /// Records that this node has raised its boot number. Its pids keep the original number.
     pub(crate) fn rename_me(&mut self, me: Member) {
         self.hosts[ME as usize].member = me;
     }
@@ -129,13 +132,14 @@ impl Registry {
         &self.hosts[host as usize]
     }
 
-    /// How many rows that host has, retired or not.
+    /// How many rows (records of instances) `host` has, even if it is retired and they are hidden.
     pub(crate) fn rows_of(&self, host: HostIx) -> usize {
         self.hosts[host as usize].rows
     }
 
-    /// Whether a host's row fits its quota or replaces an existing row. Hosts stay within [`limits::ROWS`], but the
-    /// quota has some slack because a batch adds rows before it removes any.
+    /// Whether a row (record of an instance) for child `id` fits the quota of `host`, or replaces an existing row.
+    /// Members stay within [`limits::ROWS`], but the quota has some slack because a batch adds rows before it removes
+    /// any.
     pub(crate) fn has_room_for_row(&self, host: HostIx, id: &ChildId) -> bool {
         self.rows_of(host) < limits::ROWS + limits::BATCH
             || self.record(&Key::new(id)).is_some_and(|record| record.rows().iter().any(|row| row.host == host))
@@ -147,7 +151,7 @@ impl Registry {
         self.hosts[host as usize].rows = rows;
     }
 
-    /// Inserts a row. Returns the row that it replaces: the same host's previous claim on the child.
+    /// Inserts a row. Returns the row that it replaces, if the same host already had one for this child.
     pub(crate) fn put_row(&mut self, key: &Key, row: Row) -> Option<Row> {
         let host = row.host as usize;
         self.origins.carry(row.dot);
@@ -176,7 +180,8 @@ impl Registry {
         taken
     }
 
-    /// Removes a hidden row that the member of `host` wrote before its boot was raised. Its pids are the same as now.
+    /// Removes and returns a hidden row for this child that the member behind `host` wrote before it raised its boot
+    /// number. Such a row needs removing because the member's pids are the same before and after the raise.
     pub(crate) fn take_row_from_before_raise(&mut self, key: &Key, host: HostIx) -> Option<Row> {
         let now = self.host(host);
         if now.member.boot == now.minted {
@@ -247,7 +252,7 @@ impl Registry {
 }
 
 impl Record {
-    /// The visible claims of other hosts.
+    /// The visible rows for the instances that other members have of this child.
     pub(crate) fn theirs<'a>(&'a self, registry: &'a Registry) -> impl Iterator<Item = &'a Row> {
         self.rows.iter().filter(|row| row.host != ME && registry.is_visible(row.host))
     }
@@ -259,7 +264,8 @@ mod tests {
 
     use super::*;
 
-    /// A member's rows are capped, so that it cannot exhaust the others' memory. Its existing rows may still change.
+    /// The number of rows (records of instances) from one member is capped, so that it cannot exhaust the other
+    /// members' memory. Its existing rows may still change.
     #[test]
     fn rows_beyond_the_quota_are_rejected() {
         let member = |node: &str| Member { node: NodeId::new(node).unwrap(), boot: Boot(1) };

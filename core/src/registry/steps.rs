@@ -36,7 +36,8 @@ fn given(version: u64, node: &str) -> Assignment {
     Assignment { version, by: name("n"), nodes: alloc::vec![name(node)], is_preference: true }
 }
 
-/// Nodes of different releases compare these digests. If one changes, their comparisons never find agreement.
+/// Nodes of different releases compare these digests. If a release computed one differently, such nodes would never
+/// find that they agree.
 #[test]
 fn digests_are_stable_across_releases() {
     let mut registry = registry();

@@ -204,7 +204,7 @@ impl World {
         self.replicas[a].join_context(&opening);
     }
 
-    /// The context of replica `of`, translated to the origin indices of replica `at`.
+    /// The start ids that replica `of` has seen, translated to the indices that replica `at` uses for incarnations.
     fn context(&mut self, of: usize, at: usize) -> Context {
         let seen: Vec<(Member, u64, BTreeSet<u64>)> = self.replicas[of]
             .context()
@@ -242,7 +242,8 @@ proptest! {
         for op in ops {
             world.run(op);
             for at in 0..REPLICAS {
-                // A start that is covered but not declared counts as stopped for good, so a stop must have observed it.
+                // A start that a replica has seen (`covered`) but does not declare counts as stopped for good, so a
+                // stop must have observed it.
                 for (name, id) in world.started.clone() {
                     let dot = world.dot(at, &name);
                     let declared = world.names(at, &id).contains(&name);
@@ -297,7 +298,8 @@ proptest! {
     }
 }
 
-/// A joining node receives rows before starts. A listing requested meanwhile must still visit few records.
+/// A joining node learns of children's instances before it learns of their starts. A listing of starts that is
+/// requested in between must still visit only a bounded number of records.
 #[test]
 fn listings_bound_the_records_visited() {
     let member = |name| Member { node: NodeId::new(name).unwrap(), boot: Boot(1) };

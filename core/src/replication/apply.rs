@@ -1,4 +1,4 @@
-//! Applies other members' batches.
+//! Applies the batches of changes that other members send.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
@@ -31,7 +31,7 @@ impl Hub {
             let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
             self.undeclare(step, &key, &dots);
         }
-        // A member that is still joining runs nothing, so its rows are ignored.
+        // A member that is still joining runs nothing, so any rows (records of instances) that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
         let peer = self.peers.get(from).filter(|peer| runs(peer.phase.max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
@@ -71,7 +71,8 @@ impl Hub {
         }
     }
 
-    /// Applies assignments before starts, so that a pinned start is never visible without its pin.
+    /// Applies a batch's starts and their assignments to nodes (pins). The assignments go first, so that a pinned start
+    /// is never visible without its pin.
     pub(crate) fn apply_starts<'a>(
         &mut self,
         step: &mut Step<'_>,
@@ -114,8 +115,8 @@ impl Hub {
             peer.inb.installed = batch.installed;
         }
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
-        // Phases only advance, since a stream's opening may be older than a rumor. A member that is already ready in
-        // its opening became ready before it knew of this node.
+        // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
+        // gossip. A peer that is already ready in that listing became ready before it knew of this node.
         let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
@@ -129,7 +130,7 @@ impl Hub {
         }
     }
 
-    /// Translates a message's table of origins to the registry's indices.
+    /// Translates the incarnations that a message lists, and that its start ids refer to, into the registry's indices.
     pub(crate) fn origins(&mut self, members: &[Member]) -> Vec<Option<u16>> {
         members.iter().map(|member| self.registry.origin(member)).collect()
     }
@@ -140,7 +141,8 @@ impl Hub {
             return;
         }
         if self.is_mine(dot) {
-            // This node may have forgotten the start (no disk, and a reused boot). Never reuse its counter.
+            // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
+            // same boot number. Raise the counter, so that the start's id is never reused.
             self.replication.counter = self.replication.counter.max(dot.counter());
         }
         let losers: Vec<Dot> = match self.registry.record(key) {
@@ -158,8 +160,8 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Applies a stop of these starts. All are removed before the child is reconciled, so that no dormant start wins
-    /// for a moment.
+    /// Applies a stop of these starts. All are removed before the child is reconciled, so that none of them briefly
+    /// becomes the winning start when the one ahead of it is removed.
     pub(crate) fn undeclare(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         let removed = dots.iter().filter(|dot| self.remove_start(step.now, key, **dot)).count();
         if removed == 0 {
@@ -167,7 +169,8 @@ impl Hub {
         }
         // A new start, possibly in the same batch, must not inherit the back-off of the removed starts.
         self.supervisor.removed(key, dots);
-        // Update the mirrors first: a caller that is rejected below may look the child up at once.
+        // Report the registry change first, so that copies of the registry are up to date: a caller that is rejected
+        // below may look the child up at once.
         self.changed(step, &key.id);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.forget(key);
@@ -237,7 +240,8 @@ impl Hub {
         if self.quorum.needed().is_none() {
             self.quorum.memory.continue_lineage(row.lineage);
         }
-        // Remove rows from before the member's boot was raised: a pid must be unregistered before it registers again.
+        // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
+        // must be unregistered before it registers again.
         while let Some(former) = self.registry.take_row_from_before_raise(&key, host) {
             self.row_swept(step, &key, &former);
         }
@@ -247,7 +251,8 @@ impl Hub {
         #[cfg(feature = "sabotage")]
         let replaced = replaced.filter(|_| !self.is_sabotaged(crate::config::Sabotage::OlderRowsWin));
         if let Some(newer) = replaced.as_ref().filter(|before| before.is_newer_than(&row)) {
-            // A stream's opening may be older than a rumor. Keep the newer row until the stream catches up.
+            // The initial listing of a stream may be older than a row received by gossip. Keep the newer row until the
+            // stream catches up.
             row = newer.clone();
             row.host = host;
         }
@@ -259,7 +264,8 @@ impl Hub {
         let before_role = before.as_ref().map(|before| before.role);
         // A changed token means that the copy resumed, or was promoted and demoted between the two rows.
         let renewed = before.as_ref().is_some_and(|before| (before.lineage, before.token) != (row.lineage, row.token));
-        // A listing does not flag restarts, so a new instance of the same start on that host counts as a restart.
+        // A stream's initial listing does not flag restarts, so a new instance of the same start on the same member
+        // counts as a restart.
         let replaced = before.as_ref().is_some_and(|before| {
             (before.sequence != row.sequence || before.is_waiting()) && before.dot() == row.dot()
         });
@@ -303,8 +309,8 @@ impl Hub {
         }
     }
 
-    /// Finds the host index of an older row of the same member for this child: one from the listing that is being
-    /// replaced, or from an interrupted listing.
+    /// Finds the host index under which the member `from` has an older row for this child. That row came from the full
+    /// listing of its instances that is being replaced, or from an interrupted listing.
     fn older_row(&self, from: &NodeId, key: &Key, host: HostIx) -> Option<HostIx> {
         let member = &self.peers.get(from)?.member;
         let rows = self.registry.record(key)?.rows().iter();
@@ -312,7 +318,8 @@ impl Hub {
         older.find(|row| self.registry.host(row.host).member == *member).map(|row| row.host)
     }
 
-    /// Carries the known row over to the new listing. Used when a batch is outdated, so that its own row is stale.
+    /// Moves the row that is already known for this child to `host`, the index of the member's new stream. Used when a
+    /// batch is outdated, so that the row in the batch must not be applied.
     fn keep_row(&mut self, from: &NodeId, host: HostIx, key: &Key) {
         let older = self.older_row(from, key, host);
         if let Some(mut row) = older.and_then(|older| self.registry.take_row(key, older, None)) {
@@ -356,7 +363,8 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Handles the end of another member's claim: the member removed it (`confirmed`), or the member was lost.
+    /// Handles the end of another member's row (its record of an instance): either the member removed it (`confirmed`),
+    /// or the member was lost.
     pub(crate) fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         self.unregister(step, key, row, confirmed);
         if confirmed {
@@ -383,9 +391,10 @@ impl Hub {
     }
 }
 
-/// Translates a message's dot to the registry's indices. `None` if its origin or counter is invalid.
+/// Translates a start id from a message into a `Dot` that uses the registry's indices. `None` if its incarnation index
+/// or counter is invalid.
 pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
-    // Counters begin at 1, and no honest node reaches `Dot::END`.
+    // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::END`.
     let plausible = dot.counter > 0 && dot.counter < Dot::END;
     let origin = *origins.get(usize::from(dot.origin))?;
     plausible.then_some(Dot::new(origin?, dot.counter))

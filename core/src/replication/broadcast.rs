@@ -14,8 +14,9 @@ use crate::requests::{Number, Open};
 use crate::time::Time;
 
 impl Hub {
-    /// Broadcasts the outbox, continues listings, then sends acknowledgements. This order ensures that an
-    /// acknowledgement never overtakes the changes that the acknowledged batch caused here.
+    /// Broadcasts the pending changes, continues sending this node's list of instances to members that lack it, and
+    /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
+    /// acknowledged batch caused here.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
         if self.has_changes_to_send() && step.now >= self.replication.pace.next() {
             self.replication.pace.record(step.now);
@@ -62,14 +63,14 @@ impl Hub {
         self.peers.iter().filter(|(_, peer)| peer.is_accepted() && peer.out.is_some()).map(|(node, _)| node)
     }
 
-    /// Whether any listing of this node's rows can continue right now.
+    /// Whether more of the listing of this node's instances can be sent to some member right now.
     pub(crate) fn has_rows_to_list(&self) -> bool {
         let out = |node: &NodeId| self.peers.get(node).filter(|peer| peer.is_accepted())?.out.as_ref();
         self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 
-    /// Sends a member the next batch, which completes all changes up to `op`. Of a group of batches only the last may
-    /// carry `op`, since the rest may be lost after the first is acknowledged.
+    /// Sends a member the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of
+    /// batches only the last may carry `op`, since the later batches may be lost after the first is acknowledged.
     pub(crate) fn push(&mut self, step: &mut Step<'_>, node: &NodeId, batch: &Arc<Batch>, bytes: usize, op: u64) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(out) = peer.out.as_mut() else { return };
@@ -81,11 +82,12 @@ impl Hub {
         self.send(step, &to, HubMessage::Batch { epoch, number, batch: batch.clone() });
     }
 
-    /// Begins a new stream to a member. It opens with the unacknowledged changes of open requests and all of this
-    /// node's rows. The member fetches the rest of the declared set by anti-entropy.
+    /// Begins a new stream of changes to a member. It opens with the unacknowledged changes of open requests, and a
+    /// listing of all this node's instances. The member fetches the other declared children by anti-entropy (a
+    /// comparison).
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
-        // Cap a forged epoch, which would leave no room for later ones.
+        // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
         self.replication.epoch = self.replication.epoch.max(above.min(u32::MAX / 2)) + 1;
         peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
         self.replication.listing.insert(node.clone());
@@ -104,15 +106,17 @@ impl Hub {
         self.end_grants_with(step, node);
     }
 
-    /// Renews the view if grants have passed between this node and `node` (rule H3 in `docs/placement.md`). The old
-    /// stream may have lost a grant or the resulting claim, and the new stream may repeat an older claim.
+    /// Begins a new view epoch if grants (orders about where a child runs) have passed between this node and `node`
+    /// (rule H3 in `docs/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
+    /// and the new stream may repeat an older report.
     fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.placement.grants.involve(node) {
             self.renew_view(step, self.view.epoch() + 1);
         }
     }
 
-    /// Sends as much of a stream's opening as the window allows: open requests may be larger than any window.
+    /// Sends as much of a stream's opening (the changes of open requests) as the send window allows. The opening is
+    /// sent in parts because it may be larger than any window.
     fn open(&mut self, step: &mut Step<'_>, node: &NodeId) {
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref());
         if let Some(from) = out.and_then(Outbound::restating_from) {
@@ -125,7 +129,7 @@ impl Hub {
         }
     }
 
-    /// Queues `opening` and the next slice of the changes of open requests.
+    /// Queues `opening` for the stream to `node`, together with the next portion of the changes of open requests.
     fn open_with(&mut self, node: &NodeId, mut opening: Outbox, from: (Number, usize)) {
         let next = self.restate(&mut opening, from);
         let batches = opening.take().into_iter().map(|(mut batch, bytes)| {
@@ -137,7 +141,8 @@ impl Hub {
         }
     }
 
-    /// Adds a slice of the open requests' changes to `opening`. Returns the position at which to continue, if any.
+    /// Adds a bounded portion of the open requests' changes to `opening`. Returns the request number and child index at
+    /// which to continue, if any changes remain.
     fn restate(&self, opening: &mut Outbox, (mut number, mut at): (Number, usize)) -> Option<(Number, usize)> {
         let mut left = self.config.slice();
         while let Some((open, request)) = self.requests.from(number) {
@@ -182,7 +187,7 @@ impl Hub {
         opening.start(&self.registry, start.dot, start.spec.clone());
     }
 
-    /// Sends the next part of the listing of this node's rows, with which a stream opens.
+    /// Sends `node` the next part of the listing of this node's instances, with which each new stream begins.
     fn list_rows(&mut self, step: &mut Step<'_>, node: &NodeId) {
         self.open(step, node);
         let out = self.peers.get(node).and_then(|peer| peer.out.as_ref()).filter(|out| !out.is_opening());
@@ -197,8 +202,8 @@ impl Hub {
         }
         let complete = count < self.config.slice();
         if complete {
-            // Add the phase so that the batch is never empty: the end of the listing must be sent even without rows or
-            // a mark.
+            // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
+            // instance or installed view to report.
             part.phase(self.phase);
             if let Some(mark) = self.quorum.marked {
                 part.installed(mark);
@@ -224,7 +229,8 @@ impl Hub {
     }
 
     pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
-        // Drop the batches of a member that is not admitted. A hello asks for them again on its admission.
+        // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
+        // asks for them again.
         if !self.has_room_for(from, 0) {
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.missed = true;
@@ -272,8 +278,9 @@ impl Hub {
         self.settle_acks(from);
     }
 
-    /// A member begins a new stream. Its listing is staged beside its known rows. Changes may have been missed, so the
-    /// declared sets are compared.
+    /// Handles the beginning of a new stream from a member. The instances that it lists are stored separately from
+    /// those already known, until the listing is complete. Changes may have been missed, so a comparison of the
+    /// declared children is queued.
     fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.inb.installed.is_some();
@@ -287,7 +294,8 @@ impl Hub {
         if had_installed {
             self.doubt_view(step, from);
         }
-        // The member may have dropped this node's mark, and be waiting for it.
+        // Announce the installed view again: the member may have dropped this node's earlier announcement, and be
+        // waiting for it.
         if let Some(mark) = self.quorum.marked.filter(|_| had_installed || self.view.has(&member)) {
             self.outbox.installed(mark);
         }
@@ -315,7 +323,8 @@ impl Hub {
         }
     }
 
-    /// Passes a member's acknowledgements on to requests and grants, once its stream has caught up with them.
+    /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
+    /// acknowledgement counts only once this node has applied all changes that the member sent before it.
     pub(crate) fn settle_acks(&mut self, from: &NodeId) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let before = peer.acked_op();

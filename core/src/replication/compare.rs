@@ -1,5 +1,5 @@
-//! Anti-entropy: two members compare their declared sets. The asker adds the starts that it lacks, and drops those that
-//! the answerer has removed. The asker drives the exchange, and the answerer keeps no state.
+//! Anti-entropy: two members compare their sets of declared children. The asker adds the starts that it lacks, and
+//! drops those that the answerer has removed. The asker drives the exchange, and the answerer keeps no state.
 
 use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -17,16 +17,19 @@ use crate::replication::apply::resolve;
 use crate::replication::outbox::Table;
 use crate::replication::recipients::choose;
 
-/// The size in bytes at which a listing is cut off. The last entry may exceed it by [`limits::SPEC`].
+/// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
+/// [`limits::SPEC`].
 pub(crate) const LISTING_BYTES: usize = 192 << 10;
 
-/// The maximum size of a causal context in a message. It leaves room for a listing, or for all nodes' incarnations.
+/// The maximum size in bytes of a causal context (the set of starts that a node has seen) in a message. It leaves room
+/// for a listing of children, or for all nodes' incarnations.
 const CONTEXT_BYTES: usize = 320 << 10;
 
 /// The most members that a node compares with in one sync interval, unless gossip sets the number.
 const COMPARISONS: usize = 12;
 
-/// The most dots beyond a gap that one entry of a context carries.
+/// The maximum number of start ids that one `WireSeen` entry lists in `beyond`: those seen after a gap in the
+/// numbering.
 const MOST_BEYOND: usize = limits::BATCH / 8;
 
 /// An estimate of an entry's encoded size, in bytes.
@@ -50,14 +53,15 @@ pub(crate) struct Taken {
     pub(crate) to: u64,
     /// How many of the listed starts this node had not seen before.
     before: usize,
-    /// How many listed starts are still unseen, because the listing had their dots but not their specs.
+    /// How many listed starts are still unseen, because the listing had their ids but not their specs.
     lacking: usize,
 }
 
 impl Hub {
-    /// Runs once per sync interval: queues a comparison with every member of a small hub, else with a few.
+    /// Runs once per sync interval: queues a comparison of the declared children with every member in a small hub, or
+    /// with a few members in a large one.
     pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
-        // A custom strategy may return zero after it was validated.
+        // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
         self.replication.sync_at = step.now + sync_interval;
         #[cfg(feature = "sabotage")]
@@ -69,7 +73,8 @@ impl Hub {
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
         let recipients = self.config.synchronization.recipients();
         if recipients.is_none() && accepted.len() > COMPARISONS {
-            // Take the members in turn: past incarnations are closed only after a comparison with each of them.
+            // Take the members in rotation, so that none is left out: the records of past incarnations can be compacted
+            // only after a comparison with every member.
             let turn = u128::from(step.now.0) / sync_interval.as_micros() * COMPARISONS as u128;
             let first = accepted.partition_point(|(node, ())| *node < self.me.node) as u128 + turn;
             let first = usize::try_from(first % accepted.len() as u128).unwrap_or(0);
@@ -79,7 +84,8 @@ impl Hub {
         for (node, ()) in choose(accepted, &self.me.node, step.now.0, recipients.unwrap_or(usize::MAX)) {
             self.replication.pulls.want(&node);
         }
-        // The quorum may have changed without any acknowledgement arriving.
+        // Check the requests that wait for acknowledgements again: the quorum may have changed without any
+        // acknowledgement arriving.
         self.requests.recount();
         self.compact();
         self.replication.tombstones.expire(step.now);
@@ -175,7 +181,8 @@ impl Hub {
         }
     }
 
-    /// Requests the next differing range. After the last range, merges the peer's context and ends the comparison.
+    /// Requests the next hash range that differs. After the last range, merges the peer's context (the set of starts
+    /// that it has seen) and ends the comparison.
     fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
         let Some(round) = self.replication.pulls.take(&from.node) else { return };
         if round.ranges.is_empty() {
@@ -205,8 +212,8 @@ impl Hub {
         }
         let asker = self.context(asker);
         let mut part = self.registry.listing(range.0, range.1, &asker, LISTING_BYTES, self.config.slice().div_ceil(2));
-        // Partitions can leave one child with many starts. Those that do not fit are sent as dots without specs, and
-        // the asker requests them again.
+        // Partitions can leave one child with many starts. Those that do not fit are sent as ids without specs, and the
+        // asker requests them again.
         let mut bytes = 0;
         let fits = part.unseen.iter().take_while(|(_, spec)| {
             bytes += spec.size();
@@ -218,7 +225,8 @@ impl Hub {
         let dots = part.seen.iter().map(|dot| table.dot(&self.registry, *dot)).collect();
         let entries = part.unseen.into_iter().map(|start| table.entry(&self.registry, start)).collect();
         let assigns = part.assigned.into_iter().map(|assigned| table.assign(&self.registry, assigned)).collect();
-        // If the context must be truncated, prefer origins that the asker listed: they cover its declared starts.
+        // If the context (the set of seen starts) must be truncated, prefer the incarnations that the asker listed:
+        // they issued the starts that it has declared.
         let named = self.names_of(|life| asker.knows(life)).chain(asker.all_closed().map(|(node, _)| node));
         let context = self.wire_context(round, |life| asker.knows(life), named);
         let origins = table.into_members();
@@ -253,7 +261,7 @@ impl Hub {
     }
 
     /// Broadcasts again the removal of starts that a member still lists. The member might otherwise never learn of the
-    /// removal, since contexts are truncated to fit a frame.
+    /// removal, since the sets of seen starts that members exchange are truncated to fit a frame.
     fn repeat_removals(&mut self, listing: &Listing) {
         let origins = self.origins(&listing.origins);
         for entry in &listing.entries {
@@ -283,10 +291,11 @@ impl Hub {
         Taken { to, before, lacking: lacking(self) }
     }
 
-    /// This node's context, truncated to fit a message. Truncation is safe but repairs less, so `wanted` origins come
-    /// first and the rest are shuffled in each round. Entries are grouped by node name, as closing incarnations
-    /// requires. If many names are forgotten, the closed incarnations of a forgotten name are included only if it is in
-    /// `named` or still has open incarnations.
+    /// This node's context (the set of starts that it has seen), truncated to fit a message. Truncation is safe but
+    /// repairs less, so the incarnations that `wanted` accepts come first, and the others are shuffled in each round.
+    /// Entries are grouped by node name, which is needed to close past incarnations (to count all their starts as
+    /// seen). If operators have forgotten many nodes, the closed incarnations of a forgotten node are included only if
+    /// it is in `named` or still has open incarnations.
     fn wire_context<'a>(
         &'a self,
         round: u32,
@@ -314,12 +323,13 @@ impl Hub {
         WireContext { seen, lives: self.part.incarnations().print(), names: Vec::new() }
     }
 
-    /// The names of the origins that `wanted` accepts.
+    /// The node names of the incarnations whose indices `wanted` accepts.
     fn names_of(&self, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
         self.registry.all_origins().filter(move |(_, life)| wanted(*life)).map(|(member, _)| &member.node)
     }
 
-    /// This node's whole context, in parts that each fit a message. The first parts also list all nodes' incarnations.
+    /// This node's whole context (the set of starts that it has seen), in parts that each fit a message. The first
+    /// parts also list all nodes' incarnations.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
         let (lives, names) = (self.part.incarnations().print(), self.part.incarnations().to_wire());
         let parts =
@@ -347,8 +357,9 @@ impl Hub {
         parts
     }
 
-    /// The context's entries, with at most `most` dots beyond a gap, and with their origin's index unless closed.
-    /// `only` limits the names whose closed incarnations are included.
+    /// The starts that this node has seen, as one entry per incarnation, each with at most `most` start ids after a
+    /// gap. Each entry comes with its incarnation's index, or with `None` if it covers closed incarnations (past ones
+    /// whose starts all count as seen). If `only` is set, closed incarnations are included only for those node names.
     fn seen<'a>(
         &'a self,
         most: usize,
@@ -370,8 +381,9 @@ impl Hub {
         closed.chain(seen)
     }
 
-    /// Adds the declared starts at this hash to a possibly truncated context. If a child has more starts than fit a
-    /// message, the answerer sends the remaining ones only once the context covers those already sent.
+    /// Adds the declared starts at this hash to `context` (a set of seen starts), which may have been truncated. If a
+    /// child has more starts than fit a message, the answerer sends the remaining ones only once the context covers
+    /// those already sent.
     fn claim_starts_at(&self, context: &mut WireContext, hash: u64) {
         for (_, record) in self.registry.range(&RangeStart::Hash(hash), hash) {
             for dot in record.starts().iter().map(|start| start.dot) {
@@ -393,19 +405,21 @@ impl Hub {
         context.seen.truncate(limits::BATCH);
     }
 
-    /// Reads the answerer's context, and records its incarnations and acknowledgements.
+    /// Decodes the answerer's context (the set of starts that it has seen). Also records the incarnations that it
+    /// lists, and which past incarnations it acknowledges.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.part.incarnations().count();
         self.merge_incarnations(from, &wire.names);
         if wire.names.len() >= WINDOW && self.part.incarnations().count() > known {
-            // The list may be abridged, and the next round brings its next part.
+            // The list of incarnations may be incomplete, so queue another comparison, which brings its next part.
             self.replication.pulls.want(from);
         }
         self.acknowledged(from, wire);
         self.context(wire)
     }
 
-    /// Translates another member's context to this node's origin indices.
+    /// Converts another member's context (the set of starts that it has seen) to the indices by which this node
+    /// identifies incarnations.
     pub(crate) fn context(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
@@ -424,7 +438,8 @@ impl Hub {
                 context.insert(Dot::new(origin, counter));
             }
             if seen.origin.node == self.me.node && seen.origin.boot == self.part.start_boot() {
-                // This node may have forgotten its own starts (no disk, and a reused boot). Never reuse their counters.
+                // This node may have forgotten its own starts, if it restarted without a disk and under the same
+                // incarnation number. Never reuse their counters.
                 let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
                 self.replication.counter = self.replication.counter.max(last.min(Dot::END - 1));
             }

@@ -1,4 +1,5 @@
-//! Replication between members: numbered streams of changes, anti-entropy of the declared set, and gossip.
+//! Replication between members: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
+//! declared children, and gossip.
 
 pub(crate) mod apply;
 mod broadcast;
@@ -30,18 +31,20 @@ pub(crate) struct Replication {
     op: u64,
     /// The highest epoch of any outgoing stream.
     epoch: u32,
-    /// The log position of this node's last batch. Under gossip it is the same in all members' streams.
+    /// The position of this node's last batch in its log of changes. Under gossip, a batch has the same log position in
+    /// the streams to all members.
     log: u64,
     pace: outbox::Pace,
     /// The members to acknowledge at the end of this step.
     acks: Vec<NodeId>,
-    /// The members that have not yet been sent the whole listing of this node's rows.
+    /// The members that have not yet been sent the whole listing of this node's instances.
     listing: BTreeSet<NodeId>,
     sync_at: Time,
-    /// While restoring: the hash at which the next saved part begins, and the context of the parts so far.
+    /// While restoring saved children: the hash at which the next saved part begins. `restored_context` holds the seen
+    /// starts that the parts so far have recorded.
     restored_to: u64,
     restored_context: Vec<WireSeen>,
-    /// While a joining hub restores: when it stops waiting for the next part.
+    /// While a joining hub restores its saved children: the time at which it stops waiting for the next saved part.
     pub(crate) restoring_until: Option<Time>,
 }
 
@@ -53,7 +56,8 @@ impl Replication {
         Self { sync_at: now + interval * share / 1_000 + interval / 10, ..Self::default() }
     }
 
-    /// The number of this node's latest operation: a change whose acknowledgement a request or grant can wait for.
+    /// The number of this node's latest operation: a change whose acknowledgement a request or a placement order can
+    /// wait for.
     pub(crate) fn op(&self) -> u64 {
         self.op
     }
@@ -69,7 +73,8 @@ impl Replication {
         self.counter
     }
 
-    /// Leaves the counters up to `last` unused. Returns the highest counter that is now used or skipped.
+    /// Skips the start counters up to `last`, so that no new start uses them. Returns the highest counter that is now
+    /// used or skipped.
     pub(crate) fn skip_to(&mut self, last: u64) -> u64 {
         self.counter = self.counter.max(last);
         self.counter
@@ -88,7 +93,7 @@ impl Replication {
         self.pace = outbox::Pace::default();
     }
 
-    /// Drops the comparisons and the listing for a member that is gone.
+    /// Drops the comparisons with a member that is gone, and stops sending it the listing of this node's instances.
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.pulls.forget(node);
         self.listing.remove(node);

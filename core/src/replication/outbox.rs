@@ -22,7 +22,8 @@ use crate::time::Time;
 /// below the frame limit, even though its last entry may add [`limits::SPEC`].
 const BATCHES: usize = 32;
 
-/// The table of the members that a message's dots refer to, built as dots are added.
+/// The table of the members that issued the starts in a message. The message's start ids (dots) refer to it by index,
+/// and it grows as they are added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Table {
     members: Vec<Member>,
@@ -57,7 +58,8 @@ impl Table {
         self.members
     }
 
-    /// Whether the next entry might overflow the table. One stop can name up to [`MAX_STARTS`] origins.
+    /// Whether the next entry might overflow the table. One stop can name starts from up to [`MAX_STARTS`] different
+    /// members.
     fn is_full(&self) -> bool {
         self.members.len() + MAX_STARTS > limits::BATCH
     }
@@ -65,8 +67,9 @@ impl Table {
 
 /// Batches under construction.
 ///
-/// Within a batch, assignments are applied before starts, starts before stops, and rows before row removals. This
-/// reordering is safe: a stop names its starts and a removal names its instance, so neither affects a successor.
+/// Within a batch, assignments are applied before starts, starts before stops, and instance updates before instance
+/// removals. This reordering is safe: a stop names its starts and a removal names its instance, so neither affects a
+/// later start or instance.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbox {
     done: Vec<(Batch, usize)>,
@@ -105,7 +108,8 @@ impl Outbox {
         self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
     }
 
-    /// Adds a grant. The closure builds it from the start's dot in this batch's wire form.
+    /// Adds a grant (an order about where a child runs). The closure builds it from the start's id, as encoded for this
+    /// batch.
     pub(crate) fn grant(
         &mut self,
         registry: &Registry,
@@ -139,7 +143,7 @@ impl Outbox {
         });
     }
 
-    /// Flags the row that was just added as a restart.
+    /// Flags the instance that was just added to the batch as a restart.
     pub(crate) fn restarted(&mut self, sequence: u64) {
         self.bytes += 9;
         self.open.restarted.push(sequence);
@@ -177,7 +181,7 @@ impl Outbox {
         self.open.attributes = Some(attributes);
     }
 
-    /// Adds the mark of a view. It follows all rows added so far.
+    /// Adds this node's announcement that it has installed a view. Receivers apply it after all instances added so far.
     pub(crate) fn installed(&mut self, mark: Mark) {
         self.open.installed = Some(mark);
         self.bytes += 8;
@@ -214,7 +218,7 @@ impl Outbox {
         self.bytes += bytes;
     }
 
-    /// Closes the open batch. The next has a new table of origins.
+    /// Closes the open batch. The next batch begins with an empty `Table` of members.
     pub(crate) fn close(&mut self) {
         if self.bytes == 0 {
             return;
@@ -229,12 +233,14 @@ impl Outbox {
 }
 
 /// Limits broadcasts to one per [`GAP`], since under load one batch per change costs more than the changes themselves.
-/// The few broadcasts of a single start are not delayed (a leaky bucket: ITU-T I.371, GCRA).
+/// A short burst is allowed, so the few broadcasts of a single start are not delayed (a leaky bucket: ITU-T I.371,
+/// GCRA).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pace(Time);
 
-/// The sustained interval between broadcasts. A delayed broadcast often waits a whole millisecond for the runtime's
-/// timer, so the interval must be too short to delay a single caller that awaits each of its starts.
+/// The minimum average interval between broadcasts. A delayed broadcast often waits a whole millisecond for the
+/// runtime's timer, so the interval must be short enough that a single caller which awaits each of its starts is never
+/// delayed.
 const GAP: Duration = Duration::from_micros(125);
 /// The burst size, in broadcasts.
 const AT_ONCE: u32 = 8;
@@ -257,7 +263,7 @@ mod tests {
     use super::*;
     use crate::id::{Boot, HubId, NodeId};
 
-    /// A stop of a child with many starts must not overflow a batch's table of origins.
+    /// A stop of a child with many starts must not overflow a batch's table of the members that issued the starts.
     #[test]
     fn origin_tables_never_overflow() {
         let member = |at: u64| Member { node: NodeId::new("n1").unwrap(), boot: Boot(at) };

@@ -23,7 +23,8 @@ const PAUSE: Duration = Duration::from_secs(1);
 pub(crate) struct Round {
     pub(crate) peer: NodeId,
     pub(crate) number: u32,
-    /// The context that the peer sent with its digests. It is merged into this node's once all ranges are compared.
+    /// The context (the set of seen starts) that the peer sent with its digests. It is merged into this node's context
+    /// once all ranges are compared.
     pub(crate) context: Option<Context>,
     /// The ranges that differ and were not compared yet.
     pub(crate) ranges: VecDeque<(u64, u64)>,
@@ -64,7 +65,8 @@ impl Pulls {
         }
     }
 
-    /// Restarts the comparison with a peer, ahead of all others, since its messages may be lost.
+    /// Restarts the comparison under way with a peer, if any, because its messages may have been lost. The peer goes to
+    /// the front of the queue.
     pub(crate) fn again(&mut self, peer: &NodeId) {
         if self.take(peer).is_some() {
             self.queue.retain(|queued| queued != peer);
@@ -132,7 +134,7 @@ impl Pulls {
         repeated.collect()
     }
 
-    /// Whether any comparison under way holds a peer's context.
+    /// Whether any comparison under way holds a peer's context (the set of starts that the peer has seen).
     pub(crate) fn keeps_context(&self) -> bool {
         self.rounds.iter().any(|round| round.context.is_some())
     }

@@ -1,8 +1,8 @@
-//! Chooses the recipients of a rumor.
+//! Chooses the recipients of a rumor: a batch of changes that is spread by gossip.
 //!
-//! A rumor lists the members that it was sent to, and forwarders choose among the rest. With `k` recipients it reaches
-//! `n` members in about `log n / log (k + 1)` steps, few of them twice. It is best effort: the origin sends the batch
-//! directly to members that do not acknowledge it.
+//! A rumor lists the members that it was sent to, and each forwarder chooses among the members that are not listed.
+//! With `k` recipients per forwarder it reaches `n` members in about `log n / log (k + 1)` steps, few of them twice.
+//! Delivery is best effort: the batch's author sends it directly to members that do not acknowledge it.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,7 +10,8 @@ use alloc::vec::Vec;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 
-/// The members that a rumor was sent to: one bit for each member of the view, in the order of their names.
+/// The members that a rumor (a gossiped batch) was sent to: one bit for each member of the view, in the order of their
+/// names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Reached(Vec<u8>);
 

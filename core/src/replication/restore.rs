@@ -1,4 +1,4 @@
-//! Saves and restores the declared set: see [`crate::saved`].
+//! Saves and restores the set of declared children: see [`crate::saved`].
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,10 +11,11 @@ use crate::replication::compare::{LISTING_BYTES, Listing};
 use crate::replication::outbox::Table;
 use crate::saved::{RestoreError, SavedPart, Saving};
 
-/// A restore skips this many tokens, since they may have been issued after the last save.
+/// A restore advances the fencing token counter by this much, since tokens may have been issued after the last save.
 const TOKENS: u64 = 1 << 20;
 
-/// How long a joining hub waits for the next part of a restore before it assumes that the driver has given up.
+/// How long a joining hub waits for the next part of a restore before it assumes that the driver (the code that reads
+/// the saved parts) has given up.
 const NEXT_PART: Duration = Duration::from_secs(10);
 
 impl Hub {
@@ -25,11 +26,12 @@ impl Hub {
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
-    /// The next part, of about 200 KiB; `None` after the last. The hub may handle inputs between two parts. Does not
-    /// modify the hub.
+    /// Returns the next part of the save, of about 200 KiB; `None` after the last. The hub may handle inputs between
+    /// two parts. Does not modify the hub.
     pub fn save_part(&self, saving: &mut Saving) -> Option<SavedPart> {
         let from = saving.next?;
-        // A context that needs several parts is saved ahead of the starts.
+        // If the context (the set of seen starts) needs several parts, those parts are saved ahead of the declared
+        // starts.
         let (context, to) = match saving.contexts.len() {
             0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
             _ => (saving.contexts.pop_front().unwrap_or_default(), from),
@@ -61,7 +63,8 @@ impl Hub {
         self.registry.root() ^ self.registry.context().print() ^ self.part.incarnations().print() ^ lineage
     }
 
-    /// Restores one part. A joining hub stays joining until the last part, or one that it rejects.
+    /// Restores one saved part. A joining hub stays in the joining phase until it has restored the last part, or has
+    /// rejected a part.
     pub(crate) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         let is_last = part.is_last();
         let restored = self.merge_part(step, part);
@@ -73,13 +76,14 @@ impl Hub {
         restored
     }
 
-    /// Whether a joining hub waits for further parts. It accepts no member meanwhile: the member could declare children
-    /// that the snapshot records as stopped, or take a part of the snapshot for the whole.
+    /// Whether a joining hub is waiting for further saved parts. It accepts no member meanwhile: the member could
+    /// declare children that the saved state records as stopped, or mistake the partly restored state for the whole.
     pub(crate) fn is_restoring(&self) -> bool {
         self.replication.restoring_until.is_some()
     }
 
-    /// Stops waiting for parts, and greets the members whose hellos were dropped.
+    /// Stops waiting for saved parts, and sends a `Hello` to the members whose own `Hello` was dropped during the
+    /// restore.
     pub(crate) fn end_restore(&mut self, step: &Step<'_>) {
         if self.replication.restoring_until.take().is_some() && !self.peers.is_empty() {
             self.extend_search(step.now);
@@ -96,8 +100,8 @@ impl Hub {
             return Err(RestoreError::OutOfOrder { begins: from, expected: self.replication.restored_to });
         }
         self.replication.restored_to = to.wrapping_add(1);
-        // If a saved boot of this node is not below the current boot, the clock was set back. Check the list of
-        // incarnations too: the boot may have been raised above the one in `by`.
+        // If a saved boot (incarnation number) of this node is not below the current boot, the clock was set back.
+        // Check the saved list of incarnations too: the boot may have been raised above the one in `part.by`.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         reached!(DiskFromLaterBoot, if earlier >= Some(self.me.boot));
@@ -204,7 +208,8 @@ mod tests {
         assert_eq!((later.registry().len(), later.saved_print()), (1, print));
     }
 
-    /// A node must not return to a token lineage that an operator's reset has ended (check S5 in `simtests/README.md`).
+    /// A node must not return to a lineage (the most significant part of fencing tokens) that an operator's reset has
+    /// replaced (check S5 in `simtests/README.md`).
     #[test]
     fn early_tokens_use_the_saved_lineage() {
         let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -238,7 +243,7 @@ mod tests {
         assert_eq!((later.registry().len(), later.part.clone().take_outlived()), (1, None));
     }
 
-    /// Restoring must also apply removals beyond the slice that one step handles.
+    /// Restoring must apply all removals, even if there are more than one step normally handles.
     #[test]
     fn any_number_of_stopped_children_stay_stopped() {
         let mut hub = hub("demo", 7);
@@ -289,8 +294,8 @@ mod tests {
     }
 
     /// The hub keeps running between two parts. A child stopped meanwhile is restored only if an earlier part has it,
-    /// and a new child only if a later part has it. All parts name the same author, even if its boot for new starts is
-    /// raised.
+    /// and a new child only if a later part has it. All parts name the same incarnation as their author, even if the
+    /// node raises the incarnation number for its new starts in between.
     #[test]
     fn saving_tolerates_changes_between_parts() {
         let mut hub = hub("demo", 7);
@@ -325,7 +330,7 @@ mod tests {
             parts[1..].iter().flat_map(|part| part.children()).filter(|spec| !ids.contains(&spec.id)).count();
         assert_eq!(others, listed);
     }
-    /// If two incarnations created equal dots, each would treat the other's starts as removed.
+    /// If two incarnations created equal start ids (dots), each would treat the other's starts as removed.
     #[test]
     fn incarnations_sharing_a_disk_mint_distinct_dots() {
         let by = Member { node: NodeId::new("n1").unwrap(), boot: Boot(50) };

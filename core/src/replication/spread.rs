@@ -1,8 +1,9 @@
 //! Gossip: a node sends a batch to a few members, which forward it.
 //!
-//! A rumor is only another route for a batch of the origin's stream. It carries its position in the origin's log, and
-//! the end of the stream's listing gives the offset to its number in the stream. So the stream provides order,
-//! acknowledgement and repair, and a lost rumor costs only time.
+//! A rumor (a gossiped batch) is only another route for a batch in its author's stream of changes. It carries its
+//! position in the author's log. The receiver converts that to a batch number in the stream, with an offset that it
+//! learns at the end of the stream's initial listing of instances. So the stream provides order, acknowledgement and
+//! repair, and a lost rumor costs only time.
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -18,8 +19,9 @@ use crate::replication::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
 impl Hub {
-    /// Appends a batch to all streams, and sends it to some members. Members whose listing is incomplete get it
-    /// directly, since they cannot map a rumor to a stream position yet.
+    /// Appends a batch to the streams to all `nodes`, and sends it to some of them, which forward it. Members that
+    /// still lack part of the listing of this node's instances get it directly, since they cannot yet map a gossiped
+    /// batch to a stream position.
     pub(crate) fn spread(&mut self, step: &mut Step<'_>, nodes: &[NodeId], batch: &Arc<Batch>, bytes: usize, op: u64) {
         let synchronization = &self.config.synchronization;
         let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
@@ -46,8 +48,9 @@ impl Hub {
         self.forward(step, &me, reached, batch, &me.node);
     }
 
-    /// Restarts all streams as the hub switches to gossip: the log did not advance without gossip, so their offsets are
-    /// wrong. The jump in the log keeps rumors out of old streams, where they are too far ahead to be buffered.
+    /// Restarts all streams when the hub switches to gossip: the log position did not advance without gossip, so the
+    /// streams' offsets from log position to batch number are wrong. The log position also jumps, so that a receiver
+    /// still on an old stream finds gossiped batches too far ahead to buffer.
     pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
         self.replication.log += 1 << 32;
         for node in self.listeners().cloned().collect::<Vec<_>>() {
@@ -55,7 +58,7 @@ impl Hub {
         }
     }
 
-    /// Handles a batch of `origin` that `from` has sent or forwarded as a rumor.
+    /// Handles a batch of changes made by `origin`, which `from` has sent or forwarded by gossip.
     pub(crate) fn rumor(
         &mut self,
         step: &mut Step<'_>,
@@ -64,7 +67,8 @@ impl Hub {
         reached: (u64, &[u8]),
         batch: &Arc<Batch>,
     ) {
-        // No member applies an unadmitted node's batch, so it would look new each time and circulate for ever.
+        // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time and
+        // circulate for ever.
         if !self.has_room_for(&origin.node, 0) {
             return;
         }

@@ -1,5 +1,5 @@
-//! Tombstones: the recently removed starts of jobs. A node that starts such a job again broadcasts those removals along
-//! with the new start.
+//! Tombstones: the recently removed starts of jobs (children that can finish for good). A node that starts such a job
+//! again broadcasts those removals along with the new start.
 
 use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
@@ -33,7 +33,8 @@ impl Tombstones {
         self.starts.get(key).into_iter().flatten().map(|(_, dot)| *dot)
     }
 
-    /// Drops the tombstones that `is_kept` rejects, so that their origin indices can be reused.
+    /// Drops the tombstones that `is_kept` rejects, so that the indices of the incarnations that issued those starts
+    /// can be reused.
     pub(crate) fn retain(&mut self, is_kept: impl Fn(Dot) -> bool) {
         self.starts.retain(|_, removed| {
             removed.retain(|(_, dot)| is_kept(*dot));

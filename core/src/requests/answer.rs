@@ -82,8 +82,8 @@ impl Hub {
         }
     }
 
-    /// Undoes a whole start request that has partly failed, in slices like any stop. The caller is answered once none
-    /// of its children runs.
+    /// Undoes a whole start request that has partly failed. Like any stop, this handles a limited number of children
+    /// per step. The caller is answered once none of the request's children runs.
     fn roll_back(&mut self, step: &mut Step<'_>, number: Number) {
         let Some(Open::Start(mut start)) = self.requests.remove(number) else { return };
         if !start.has_failed() && !self.is_recorded(start.op) {
@@ -134,8 +134,9 @@ impl Hub {
         }
     }
 
-    /// Queues the unprocessed rest of an expired request, unless this node is leaving or locked: after a lock, a stop
-    /// could hit a newer start. A rollback names the exact starts to remove, so it always continues.
+    /// Queues the unprocessed children of an expired request, unless this node is leaving or locked (has no quorum):
+    /// after a lock, a late stop could remove a newer start. A rollback names the exact starts to remove, so it always
+    /// continues.
     fn queue_rest(&mut self, number: Number) {
         if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
             self.requests.queue_rest(number);
@@ -146,7 +147,8 @@ impl Hub {
         for _ in 0..self.config.slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if self.requests.is_rest(number) && (!self.quorum.locked || self.requests.is_undoing(number)) {
-                // The caller already has its answer, so keep extending the deadline until the rest is done.
+                // The caller already has its answer, so keep extending the deadline until the remaining children are
+                // processed.
                 self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));
             } else {
                 self.expire_request(step, number);
@@ -180,7 +182,7 @@ impl Hub {
             Some(Open::Stop(stop)) => {
                 let confirmed = self.is_confirmed(stop.op);
                 self.queue_rest(number);
-                // A new claim may have appeared after the last known one ended.
+                // Check the stop again: a member may have reported a new instance after the last known one ended.
                 self.recheck_stop(number);
                 self.answer_stop(step, number, confirmed);
             }

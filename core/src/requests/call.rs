@@ -18,13 +18,13 @@ use crate::requests::Caller;
 use crate::requests::calls::{Call, Sent};
 use crate::spec::Role;
 
-/// How long a cast waits for its child to come up before it is dropped.
+/// How long a cast (a message that expects no reply) waits for its child to come up before it is dropped.
 const CAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first protocol version with trace contexts.
 const TRACES_SINCE: u16 = 4;
 
 impl Hub {
-    /// Accepts a call, or a cast if there is no `timeout`.
+    /// Accepts a call, or a cast (a message that expects no reply) if there is no `timeout`.
     pub(crate) fn call(
         &mut self,
         step: &mut Step<'_>,
@@ -67,7 +67,8 @@ impl Hub {
         self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && !peer.congested)
     }
 
-    /// Sends a call to another node's driver, which a reserved pid addresses. This needs no new kind of message.
+    /// Sends a call to another node's driver (the code that runs its core) rather than to a child. A reserved pid
+    /// addresses the driver, so no new kind of message is needed.
     fn call_driver(&mut self, step: &mut Step<'_>, to: &Member, number: u64) {
         let Some(call) = self.calls.get_mut(number) else { return };
         let Some(sequence) = call.pid.as_ref().map(|pid| pid.sequence) else { return };
@@ -94,7 +95,7 @@ impl Hub {
                 })
         };
         let Some(row) = rows.iter().filter(serves).min_by_key(|row| (row.role, row.host != ME)) else {
-            // A joining node does not know the declared set yet.
+            // A joining node does not yet know which children are declared, so it assumes that this child may be.
             let may_be = self.phase == Phase::Joining || record.is_some_and(|record| record.is_declared());
             let declared = call.pid.is_none() && may_be;
             return self.queue_or_reject(step, &key, number, declared);
@@ -102,10 +103,11 @@ impl Hub {
         let (host, sequence, token) = (row.host, row.sequence, row.token);
         let to = self.registry.host(host).member.clone();
         if self.peers.get(&to.node).is_some_and(|peer| peer.congested) {
-            // The link would drop the message.
+            // Fail at once, since the congested link would drop the message.
             return self.fail_call(step, number, CallError::Overloaded);
         }
-        // A cast to a pid is sent as a call. Otherwise the host would forward it to the next instance if unhandled.
+        // A cast (a message without a reply) to a pid is sent as a call. Otherwise, if that instance did not handle it,
+        // the receiving node would forward it to the child's next instance.
         let (reply, payload, trace) = (call.reply, call.payload.clone(), call.trace.clone());
         let answered = reply || call.pid.is_some();
         if let Some(call) = self.calls.get_mut(number) {
@@ -154,8 +156,8 @@ impl Hub {
         }
     }
 
-    /// Dispatches a child's queued messages in order, now that a copy is up. They get new numbers, since the host may
-    /// treat the old numbers as duplicates.
+    /// Dispatches a child's queued messages in order, now that a copy is up. They get new numbers, since the receiving
+    /// node may treat the old numbers as duplicates.
     pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::KeepWaiting) {
@@ -184,7 +186,7 @@ impl Hub {
         undeclared.iter().for_each(|key| self.refuse_waiting(step, key));
     }
 
-    /// Delivers a message to a local instance, or buffers it while the instance is frozen.
+    /// Delivers a message to a local instance, or buffers it while the instance is paused for a handover of its state.
     fn deliver(
         &mut self,
         step: &mut Step<'_>,
@@ -223,14 +225,14 @@ impl Hub {
         step.fx.push(Effect::Deliver { hub: self.config.id.clone(), id: id.clone(), sequence, call, payload });
     }
 
-    /// Returns a message that a local copy will not handle. The caller's node sends a call again; this node forwards a
-    /// cast itself, since no caller waits for it.
+    /// Handles a message that a local copy will not process. A call is returned to the caller's node, which sends it
+    /// again. A cast (a message without a reply) is forwarded by this node itself, since no caller waits for it.
     pub(crate) fn bounce(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, message: QueuedMessage) {
         let QueuedMessage { call, payload, trace } = message;
         match call {
             Some(call) if self.is_me(&call.caller.node) => {
                 // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since
-                // it may have raised its boot meanwhile.
+                // it may have raised its boot (incarnation number) meanwhile.
                 self.call_answered(step, &call.caller, call.number, Err(CallError::NotFound(key.id.clone())));
             }
             Some(call) => self.route_reply(step, &call, Err(CallError::NotFound(key.id.clone()))),
@@ -299,7 +301,7 @@ impl Hub {
     ) {
         let Some(call) = self.calls.get(number).filter(|call| call.asks(from)) else { return };
         // `NotFound` means that the call was not handled, so it may go to the next copy. It needs a new number: the
-        // child may move back to a host that has seen the old number.
+        // child may move back to a node that has seen the old number.
         if matches!(reply, Err(CallError::NotFound(_))) && call.pid.is_none() {
             if let Some(number) = self.calls.renumber(number) {
                 self.dispatch(step, number);

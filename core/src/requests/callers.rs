@@ -1,4 +1,5 @@
-//! A host's record of other nodes' calls: enough to drop a duplicate, and to repeat a reply that was lost.
+//! A node's record of the calls that it has received from other nodes: enough to drop a duplicate, and to repeat a
+//! reply that was lost.
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
@@ -20,7 +21,7 @@ const OVERHEAD: usize = 256;
 /// How long a reply is kept. A caller that has been unable to ask for it for this long has given up on this node.
 const KEPT_FOR: Duration = Duration::from_secs(30);
 
-/// The outcome of a call that is not in progress on its host.
+/// The outcome of a call that is not in progress on the node that it was sent to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Fate {
     /// The call has not arrived, and is dropped if it arrives later.
@@ -52,7 +53,7 @@ struct Recent {
     /// The outcomes of the latest calls, oldest first. `bytes` is their total size.
     fates: VecDeque<(Time, u64, Fate)>,
     bytes: usize,
-    /// The caller's previous boot, and the highest number seen under any earlier boot.
+    /// The caller's previous boot (incarnation number), and the highest message number seen under any earlier boot.
     former: Option<(Boot, u64)>,
     /// Since when the caller has been down.
     gone: Option<Time>,
@@ -134,7 +135,8 @@ impl Callers {
                 *fate = kept.clone();
             }
         }
-        // A process keeps its numbering when it raises its boot, so a call may have arrived under the old boot.
+        // A process keeps its call numbering when it raises its boot (incarnation number), so a call may have arrived
+        // under the old boot. Such a call must not be reported as missed.
         let former = recent.former.filter(|(boot, _)| *boot >= first_boot).map_or(0, |(_, highest)| highest);
         for (number, fate) in &mut fates {
             if *number > former && recent.is_first(*number) {

@@ -18,28 +18,30 @@ use crate::time::Time;
 /// A local caller's message that has no answer yet.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Call {
-    /// The caller's request; `None` for a bounced cast that this node forwards.
+    /// The caller's request; `None` for a cast (a message without a reply) that a local instance did not handle, and
+    /// that this node forwards.
     pub(super) caller: Option<Caller>,
     pub(crate) key: Key,
     /// If set, only this instance may receive the message.
     pub(super) pid: Option<Pid>,
     pub(super) payload: Bytes,
     pub(super) trace: Option<Trace>,
-    /// True for a call. False for a cast, which is answered as soon as it is sent.
+    /// True for a call. False for a cast, which expects no reply: its caller is answered as soon as it is sent.
     pub(super) reply: bool,
     pub(super) deadline: Time,
-    /// The copies that the message was sent to, at most one for each member, the latest last.
+    /// The copies that the message was sent to, oldest first, with at most one for each member.
     pub(super) sent: SmallVec<[Sent; 1]>,
     /// Whether the message has gone to another node under its present number.
     pub(super) is_remote: bool,
 }
 
-/// A copy that a message was sent to. The message is not sent there again unless the copy's token changes.
+/// A copy of a child that a message was sent to. The message is not sent there again unless the copy's fencing token
+/// changes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sent {
     pub(super) to: Member,
     pub(super) sequence: u64,
-    /// The counter of the copy's token.
+    /// The counter of the copy's fencing token.
     pub(super) token: u64,
 }
 
@@ -49,7 +51,7 @@ impl Call {
         self.sent.last().is_some_and(|sent| sent.to == *member)
     }
 
-    /// The other member that owes the answer, if any.
+    /// The remote member that owes the answer; `None` if the message is not with another node.
     pub(super) fn host(&self) -> Option<&Member> {
         self.sent.last().filter(|_| self.is_remote).map(|sent| &sent.to)
     }
@@ -68,7 +70,8 @@ const INQUIRY: Duration = Duration::from_millis(500);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Calls {
     next: u64,
-    /// Boxed, because a B-tree moves its values whenever a neighbour comes or goes.
+    /// The open calls by number. They are boxed because a B-tree moves its values whenever a neighbouring entry is
+    /// inserted or removed.
     open: BTreeMap<u64, Box<Call>>,
     deadlines: BTreeSet<(Time, u64)>,
     waiting: BTreeMap<Key, VecDeque<u64>>,
@@ -94,7 +97,7 @@ impl Calls {
 
     /// Opens a call for a start that `get_or_start` forwards to `starter`, and returns the call's number.
     pub(super) fn await_decision(&mut self, getter: u64, key: Key, starter: &Member, deadline: Time) -> u64 {
-        // With a pid the call is never sent again to another member.
+        // Set a pid, so that the call is never sent again to another member.
         let pid = Some(Pid { node: starter.node.clone(), boot: starter.boot, sequence: 0 });
         let sent = smallvec::smallvec![Sent { to: starter.clone(), sequence: 0, token: 0 }];
         let (caller, number) = (Some(Caller::GetOrStart(getter)), self.number());
@@ -149,7 +152,7 @@ impl Calls {
         self.waiting.keys()
     }
 
-    /// The length of the longest queue.
+    /// The largest number of messages that wait for any one child.
     pub(crate) fn most_waiting(&self) -> usize {
         self.waiting.values().map(VecDeque::len).max().unwrap_or(0)
     }
@@ -172,14 +175,15 @@ impl Calls {
         self.open.iter().filter(|(_, call)| call.host() == Some(member)).map(|(number, _)| *number).collect()
     }
 
-    /// The calls up to number `upto` that may have been lost, with their hosts. Calls to a host's driver are left out:
-    /// the host's core does not see them, so it cannot answer an inquiry about them.
+    /// The calls up to number `upto` that may have been lost, each with the member that it was sent to. Calls to a
+    /// node's driver (the code that runs its core) are left out: the core does not see them, so it cannot answer an
+    /// inquiry about them.
     pub(super) fn in_doubt(&self, upto: u64) -> impl Iterator<Item = (u64, &Member)> {
         let calls = self.open.range(..=upto).filter(|(_, call)| call.pid.as_ref().and_then(Pid::driver).is_none());
         calls.filter_map(|(number, call)| Some((*number, call.host()?)))
     }
 
-    /// Makes sure that an inquiry follows the call that was just sent.
+    /// Schedules an inquiry about unanswered calls, unless one is already scheduled.
     pub(super) fn plan_inquiry(&mut self, now: Time) {
         self.inquiry.get_or_insert((now + INQUIRY, self.next));
     }

@@ -37,8 +37,8 @@ impl Hub {
         why: ChildFailure,
     ) -> bool {
         if !self.awaits(dot) {
-            // The caller of a superseded start has already received an error. If that start later fails as well, this
-            // node must remove it, since no other node will.
+            // The caller of a superseded start (one that lost to a concurrent start of the same child) has already
+            // received an error. If that start later fails as well, this node must remove it, since no other node will.
             let rows = self.registry.record(key).map_or(&[][..], Record::rows);
             let is_up = rows.iter().any(|row| row.dot() == dot && row.state == RowState::Running);
             let is_undone = self.is_decided(dot) && !is_up;
@@ -67,7 +67,8 @@ impl Hub {
         self.is_mine(dot) && self.requests.is_awaited(dot.counter())
     }
 
-    /// Whether a local request waits for the child's winning start.
+    /// Whether a local request waits for the child's winning start: the one that takes precedence if the child was
+    /// declared more than once.
     pub(crate) fn awaits_winner(&self, record: &Record) -> bool {
         record.winner().is_some_and(|start| self.awaits(start.dot))
     }
@@ -97,7 +98,8 @@ impl Hub {
         true
     }
 
-    /// Whether an owner's copy will not start: the owner is cordoned, and no other node can replace it.
+    /// Whether an owner's copy will not start: the owner is cordoned (takes no new children), and no other node can
+    /// replace it.
     pub(crate) fn is_idle(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
         self.is_barred(node, subject) && self.view.takers(subject).iter().all(|taker| owners.contains(taker))
     }

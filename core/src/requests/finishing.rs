@@ -1,4 +1,4 @@
-//! Instances that are ending their child for good, but whose rows still show them as running.
+//! Tracks instances that are ending their child for good, but that the registry still shows as running.
 //!
 //! A get-or-start must not return such an instance: the caller's next message would find no child. So the instance's
 //! node announces that it is finishing: to its callers before they get their replies, and to all members if the exit
@@ -23,7 +23,8 @@ const PAUSE: Duration = Duration::from_millis(1);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Finishing {
     pids: BTreeSet<Pid>,
-    /// The sequences of this node's instances that are yet to be announced to all members, and when that is due.
+    /// The sequence numbers of this node's finishing instances that are yet to be announced to all members. `due` is
+    /// the time of that announcement.
     unannounced: VecDeque<u64>,
     due: Option<Time>,
 }
@@ -52,7 +53,7 @@ impl Hub {
         }
     }
 
-    /// Announces this node's finishing instances that have not exited yet to all members.
+    /// Announces to all members which of this node's instances are finishing but have not exited yet.
     pub(crate) fn announce_finishing(&mut self, step: &mut Step<'_>) {
         let Finishing { unannounced, due, .. } = &mut self.finishing;
         let some = unannounced.drain(..unannounced.len().min(limits::FEW));
@@ -85,7 +86,7 @@ impl Hub {
         !self.finishing.pids.is_empty() && self.finishing.pids.contains(&self.registry.pid(row))
     }
 
-    /// Forgets an instance whose row is removed.
+    /// Stops tracking an instance as finishing, because it is being removed from the registry.
     pub(crate) fn has_finished(&mut self, row: &Row) {
         if !self.finishing.pids.is_empty() {
             self.finishing.pids.remove(&self.registry.pid(row));

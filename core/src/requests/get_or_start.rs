@@ -1,8 +1,9 @@
 //! Get-or-start: many callers on many nodes ask for one child, and the cluster declares it once.
 //!
-//! If two nodes declare one name at once, one start supersedes the other, and its instance ends with the messages that
-//! it has answered. So a node forwards the start to the name's [starter](Hub::starter), which rejects every start after
-//! the first. A caller whose start is rejected backs off, and looks at the child again.
+//! If two nodes declare the same child at once, one start supersedes the other. The losing instance ends, and the
+//! effects of the messages that it has answered are lost. So a node forwards the start to one member, the child's
+//! [starter](Hub::starter), which rejects every start after the first. A caller whose start is rejected backs off, and
+//! checks the child again.
 
 use alloc::string::ToString;
 use alloc::sync::Arc;
@@ -101,7 +102,7 @@ impl Hub {
         }
     }
 
-    /// An ordinary start, which fails if the child exists.
+    /// Makes an ordinary start request, which fails if the child already exists.
     fn start_once(&mut self, step: &mut Step<'_>, number: u64, spec: Arc<ChildSpec>, timeout: Duration) {
         let options = StartOptions { timeout, ..StartOptions::default() };
         self.start(step, Caller::GetOrStart(number), vec![Arc::unwrap_or_clone(spec)], options);
@@ -113,7 +114,7 @@ impl Hub {
         for (number, decision) in core::mem::take(&mut step.decided) {
             self.apply_decision(step, number, decision);
         }
-        // Getters beyond this budget are answered after their back-off.
+        // Limit the work per step. The get-or-starts beyond this budget are answered when their back-off ends.
         let mut budget = self.config.slice();
         for id in core::mem::take(&mut step.awaited) {
             let waiting: Vec<u64> = self.getters.waiting_for(&id).take(budget).collect();
@@ -145,7 +146,7 @@ impl Hub {
     pub(crate) fn expire_getters(&mut self, step: &mut Step<'_>) {
         for _ in 0..self.config.slice() {
             let Some(number) = self.getters.next_due(step.now) else { break };
-            // At its deadline a getter asks for no further start.
+            // A get-or-start that has reached its deadline always has an outcome, so it asks for no further start.
             match self.outcome(step, number) {
                 Some(outcome) => self.answer_getter(step, number, outcome),
                 None => self.attempt(step, number),
@@ -153,7 +154,7 @@ impl Hub {
         }
     }
 
-    /// The hub closes: answers all getters.
+    /// Answers all open get-or-starts, because the hub is closing.
     pub(crate) fn abandon_getters(&mut self, step: &mut Step<'_>) {
         self.advance_getters(step);
         while let Some(number) = self.getters.first() {
@@ -177,7 +178,7 @@ impl Hub {
         }
     }
 
-    /// The answer for a getter; `None` while it has to wait.
+    /// The answer to the open get-or-start with this number; `None` while it has to wait.
     fn outcome(&self, step: &Step<'_>, number: u64) -> Option<Outcome> {
         let getter = self.getters.get(number)?;
         let id = &getter.spec.id;
@@ -205,8 +206,8 @@ impl Hub {
         record.is_some_and(|record| record.winner().is_some_and(|start| self.runs_as(record, &start.spec.kind)))
     }
 
-    /// Whether a declared start of this kind has a running copy, and no copy is ending the child. The row of a stopped
-    /// start does not count: it may outlast the stop here, and its instance may be of any kind.
+    /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a
+    /// stopped start does not count: it may stay in this node's registry after the stop, and may be of any kind.
     fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::FindEarly) {

@@ -19,10 +19,10 @@ pub(crate) struct Getter {
     pub(super) caller: RequestId,
     pub(super) spec: Arc<ChildSpec>,
     pub(super) deadline: Time,
-    /// Whether the starter has declared the child with this getter's spec.
+    /// Whether the child was declared with this request's spec, by the one member that decides on the child's starts.
     pub(super) started: bool,
     pause: Duration,
-    /// When the getter next checks the child; `None` while it waits for the starter's decision.
+    /// When this request next checks the child; `None` while it waits for the decision on its start.
     due: Option<Time>,
 }
 
@@ -33,10 +33,11 @@ pub(crate) struct Getters {
     next: u64,
     open: BTreeMap<u64, Getter>,
     by_caller: BTreeMap<RequestId, u64>,
-    /// The getters that are backing off, by time and by child.
+    /// The open get-or-starts that are backing off, ordered by the end of the back-off. `by_child` indexes them by
+    /// child.
     due: BTreeSet<(Time, u64)>,
     by_child: BTreeMap<ChildId, BTreeSet<u64>>,
-    /// The members that wait for a decision of this node.
+    /// The starts that other members have forwarded to this node, and that await its decision.
     forwarded: BTreeMap<u64, CallKey>,
 }
 
@@ -49,7 +50,7 @@ impl Getters {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Whether a getter is backing off for this child.
+    /// Whether any open get-or-start of this child is backing off.
     pub(crate) fn wait_for(&self, id: &ChildId) -> bool {
         self.by_child.contains_key(id)
     }
@@ -70,8 +71,9 @@ impl Getters {
         self.open.get(&number)
     }
 
-    /// Gives the getter's next attempt different arguments, if they are a number followed by `+attempt`. One getter may
-    /// declare a child again after a stop, and the simulator distinguishes starts by that number.
+    /// Changes the child's arguments for the next attempt: if they are a number followed by `+attempt`, increments the
+    /// number. One get-or-start may declare a child again after a stop, and the simulator distinguishes starts by that
+    /// number.
     #[cfg(feature = "buggify")]
     pub(super) fn count_attempt(&mut self, number: u64) {
         let Some(getter) = self.open.get_mut(&number) else { return };
@@ -92,12 +94,12 @@ impl Getters {
         Some(getter)
     }
 
-    /// The number of the getter for this request.
+    /// The number of the open get-or-start that belongs to this request id.
     pub(super) fn of_caller(&self, caller: RequestId) -> Option<u64> {
         self.by_caller.get(&caller).copied()
     }
 
-    /// Schedules the next look at the child, no later than the getter's deadline.
+    /// Schedules the next check of the child, no later than the request's deadline.
     pub(super) fn back_off(&mut self, number: u64, now: Time) {
         let Some(getter) = self.open.get_mut(&number) else { return };
         let due = getter.deadline.min(now + getter.pause);
@@ -106,14 +108,14 @@ impl Getters {
         self.by_child.entry(getter.spec.id.clone()).or_default().insert(number);
     }
 
-    /// Takes a getter whose back-off is over.
+    /// Takes an open get-or-start whose back-off is over, and returns its number.
     pub(super) fn next_due(&mut self, now: Time) -> Option<u64> {
         let (_, number) = *self.due.first().filter(|(at, _)| *at <= now)?;
         self.end_back_off(number);
         Some(number)
     }
 
-    /// The getters that are backing off for a child, oldest first.
+    /// The numbers of the open get-or-starts of this child that are backing off, oldest first.
     pub(super) fn waiting_for(&self, id: &ChildId) -> impl Iterator<Item = u64> {
         self.by_child.get(id).into_iter().flatten().copied()
     }

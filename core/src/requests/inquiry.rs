@@ -1,9 +1,9 @@
 //! Recovers the calls and replies that a link or a relay has lost.
 //!
-//! The caller's node asks the host about its unanswered calls: whenever the route between them changes, and at
-//! intervals, since neither end sees every loss. It sends a call again only after the host has promised never to handle
-//! the first one. It asks for a reply again only if a report that the host sent after that reply arrives without it, so
-//! a slow link carries nothing twice.
+//! The caller's node asks the called node about its unanswered calls: whenever the route between them changes, and also
+//! at intervals, since neither end sees every loss. It sends a call again only after the called node has promised never
+//! to handle the original. It asks for a reply again only if a report shows that the reply was sent before it, yet the
+//! reply has not arrived. So a slow link carries nothing twice.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
@@ -16,7 +16,7 @@ use crate::request::CallError;
 use crate::requests::Caller;
 use crate::requests::callers::Fate;
 
-/// The first protocol version that has inquiries.
+/// The first protocol version in which a node can ask about its unanswered calls.
 const SINCE: u16 = 4;
 
 impl Hub {
@@ -24,8 +24,8 @@ impl Hub {
         self.protocol_of(&host.node).min(self.max_protocol()) >= SINCE
     }
 
-    /// A new link to `host` has opened, so the old one may have lost calls or replies. A host of an older version
-    /// cannot be asked, so its calls fail at once.
+    /// Asks `host` about the unanswered calls to it when a new link opens, since the old link may have lost calls or
+    /// replies. A node of an older protocol version cannot be asked, so the calls to it fail at once.
     pub(crate) fn recover_calls(&mut self, step: &mut Step<'_>, host: &Member) {
         if self.answers_inquiries(host) { self.inquire(step, host) } else { self.abandon_calls(step, host) }
     }
@@ -36,7 +36,7 @@ impl Hub {
         self.send_inquiry(step, host, &its.map(|(number, _)| number).collect::<Vec<_>>(), false);
     }
 
-    /// Asks all hosts about the calls that have been unanswered for an interval.
+    /// Asks each called node about the calls that have been unanswered for a whole inquiry interval.
     pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>) {
         let upto = self.calls.next_inquiry(step.now);
         let mut by_host: BTreeMap<&Member, Vec<u64>> = BTreeMap::new();
@@ -92,11 +92,12 @@ impl Hub {
         self.send_inquiry(step, from, &answered, true);
     }
 
-    /// Resends a call that never reached its host, to whichever copy serves now.
+    /// Resends a call that never reached the node that it was sent to. It goes to whichever copy serves now.
     fn send_again(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(call) = self.calls.get_mut(number) else { return };
         if matches!(call.caller, Some(Caller::GetOrStart(_))) {
-            // The get-or-start looks at its child again, and forwards a new start if it still needs one.
+            // Fail a forwarded start instead of resending it. The get-or-start then checks its child again, and
+            // forwards a new start if it still needs one.
             return self.fail_call(step, number, CallError::NotFound);
         }
         call.sent.pop();

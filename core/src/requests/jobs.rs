@@ -1,8 +1,10 @@
-//! Starts of jobs that another member removes before this node has seen them run.
+//! Handles starts of jobs (children that can finish for good) that another member removes before this node has seen
+//! them run.
 //!
-//! A job that finishes removes its own start, and any member may pass that removal on before the job's row arrives from
-//! its node. Then the removal looks like a stop. So this node broadcasts the removal once more, and answers only when
-//! all members have acknowledged that: an acknowledgement follows all the rows that its sender has published.
+//! A job that finishes removes its own start, and any member may pass that removal on before the job's node has
+//! reported that the job ran. The removal then looks like a stop. So this node broadcasts the removal once more, and
+//! answers the start request only when all members have acknowledged it: each acknowledgement arrives after all the
+//! instances that its sender has reported.
 
 use smallvec::smallvec;
 
@@ -37,7 +39,7 @@ impl Requests {
         }
     }
 
-    /// Records that a start of this node has run, in case it looked stopped.
+    /// Records that a start of this node has run. If the start looked stopped, its outcome is corrected to `Started`.
     pub(super) fn has_run(&mut self, counter: u64, pid: impl FnOnce() -> Pid) {
         let Some((number, at)) = self.doubted.remove(&counter) else { return };
         if let Some(Open::Start(start)) = self.open.get_mut(&number)

@@ -31,9 +31,9 @@ pub(crate) type Number = u64;
 /// The receiver of the reply to a start, a stop or a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Caller {
-    /// A request of the driver.
+    /// A request that was submitted by the driver (the code that runs the core).
     Driver(RequestId),
-    /// The entry of [`Getters`](getters::Getters) with this number.
+    /// The get-or-start, or forwarded start, with this number in [`Getters`](getters::Getters).
     GetOrStart(u64),
 }
 
@@ -45,13 +45,16 @@ pub(crate) struct Requests {
     deadlines: BTreeSet<(Time, Number)>,
     /// The requests with unprocessed children, in arrival order.
     busy: VecDeque<Number>,
-    /// The start request and slot that wait for each local start, by its dot's counter.
+    /// For each start of this node that a request waits for, by the counter in the start's id: the request's number,
+    /// and the child's index in its `slots`.
     by_dot: BTreeMap<u64, (Number, usize)>,
     /// Like `by_dot`, for the starts that look stopped, but may be jobs that have finished.
     doubted: BTreeMap<u64, (Number, usize)>,
-    /// Starts that were answered with `Superseded`, while they are declared and have not come up.
+    /// The counters of this node's starts that were answered with `Superseded`, but are still declared and have not
+    /// come up.
     pub(crate) superseded: BTreeSet<u64>,
-    /// The stop requests and slots that wait for each child's rows to be removed.
+    /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
+    /// in its `slots`.
     by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
     /// The requests that have changed, and may be ready for an answer.
     touched: BTreeSet<Number>,
@@ -136,7 +139,7 @@ impl Requests {
         self.open.get(&number)
     }
 
-    /// All starts that open requests name.
+    /// The ids of all starts that open requests refer to.
     pub(crate) fn dots(&self) -> impl Iterator<Item = Dot> {
         self.open.values().flat_map(|open| {
             let (start, stop) = match open {
@@ -247,12 +250,13 @@ impl Requests {
         })
     }
 
-    /// Whether some start waits for its children.
+    /// Whether any start request is waiting for one of its children to come up.
     pub(crate) fn awaits_starts(&self) -> bool {
         !self.by_dot.is_empty()
     }
 
-    /// The stop requests that wait for a child's rows to be removed, each with its slot index.
+    /// The stop requests that wait for a child's instances to leave the registry, each with the child's index in its
+    /// `slots`.
     pub(crate) fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
         self.by_key.get(key).cloned().unwrap_or_default()
     }
@@ -264,7 +268,8 @@ impl Requests {
         }
     }
 
-    /// Marks a child of a stop as having no claims left. The slot still records claims that end before the answer.
+    /// Records that no instance is left of the child at index `at` of a stop request. Its entry still records any
+    /// further instances that end before the request is answered.
     pub(crate) fn resolve_stop(&mut self, number: Number, at: usize) {
         if let Some(Open::Stop(stop)) = self.open.get_mut(&number)
             && let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.pending)
@@ -289,7 +294,8 @@ impl Requests {
         }
     }
 
-    /// A member's acknowledgement has advanced from `from` to `upto`: wakes the requests in between.
+    /// Wakes the requests that wait for an operation after `from` and up to `upto`, which a member has just
+    /// acknowledged.
     pub(crate) fn acked(&mut self, from: u64, upto: u64) {
         let these: Vec<(u64, Number)> =
             self.unacked.range((from.saturating_add(1), 0)..(upto.saturating_add(1), 0)).copied().collect();

@@ -30,11 +30,12 @@ pub(crate) struct StartRequest {
     pub(super) todo: VecDeque<ChildSpec>,
     /// The nodes that the caller has chosen for the children in `todo`.
     pub(super) mapping: ChildMapping,
-    /// How many of `todo` were checked against the registry; `None` once the check is over (or not wanted).
+    /// How many children in `todo` were checked for already existing in the registry; `None` once the check is over, or
+    /// if it is not wanted.
     pub(super) checked: Option<usize>,
     pub(super) existing: Vec<ChildId>,
     pub(super) slots: Vec<(ChildId, Option<Dot>, Outcome)>,
-    /// For replicated children, the copies that failed to start, by the child's slot.
+    /// For replicated children, the copies that failed to start, by the child's index in `slots`.
     pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pub(super) pending: usize,
     /// How many children look stopped, but may be jobs that have finished.
@@ -164,7 +165,7 @@ pub(crate) struct StopRequest {
     pub(super) reply: Option<Caller>,
     /// Whether to reply with the outcome, rather than as soon as the starts are removed.
     pub(super) wait: bool,
-    /// The children left to process. A rollback names the one start that it removes.
+    /// The children left to process. In a rollback, each comes with the id of the one start to remove.
     pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
     pub(crate) slots: Vec<StopSlot>,
     pub(super) pending: usize,

@@ -16,7 +16,8 @@ use crate::requests::answer::answer;
 use crate::requests::{Caller, Number, Open, StartRequest};
 use crate::spec::ChildSpec;
 
-/// The maximum number of a job's tombstones that are broadcast with its next start.
+/// The maximum number of tombstones (records of removed starts) that are broadcast with the next start of a job, that
+/// is, of a child that is not permanent.
 const JOBS: usize = 16;
 
 impl Hub {
@@ -55,7 +56,7 @@ impl Hub {
         children.iter().try_for_each(check_size)
     }
 
-    /// Validates the caller's mapping against the hub's distribution and redundancy.
+    /// Validates the caller's mapping of children to nodes against the hub's distribution and redundancy.
     fn check_mapping(&self, children: &[ChildSpec], mapping: Option<&ChildMapping>) -> Result<(), StartError> {
         let guided = self.config.distribution == Distribution::Guided;
         let mapping = match mapping {
@@ -83,8 +84,8 @@ impl Hub {
         Ok(())
     }
 
-    /// Whether a request can proceed. A joining node waits, since its start could supersede a child that it does not
-    /// know yet. A locked hub only rolls back.
+    /// Whether an open request can proceed. A joining node processes none, since its start could supersede a child that
+    /// it does not know yet. A locked hub (one without a quorum) processes only rollbacks.
     pub(crate) fn has_requests_to_process(&self) -> bool {
         let may = |number| !self.quorum.locked || self.requests.is_undoing(number);
         self.phase != Phase::Joining && self.requests.next_busy().is_some_and(may)
@@ -138,7 +139,8 @@ impl Hub {
         let Some(origin) = self.registry.origin(&me) else { return most };
         self.rank_lone_starts(step.now, origin);
         let Some(Open::Start(start)) = self.requests.get_mut(number) else { return 0 };
-        // One slice has to fit into a stream's window.
+        // Also limit the size of this slice of starts: it must fit into the window, the cap on unacknowledged bytes
+        // sent to one member.
         let (mut bytes, window) = (0, self.config.window());
         let fits = |spec: &&ChildSpec| {
             let before = bytes;
@@ -187,18 +189,20 @@ impl Hub {
             self.outbox.stop(&self.registry, &key.id, &removed);
         }
         if let Some(assignment) = assignment {
-            // Queue the pin before the start: a batch may end between the two, and this node may crash before it sends
-            // the next batch.
+            // Queue the pin (the child's assignment to nodes) before the start, so that the start never arrives without
+            // it: a batch may end between the two, and this node may crash before it sends the next batch.
             self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
             self.registry.assign(&key, dot, assignment);
         }
-        // Queue the start before applying it, so that it precedes this node's own row in the stream.
+        // Queue the start before applying it, so that other members receive it before this node's row (its record of an
+        // instance) for the child.
         self.outbox.start(&self.registry, dot, spec.clone());
         self.declare(step, &key, dot, spec);
     }
 
-    /// The removed starts of a child that some node may still run. A node that missed their stop would treat a new
-    /// start as concurrent, and remove it when the old job finishes. Tombstones cover jobs that left no row here.
+    /// The removed starts of a child that some node may still run. They are broadcast with a new start: a node that
+    /// missed their stop would treat the new start as concurrent, and remove it when the old instance finishes. They
+    /// are found in the rows (records of instances) and, for a job that left no row here, in the tombstones.
     pub(crate) fn recently_removed(&self, key: &Key) -> SmallVec<[Dot; 1]> {
         let record = self.registry.record(key);
         let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);

@@ -1,4 +1,5 @@
-//! Stop requests: this node removes the starts that it has observed, broadcasts that, and waits until no copy is left.
+//! Stop requests: this node removes the child's starts that it knows of, broadcasts the removal, and waits until no
+//! copy of the child is left.
 
 use alloc::vec::Vec;
 
@@ -64,7 +65,8 @@ impl Hub {
         count
     }
 
-    /// Returns `dots` plus the removed starts that still have copies: the caller expects no copy to run after the stop.
+    /// Returns the start ids in `dots`, plus those of already removed starts that still have copies, because the caller
+    /// expects no copy to run after the stop.
     fn with_removed(&self, key: &Key, dots: &[Dot]) -> SmallVec<[Dot; 1]> {
         let rows = self.registry.record(key).map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
         let removed = rows.filter(|dot| !dots.contains(dot) && self.registry.context().covers(*dot));
@@ -89,7 +91,8 @@ impl Hub {
         self.undeclare(step, key, dots);
     }
 
-    /// Whether a member claims one of these starts. A lost member's rows count until they are swept.
+    /// Whether any member has a row (a record of an instance) for one of the starts in `dots`. A lost member's rows
+    /// count until they are cleaned up.
     pub(crate) fn is_claimed(&self, key: &Key, dots: &[Dot]) -> bool {
         let rows = self.registry.record(key).map_or(&[][..], |record| record.rows());
         rows.iter().any(|row| dots.contains(&row.dot()))
@@ -119,9 +122,10 @@ impl Hub {
         }
     }
 
-    /// Makes the stops that a member has not acknowledged report `NodeDown`, because the member is about to be dropped
-    /// and may have missed them. If it can own children, it may then start any of the stopped children, not only those
-    /// that it ran. The installed view must still contain the member.
+    /// Makes the stops that member `node` has not acknowledged report `NodeDown`, because the member is about to be
+    /// dropped and may have missed them. A member that can own children might start any of the stopped children, so
+    /// then all of them report it, not only those that it ran. Call this while the installed view still contains the
+    /// member.
     pub(crate) fn doubt_stops(&mut self, node: &NodeId) {
         let Some(peer) = self.peers.get(node) else { return };
         let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && self.view.has(&peer.member));
@@ -134,8 +138,8 @@ impl Hub {
         });
     }
 
-    /// Reopens the slots of a stop whose children have new claims, and returns whether there were any. New claims can
-    /// appear until every member knows of the stop.
+    /// Makes a stop request wait again for the children on which members have new claims (records of instances), and
+    /// returns whether there were any. New claims can appear until every member knows of the stop.
     pub(crate) fn recheck_stop(&mut self, number: Number) -> bool {
         let Some(Open::Stop(stop)) = self.requests.get(number) else { return false };
         let ended = |slot: &StopSlot| !slot.pending && slot.failure.is_none();

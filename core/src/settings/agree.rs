@@ -1,4 +1,4 @@
-//! When a node adopts another's settings, and when it writes the next generation.
+//! Decides when a node adopts another node's settings, and when it writes a new generation (numbered revision) of them.
 
 use alloc::vec::Vec;
 
@@ -31,18 +31,20 @@ impl Hub {
         };
         let (mut theirs, terms) = self.settings.read(hello);
         let Some(peer) = self.peers.get(from) else { return Ok(()) };
-        // A relayed hello may be stale. A direct one overrides any version, which may have been forged.
+        // Ignore a relayed hello that is older than the known one. A direct hello always counts, because the known
+        // version may have been forged.
         if delivery == Delivery::Relayed && peer.terms.as_ref().is_some_and(|known| known.version > terms.version) {
             return peer.mismatch.clone().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
-        // A new order overrides the configured values of all current members, even values unknown to its author.
+        // An operator's new order to change a setting overrides the configured values of all current members, even
+        // values that the ordering node did not know. `obeys` is whether this node is such a member.
         let obeys = self.phase != Phase::Joining && self.view.has(&peer.member);
         self.note_terms(from, terms.clone());
         self.count_votes(step);
 
-        // A peer that cannot change its settings (protocol version 2) sends no rank. Give it one that wins only if the
-        // peer has finished joining, while this node is joining and knows no other member's settings.
+        // A peer that cannot change its settings (protocol version 2) sends no rank. Give it a rank that wins only if
+        // the peer has finished joining, while this node is joining and knows no other member's settings.
         if terms.is_fixed {
             let is_new = self.phase == Phase::Joining && self.settings.agreed.reach == 0;
             theirs.reach = u32::from(is_new && hello.phase != Phase::Joining);
@@ -55,8 +57,8 @@ impl Hub {
         let agree = theirs.shared == *agreed || adopted.is_some() || they_yield;
         let differences = (!agree).then(|| self.differences(&terms));
 
-        // Members of one generation may know different orders, and an older release drops all orders. In both cases
-        // this node keeps its own.
+        // This node keeps the operators' orders that it knows in two cases: the peer has the same generation of
+        // settings, but may know different orders; or the peer runs an older release, which drops all orders.
         let is_same = theirs.generation == self.settings.agreed.generation;
         if let Some(config) = adopted {
             let is_next = theirs.generation > self.settings.agreed.generation;
@@ -68,8 +70,8 @@ impl Hub {
             {
                 theirs.replace(&name, &configured);
             }
-            // A ready member outside the view was partitioned from this node. This node then stands in for owners that
-            // are still running, and must not pin their children.
+            // Skip the pinning if the peer is a ready member outside the view: it was partitioned from this node. This
+            // node then stands in for owners that are still running, and must not pin their children to itself.
             if is_next && (obeys || hello.phase == Phase::Joining) {
                 self.pin_fallbacks(step, &config);
             }
@@ -100,8 +102,8 @@ impl Hub {
         }
     }
 
-    /// While no member was ever ready, proposes this node's wish (its configured settings) if more nodes wish for that
-    /// than for the present settings.
+    /// Until any member has been ready, proposes this node's wish (its configured settings) if more nodes wish for
+    /// those settings than for the present ones.
     fn count_votes(&mut self, step: &mut Step<'_>) {
         let Settings { agreed, wished, .. } = &self.settings;
         let wishes = || self.peers.values().filter_map(|peer| Some(&peer.terms.as_ref()?.wished));
@@ -113,8 +115,8 @@ impl Hub {
         let mut proposal = Agreement { votes, ..Agreement::new(0, wished.clone()) };
         proposal.inherit(agreed);
         if proposal.outranks(agreed) {
-            // Pass an empty memory, so that the quorum's memory keeps its epoch. A new epoch would reset the memory of
-            // a cluster that this node meets later.
+            // Pass an empty `WireMemory`, so that the quorum's memory (its record of the cluster's size and names)
+            // keeps its epoch. A new epoch would reset the memory of a cluster that this node meets later.
             self.switch(step, proposal, self.settings.wish.clone(), Some(&WireMemory::default()));
         }
     }
@@ -137,18 +139,20 @@ impl Hub {
         peer.needs_settings = peer.terms.as_ref().is_some_and(needs_settings);
     }
 
-    /// Whether a peer follows this node's effective settings. No view is complete until all its members do.
+    /// Whether a peer follows this node's effective settings. No view is complete (agreed by all its members) until
+    /// every member does.
     pub(crate) fn has_my_settings(&self, peer: &Peer) -> bool {
         peer.terms.as_ref().is_some_and(|terms| terms.effective == self.settings.agreed.shared)
     }
 
     /// Whether a peer has this node's partition strategy and lease times. Only then do the two exchange leases and
-    /// memories.
+    /// their records of the cluster's size and members.
     pub(crate) fn has_my_rule(&self, peer: &Peer) -> bool {
         peer.terms.as_ref().is_some_and(|terms| terms.effective.has_rule_of(&self.settings.agreed.shared))
     }
 
-    /// Once the view is complete and all members wish for the same new settings, makes those effective.
+    /// Makes new settings effective once all members have agreed on the view, and all wish for (are configured with)
+    /// those settings.
     pub(crate) fn follow_wishes(&mut self, step: &mut Step<'_>) {
         if !self.view.is_complete() {
             return;
@@ -168,20 +172,20 @@ impl Hub {
         }
     }
 
-    /// Why this node's wish cannot take effect now.
+    /// The reason, if any, why this node's wish (the settings that it is configured with) cannot take effect now.
     pub(super) fn hindrance(&self) -> Option<Hindrance> {
         let others = self.peers_with(|terms| terms.wished != self.settings.wished);
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
         }
-        // A node that is cut off must not impose its wish on the majority. Nor may members make a change that a lost
-        // node with fixed settings could not follow.
+        // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
+        // node that cannot change its settings is lost, since that node could not follow.
         let lost: Vec<NodeId> = self.quorum.memory.lost_members().into_iter().map(|member| member.node).collect();
         if lost.len() >= self.view.members().len() || lost.iter().any(|node| self.settings.fixed.contains(node)) {
             return Some(Hindrance::MembersLost(lost));
         }
-        // In a rolling restart the wishes first agree while the last node is down, so a switch to `Guided` waits for
-        // that node.
+        // In a rolling restart, the running nodes first agree on the new configuration while the last node is down. So
+        // a switch to `Guided` waits for that node to return.
         let owning = self.view.members().values().filter(|seat| seat.owns()).count();
         let away = self.settings.agreed.reach.saturating_sub(u32::try_from(owning).unwrap_or(u32::MAX));
         if away > 0 && self.becomes_guided(&self.settings.wish) {
@@ -210,7 +214,8 @@ impl Hub {
         peers.map(|peer| peer.member.node.clone()).collect()
     }
 
-    /// The next generation, with the values of `config`. It keeps the orders for the values that stay.
+    /// Builds the next generation of the settings, with the values of `config`. It keeps the operators' orders for the
+    /// values that do not change.
     pub(super) fn next_generation(&self, config: &HubConfig) -> Agreement {
         let last = self.settings.agreed.generation.max(self.settings.restored_generation());
         let mut next = Agreement::new(last.saturating_add(1), Shared::of(config));

@@ -1,4 +1,5 @@
-//! Handles operators' commands that give and withdraw orders, and removes orders that no member needs.
+//! Handles operators' commands that give and withdraw orders (overrides of a configured setting), and removes orders
+//! that no member needs.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -11,10 +12,10 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::steering::{Hindrance, SteerError};
 
-/// The shortest lease that an operator may set. A lease that expires within a round locks the hub, and a locked hub
-/// rejects further changes of settings.
+/// The shortest lease that an operator may set. A lease that expires within one round trip locks the hub, and a locked
+/// hub rejects further changes of settings.
 const SHORTEST_LEASE: Duration = Duration::from_millis(500);
-/// The first protocol version in which nodes forward orders to each other.
+/// The first protocol version in which nodes forward operators' orders (overrides of settings) to each other.
 pub(super) const ORDERS_SINCE: u16 = 4;
 
 impl Hub {
@@ -28,7 +29,8 @@ impl Hub {
         if let Some(hindrance) = self.switch_hindrance(&config) {
             return Err(SteerError::Hindered(hindrance));
         }
-        // An order that changes nothing must not raise the generation, and with it this node's rank.
+        // Skip an order that changes nothing: it would raise the generation, and so make this node's settings outrank
+        // those of others.
         let wanted = Shared::of(&config);
         let differs = |shared: &Shared| shared.get(name) != wanted.get(name);
         let Settings { agreed, wished, .. } = &self.settings;
@@ -41,7 +43,7 @@ impl Hub {
         Ok(())
     }
 
-    /// Withdraws the order for a setting, so that the members wish for their configured values again.
+    /// Withdraws the operator's order for a setting, so that the members ask for their configured values again.
     pub(crate) fn withdraw_order(&mut self, step: &mut Step<'_>, name: &str) -> Result<(), SteerError> {
         let field = HubConfig::SETTINGS.iter().find(|known| **known == name).unwrap_or(&"hub");
         let refuse = |problem| Err(SteerError::BadSetting(ConfigError::new(field, name, problem)));
@@ -70,9 +72,9 @@ impl Hub {
         if older.is_empty() { self.switch_hindrance(&self.config) } else { Some(Hindrance::OlderRelease(older)) }
     }
 
-    /// Writes a generation with unchanged values if an order is no longer needed, or if this node's disk had a later
-    /// generation. Without that, an order would override a later return to the old configuration, and a node with an
-    /// outdated disk would outrank the hub.
+    /// Writes a new generation of the settings with unchanged values, in two cases. One is an operator's order that is
+    /// no longer needed, and would override a later return to the old configuration. The other is a later generation on
+    /// this node's disk: a node with such an outdated disk would outrank the hub.
     pub(super) fn renew_generation(&mut self, step: &mut Step<'_>) {
         let Settings { agreed, overridden, .. } = &self.settings;
         let is_outdated = agreed.generation < self.settings.restored_generation();

@@ -1,9 +1,10 @@
 //! The settings that the members of a hub must agree on.
 //!
 //! A hub has one set of *effective* settings, and each node has a *wish*: the configuration that it opened the hub
-//! with, as operators' orders override it. The effective settings are a replicated register in which the higher-ranked
-//! [`Agreement`] wins. So a joiner adopts the hub's settings, and the parts of a healed partition converge. A node
-//! writes the next generation once all members have the same wish, or on an operator's order.
+//! with, after applying operators' *orders* (overrides of single settings). The effective settings are a replicated
+//! register in which the higher-ranked [`Agreement`] wins. So a joiner adopts the hub's settings, and the parts of a
+//! healed partition converge. A node writes the next *generation* of the settings once all members have the same wish,
+//! or on an operator's order.
 //!
 //! | file | its job |
 //! |---|---|
@@ -31,24 +32,26 @@ pub(crate) use self::orders::SavedSettings;
 use crate::config::{HubConfig, Shared};
 use crate::id::NodeId;
 
-/// A setting that differs: its name, this node's value, the other one.
+/// A setting that differs: its name, this node's value, and the other side's value.
 pub type Difference = (SmolStr, SmolStr, SmolStr);
 
-/// The cap on generations, so that a forged one leaves room for the next.
+/// The highest generation number of the settings. The cap keeps a forged number from overflowing when it is
+/// incremented.
 const LAST_GENERATION: u64 = 1 << 48;
 
-/// Effective settings, with their rank.
+/// A set of effective settings, with the rank that decides which of two such sets wins.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Agreement {
-    /// How often the settings have changed. Each node begins with its own wish as generation 0.
+    /// How many times the settings have changed. Each node begins with its own configuration as generation 0.
     generation: u64,
-    /// The largest number of members that have completed a view under these settings. It breaks ties within a
+    /// The largest number of members that have agreed on a view under these settings. It breaks ties within a
     /// generation: a joiner yields to any member, and a node that began alone yields to a cluster.
     reach: u32,
-    /// Before any member is ready: how many nodes besides the proposer wish for these settings. So when nodes start
-    /// together, one with a wrong flag yields to the others.
+    /// How many nodes besides the proposer are configured with these settings, counted only until a member is ready. So
+    /// when nodes start together, a misconfigured node yields to the others.
     votes: u32,
-    /// The setting that an operator has ordered with this generation: it replaces the members' wishes.
+    /// The name of the setting that an operator has changed with this generation, if any. Its value overrides the
+    /// members' configured values.
     ordered: Option<SmolStr>,
     shared: Shared,
     orders: Orders,
@@ -68,19 +71,21 @@ impl Agreement {
     }
 }
 
-/// This node's wish, and the agreement that [`Hub::config`](crate::Hub::config) follows.
+/// This node's wish (its configuration, with operators' overrides), and the agreed settings that
+/// [`Hub::config`](crate::Hub::config) follows.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Settings {
     /// The configuration that this node opened the hub with.
     configured: HubConfig,
     wish: HubConfig,
     wished: Shared,
-    /// The configured values that differ from the wish, because an order overrides them.
+    /// The configured values that an operator's order overrides, so that they differ from those in `wish`.
     overridden: Vec<(SmolStr, SmolStr)>,
     /// The settings that this node found on its disk.
     restored: Option<SavedSettings>,
     agreed: Agreement,
-    /// How often the wish or the generation has changed in this incarnation. Peers acknowledge it in their hellos.
+    /// How many times `wish` or the generation of `agreed` has changed in this incarnation. Peers acknowledge this
+    /// number in their hellos.
     version: u64,
     /// The fields of the effective configuration, and their digest, for hellos.
     all: (Vec<(SmolStr, SmolStr)>, u64),
@@ -89,10 +94,11 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    /// The settings with which a node starts. Its wish is effective until it meets other nodes.
+    /// The settings with which a node starts. Its own configuration, with any saved overrides, is effective until it
+    /// meets other nodes.
     ///
-    /// The node resumes the generation on its disk only if it still wishes for those values. A changed configuration
-    /// begins at generation 0, since no member has agreed to it.
+    /// The node resumes the generation on its disk only if its configuration still gives the saved values. A changed
+    /// configuration begins at generation 0, since no member has agreed to it.
     pub(crate) fn new(configured: HubConfig, restored: Option<SavedSettings>) -> Self {
         let saved = restored.as_ref().map(SavedSettings::to_agreement);
         let wish = saved
@@ -121,7 +127,8 @@ impl Settings {
         &self.wish
     }
 
-    /// The settings to save. Generation 0 is only a configuration, so it does not replace the restored settings.
+    /// The settings to save. At generation 0 the settings are only this node's configuration, so those restored from
+    /// the disk are kept instead.
     pub(crate) fn saved(&self) -> Option<SavedSettings> {
         if self.agreed.generation == 0 { self.restored.clone() } else { Some(SavedSettings::of(&self.agreed)) }
     }
@@ -130,9 +137,10 @@ impl Settings {
         self.restored.as_ref().map_or(0, |restored| restored.generation.min(LAST_GENERATION))
     }
 
-    /// Derives the wish from the configuration and the orders. Returns whether it has changed.
+    /// Recomputes `wish` by applying the operators' orders to the configuration. Returns whether the wish has changed.
     fn follow_orders(&mut self, effective: &HubConfig) -> bool {
-        // The rest of the wish is replaced only if it conflicts with an ordered value.
+        // If an ordered value conflicts with the other configured values, fall back to the whole effective
+        // configuration.
         self.wish = self.agreed.wish_of(&self.configured).unwrap_or_else(|| effective.clone());
         let before = core::mem::replace(&mut self.wished, Shared::of(&self.wish));
         self.overridden = overridden(&self.configured, &self.wished);
@@ -144,7 +152,8 @@ fn overridden(configured: &HubConfig, wished: &Shared) -> Vec<(SmolStr, SmolStr)
     wished.changes_since(configured).into_iter().map(|(name, configured, _)| (name, configured)).collect()
 }
 
-/// A node's configured value of a setting, given its wish and the values that orders override.
+/// A node's configured value of a setting: the one in `overridden` if an operator's order overrides it, else the one in
+/// `wished`.
 fn configured_value<'a>(overridden: &'a [(SmolStr, SmolStr)], wished: &'a Shared, name: &str) -> Option<&'a SmolStr> {
     overridden.iter().find(|(other, _)| other == name).map(|(_, value)| value).or_else(|| wished.get(name))
 }

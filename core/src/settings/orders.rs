@@ -1,9 +1,10 @@
-//! Operators' orders, which outrank the configuration that the nodes had when the order was given.
+//! Orders: changes of settings by an operator. An order overrides the configuration that the nodes had when it was
+//! given.
 //!
-//! An order names a setting and the configured values that it replaces. Its own value is the effective one. A node that
-//! is configured with a replaced value wishes for the effective one instead, also after a restart. Any other configured
-//! value is a wish as usual. An order ends when its setting changes, when an operator withdraws it, or when all members
-//! are configured with its value.
+//! An order names a setting and the configured values that it replaces; the ordered value is the setting's effective
+//! value. A node that is configured with a replaced value wishes (asks) for the effective value instead, also after a
+//! restart. A node with any other configured value wishes for that value as usual. An order ends when its setting
+//! changes, when an operator withdraws it, or when all members are configured with its value.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -14,10 +15,11 @@ use smol_str::SmolStr;
 use super::Agreement;
 use crate::config::{HubConfig, Shared};
 
-/// The most values that one order replaces. It bounds hostile input.
+/// The maximum number of configured values that one operator's order replaces. It limits the memory that hostile input
+/// can use.
 const MOST_REPLACED: usize = 16;
 
-/// For each ordered setting, the configured values that the order replaces.
+/// For each setting that an operator has overridden, the configured values that the override (the order) replaces.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Orders(BTreeMap<SmolStr, BTreeSet<SmolStr>>);
 
@@ -26,7 +28,7 @@ impl Orders {
         self.0.keys()
     }
 
-    /// Each setting with each value that its order replaces.
+    /// Lists the orders as pairs of a setting's name and a configured value that its order replaces.
     pub(super) fn to_list(&self) -> Vec<(SmolStr, SmolStr)> {
         self.0.iter().flat_map(|(name, values)| values.iter().map(|value| (name.clone(), value.clone()))).collect()
     }
@@ -38,14 +40,14 @@ impl Orders {
 }
 
 impl Agreement {
-    /// Lets the effective value of a setting replace the configured value `configured`.
+    /// Records an order for the setting `name`: its effective value overrides the configured value `configured`.
     pub(super) fn replace(&mut self, name: &str, configured: &SmolStr) {
         if self.shared.get(name).is_none_or(|effective| effective == configured) {
             return;
         }
         let replaced = self.orders.0.entry(name.into()).or_default();
         replaced.insert(configured.clone());
-        // All members drop the same value, so they converge.
+        // Over the limit, drop the last value in sort order. All members drop the same value, so they converge.
         if replaced.len() > MOST_REPLACED {
             replaced.pop_last();
         }
@@ -60,7 +62,8 @@ impl Agreement {
         }
     }
 
-    /// The wish of a node with this configuration. `None` if an ordered value conflicts with its other settings.
+    /// Applies the operators' orders to a node's configuration. `None` if an ordered value conflicts with the node's
+    /// other settings.
     pub(super) fn wish_of(&self, configured: &HubConfig) -> Option<HubConfig> {
         let replaces = |(name, _): &&(SmolStr, SmolStr)| {
             let replaced = self.orders.0.get(name);

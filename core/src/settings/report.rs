@@ -7,14 +7,15 @@ use crate::hub::Hub;
 use crate::steering::SharedSettings;
 
 impl Hub {
-    /// The configuration that this node wishes for: the one that it opened the hub with, with the values that
-    /// operators' orders override. [`Hub::config`] is the effective one.
+    /// The configuration that this node asks for: the one that it opened the hub with, after applying operators'
+    /// overrides. [`Hub::config`] is the effective configuration.
     #[must_use]
     pub fn wish(&self) -> &HubConfig {
         &self.settings.wish
     }
 
-    /// The effective values of the settings that members must agree on, and the wishes that are not in effect yet.
+    /// The effective values of the settings that members must agree on, and the values that members ask for but that
+    /// are not in effect yet.
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
         let effective = &self.settings.agreed.shared;

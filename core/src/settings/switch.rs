@@ -1,5 +1,5 @@
-//! Applies new effective settings to each part of the hub. The change itself ends no instance: the next complete view
-//! moves only the children that the new settings place elsewhere.
+//! Applies new effective settings to each part of the hub. The change itself ends no instance. Once all members have
+//! agreed on the next view, only the children that the new settings place elsewhere move.
 
 use alloc::vec::Vec;
 
@@ -12,8 +12,8 @@ use crate::id::NodeId;
 use crate::protocol::WireMemory;
 
 impl Hub {
-    /// Makes `agreed` effective, with `config` as this node's configuration. `theirs` is the quorum memory of the peer
-    /// that sent the agreement, or `None` if this node wrote it.
+    /// Makes `agreed` effective, with `config` as this node's configuration. `theirs` is the sending peer's record of
+    /// the cluster's size and members, or `None` if this node wrote the agreement itself.
     pub(super) fn switch(
         &mut self,
         step: &mut Step<'_>,
@@ -54,7 +54,8 @@ impl Hub {
         }
         let fields = self.settings.agreed.shared.changes_since(&before);
         self.hook(step, HookEvent::SettingsChanged { fields });
-        // Force a new view on all members. Each marks it after all its actions under the old settings.
+        // Force a new view on all members. Each member announces that view only after all its actions under the old
+        // settings.
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
         self.refresh_view(step);

@@ -13,17 +13,19 @@ use crate::protocol::{Hello, WireTerms};
 pub(crate) struct Terms {
     pub(super) effective: Shared,
     pub(super) wished: Shared,
-    /// The peer's configured values that orders override.
+    /// The peer's configured values that operators' orders override.
     pub(super) overridden: Vec<(SmolStr, SmolStr)>,
     /// The peer runs an older release that cannot adopt other nodes' settings.
     pub(super) is_fixed: bool,
-    /// The peer's [`Settings::version`]. The next field is the last version of this node that the peer has seen.
+    /// The peer's [`Settings::version`]. `seen`, below, is the last version of this node's settings that the peer has
+    /// seen.
     pub(super) version: u64,
     pub(super) seen: u64,
 }
 
 impl Settings {
-    /// The digest and the terms of a hello to a peer. With `is_fixed` this node acts as a release that adopts nothing.
+    /// The configuration digest and the settings to put in a hello to a peer. With `is_fixed`, this node acts like an
+    /// older release that cannot adopt other settings.
     pub(crate) fn for_hello(&self, peer: Option<&Terms>, is_fixed: bool) -> (u64, WireTerms) {
         let (all, digest) = self.all.clone();
         let Agreement { generation, reach, votes, ordered, shared, orders } = &self.agreed;
@@ -47,14 +49,15 @@ impl Settings {
         (digest, terms)
     }
 
-    /// Reads a hello: the agreement that its sender follows, and the sender's other terms.
+    /// Reads a hello. Returns the agreement that its sender follows, and the sender's settings as `Terms`.
     pub(super) fn read(&self, hello: &Hello) -> (Agreement, Terms) {
         let shared = |fields: &[(SmolStr, SmolStr)]| Shared::from_fields(fields.iter().cloned());
         let terms = &hello.terms;
         let effective = match shared(&terms.shared) {
             _ if hello.config == self.all.1 => self.agreed.shared.clone(),
             Some(shared) => shared,
-            // The hello lists no shared settings: its sender requires all fields to be equal, and the digests differ.
+            // The hello lists no shared settings, so its sender requires all fields to be equal. The digests differ, so
+            // compare by the full list of fields.
             None => shared(&terms.all).unwrap_or_default(),
         };
         let mut agreed = Agreement {
@@ -77,7 +80,8 @@ impl Terms {
         super::configured_value(&self.overridden, &self.wished, name)
     }
 
-    /// Whether the peer has the code of all custom strategies among these settings, and can change its own.
+    /// Whether the peer can adopt `shared`: it can change its settings, and has the code of every custom strategy in
+    /// `shared`.
     pub(super) fn can_adopt(&self, shared: &Shared) -> bool {
         let has = |(name, value): &(SmolStr, SmolStr)| {
             [self.effective.get(name), self.wished.get(name), self.configured(name)].contains(&Some(value))

@@ -8,7 +8,8 @@ use crate::hub::{Hub, Step};
 use crate::spec::ChildSpec;
 
 impl Hub {
-    /// Emits the starts, or `Alter` in their place if the user has handlers.
+    /// Emits the effects in `starting`. If the user has handlers that alter specs, each `Start` is replaced with an
+    /// `Alter`.
     pub(crate) fn emit_starts(&mut self, step: &mut Step<'_>, starting: Vec<Effect>) {
         for effect in starting {
             match effect {
@@ -43,15 +44,15 @@ impl Hub {
     }
 
     /// Whether an instance may still start after waiting for the handlers, during which the view may have changed. If
-    /// not, this node gives up the claim and reconciles the child again.
+    /// not, this node gives up its claim on the child, and the child's placement is checked again.
     fn may_still_start(&mut self, step: &mut Step<'_>, sequence: u64) -> bool {
         if !self.supervisor.alters.is_asked(sequence) {
             return false;
         }
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return false };
         let room = self.migrations.stands_by(sequence) || self.way(&key).hot || !self.is_crowded(&key);
-        // An owner that acts without grants keeps its claim. Otherwise it would claim the child again at once, and run
-        // the handlers over and over.
+        // An owner that starts children without another member's permission (`acts_alone`) keeps the instance even in
+        // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
         let is_wanted = self.view.is_complete() || self.owns(&key) && (self.acts_alone() || !self.view.is_doubted());
         if room && is_wanted && !self.quorum.locked {
             return true;

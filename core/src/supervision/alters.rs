@@ -18,7 +18,7 @@ struct Asked {
     until: Time,
 }
 
-/// The instances that wait, by sequence: the longest-waiting first.
+/// The instances that wait for the user's handlers, by sequence number, so the longest-waiting comes first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Alters {
     wanted: bool,

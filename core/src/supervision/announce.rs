@@ -13,13 +13,14 @@ impl Hub {
     pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
         let Some(owner) = self.successor(key) else { return };
         if step.moving.is_empty() {
-            // Read the change now: the redistribution may end in this step.
+            // Read the topology change now, not when the hooks are emitted: the redistribution may end later in this
+            // step.
             step.moving_at = (step.fx.len(), self.topology_change());
         }
         step.moving.push((owner, key.id.clone()));
     }
 
-    /// Reports the removal of a local or remote row to hooks and to waiting stop requests.
+    /// Reports the removal of a row (the record of a local or remote instance) to hooks and to waiting stop requests.
     pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         if row.state == RowState::Running {
             let pid = self.registry.pid(row);

@@ -59,7 +59,8 @@ impl Hub {
             return self.standby_started(step, &key, sequence);
         }
         self.registry.edit_mine(&key, |row| row.state = RowState::Running);
-        // A first owner that is also the home promotes its copy before publishing it, so it never appears passive.
+        // If this node is both the child's first owner and its home (the member that decides roles), it promotes its
+        // copy before publishing it, so that the copy never appears passive.
         let changed = self.promotes_itself(&key) && self.take_role(step, &key, Role::Active);
         let Some(row) = self.publish(&key) else { return };
         step.look_at(&key);
@@ -108,8 +109,8 @@ impl Hub {
         let failure = ChildFailure::StartFailed(reason.clone());
         self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
-        // If this node cannot read the spec, announce that again. The child's home has missed the first announcement,
-        // which may have reached it before the start did.
+        // If this node cannot read the spec, announce that again. The child's home (the member that places it) has
+        // missed the first announcement, which may have reached it before the start did.
         self.announce_unreadable(&key);
         if stood_by {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
@@ -125,7 +126,8 @@ impl Hub {
         let stood_by = self.migrations.stands_by(sequence);
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, stopped, moved) = (local.key.clone(), local.stop.is_some(), local.stop == Some(StopReason::Moved));
-        // A job may finish or fail by itself just as this node stops it for a move, a lock or a leave.
+        // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
+        // the node leaves. Such an exit can still end the child.
         let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
         let dot = self.registry.record(&key).and_then(Record::mine).map(Row::dot);
         let serves_elsewhere = || {
@@ -160,14 +162,15 @@ impl Hub {
             return self.plan_restart(step, &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
-        // The exit of a standby or of a frozen copy does not end the child.
+        // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.
         if is_over && !given {
             if row.state == RowState::Running {
-                // Resolve the start now: copies that are still pending will never come up.
+                // Report the start as successful now: copies that are still pending will never come up.
                 let pid = self.registry.pid(&row);
                 self.resolve(row.dot(), || Outcome::Started(smallvec::smallvec![pid]));
             }
-            // Remove the dormant starts too, or the job would run again for callers that got `Superseded`.
+            // Also remove the concurrent starts that lost to this one, or the child would run again for callers that
+            // got `Superseded`.
             let starts = self.registry.record(&key).map_or(&[][..], |record| record.starts()).iter();
             let dots: SmallVec<[Dot; 1]> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
             self.retract(step, &key, &dots);

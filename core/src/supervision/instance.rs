@@ -12,8 +12,8 @@ use crate::registry::{Key, ME, Record, Row};
 use crate::supervision::Local;
 
 impl Hub {
-    /// Starts a copy of the winning start according to `act`, and returns its sequence. Its row is broadcast when it is
-    /// up, or ahead of the next mark.
+    /// Starts an instance from the child's winning start, as `act` specifies, and returns its sequence number. Its row
+    /// (registry entry) is broadcast when it is up, or before this node announces its next view.
     pub(crate) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
@@ -55,15 +55,16 @@ impl Hub {
         Some(sequence)
     }
 
-    /// Issues the next token. `None` if this node's ballot or lineage is outdated: the child then waits until the view
-    /// is confirmed again.
+    /// Issues the next fencing token. `None` if this node's ballot or lineage (the upper parts of its tokens) is
+    /// outdated: the child then waits until the view is confirmed again.
     pub(crate) fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
         #[cfg(feature = "sabotage")]
         if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
             return Some(self.quorum.token());
         }
         if !self.quorum.is_leased() {
-            // Without leases no confirmed view sets the lineage, yet a reset or an earlier strategy may have raised it.
+            // Update the lineage (the most significant part of a token) here, because without leases no confirmed view
+            // sets it. A reset or an earlier strategy may have raised it.
             self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
         }
         let token = self.next_token();
@@ -77,7 +78,7 @@ impl Hub {
         token
     }
 
-    /// Gives this node's copy of a child the next token. False if it has to wait for one.
+    /// Gives this node's copy of a child the next fencing token. Returns false if the copy has to wait for a token.
     pub(crate) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.take_token(step, key) else { return false };
         let lineage = self.quorum.lineage;
@@ -85,12 +86,13 @@ impl Hub {
         true
     }
 
-    /// The next token, if this node may issue one.
+    /// The next fencing token, if this node may issue one.
     pub(crate) fn next_token(&self) -> Option<u64> {
         if !self.quorum.is_leased() {
             return Some(self.quorum.token() + 1);
         }
-        // An operator's reset has begun a new lineage, whose tokens other members may be issuing already.
+        // Issue no token if an operator's reset has begun a new lineage (series of tokens): other members may already
+        // be issuing tokens from it.
         let is_old = self.quorum.lineage < self.quorum.memory.known().lineage;
         tokens::next(self.quorum.ballot, self.quorum.token()).filter(|_| !is_old)
     }
@@ -105,7 +107,8 @@ impl Hub {
         }
     }
 
-    /// Marks an instance as stopping, and hides it. Returns whether the caller must emit `Stop` for it.
+    /// Marks an instance as stopping, and reports that it no longer serves. Returns whether the caller must emit `Stop`
+    /// for it.
     pub(crate) fn begin_to_stop(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) -> bool {
         if !self.supervisor.stop(sequence, why) {
             return false;
@@ -122,11 +125,12 @@ impl Hub {
             StopReason::Moved => self.note_moving(step, key),
             _ => {}
         }
-        // Set first, so that bounced messages are not dispatched to this instance again.
+        // Set the state first, so that the buffered messages which `leave_source` routes again do not go back to this
+        // instance.
         self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
         self.leave_source(step, key, sequence);
-        // Publish `Stopping`, or a later home might pick this copy as the survivor and end the other one. Stops and
-        // plain cold moves have no other copy, so they can skip the update.
+        // Publish `Stopping`, or a member that later decides the child's placement might keep this copy and end the
+        // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
         let is_plain = |way: Way| !way.hot && !way.hands_over;
         if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.way(key)) {
             self.publish_once(key);
@@ -143,13 +147,13 @@ impl Hub {
         true
     }
 
-    /// Gives up a claim that has no running instance: a kept state, or a pending restart.
+    /// Gives up a claim on a child for which no instance runs: this node only keeps its state, or waits to restart it.
     pub(crate) fn drop_claim(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.migrations.end_source(sequence);
         self.end_instance(step, sequence);
     }
 
-    /// Removes an ended instance from all tables, and broadcasts the end of its claim.
+    /// Removes an ended instance from all tables, and broadcasts that this node no longer has it.
     pub(crate) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
         let (local, row) = self.remove_instance(step, sequence)?;
         #[cfg(feature = "sabotage")]
@@ -160,13 +164,14 @@ impl Hub {
         Some((local, row))
     }
 
-    /// Like `end_instance`, but other members keep the row until the caller publishes the next instance's row.
+    /// Like `end_instance`, but broadcasts no removal: other members keep the instance's row (registry entry) until the
+    /// caller publishes the next instance's row.
     pub(crate) fn remove_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
         let key = self.supervisor.get(sequence)?.key.clone();
         self.leave_source(step, &key, sequence);
         self.migrations.end_source(sequence);
         if self.migrations.had_long_freeze(sequence) {
-            // The back-off after a failed move applied only to this copy.
+            // Cancel the back-off that followed a failed move: it applied only to this copy.
             self.supervisor.release(&key);
         }
         if self.supervisor.is_starting(sequence) {
@@ -178,7 +183,8 @@ impl Hub {
         self.answer_orphans(step, sequence, &key);
         let row = self.registry.take_row(&key, ME, Some(sequence))?;
         if !row.published {
-            // Publish the row anyway: the home expects a claim for its grant, and the next copy needs a higher token.
+            // Publish the row although its instance has ended. The member that granted the start expects to see the
+            // row, and the next copy needs a higher fencing token than this one had.
             self.outbox.row(&self.registry, &key.id, &row);
         }
         step.look_at(&key);
@@ -190,14 +196,14 @@ impl Hub {
         Some((local, row))
     }
 
-    /// Broadcasts this node's claim of a child, and returns it.
+    /// Broadcasts this node's row for a child (the record of its instance), and returns the row.
     pub(crate) fn publish(&mut self, key: &Key) -> Option<Row> {
         let row = self.registry.edit_mine(key, |row| row.published = true)?.clone();
         self.outbox.row(&self.registry, &key.id, &row);
         Some(row)
     }
 
-    /// Broadcasts this node's claim on a child, unless it has been broadcast before.
+    /// Broadcasts this node's row for a child (the record of its instance), unless it has been broadcast before.
     pub(crate) fn publish_once(&mut self, key: &Key) {
         if self.registry.record(key).and_then(Record::mine).is_some_and(|row| !row.published) {
             self.publish(key);

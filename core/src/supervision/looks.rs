@@ -16,7 +16,8 @@ impl Looks {
     #[inline]
     pub(crate) fn add(&self, more: usize) {
         #[cfg(feature = "buggify")]
-        // Only one thread drives a node at a time, so this loses no count, and is cheaper than `fetch_add`.
+        // Only one thread drives a node at a time, so a separate load and store lose no count, and are cheaper than
+        // `fetch_add`.
         self.count.store(self.count.load(Relaxed) + more, Relaxed);
         #[cfg(not(feature = "buggify"))]
         let _ = more;

@@ -20,7 +20,7 @@ use crate::registry::{Dot, Key};
 use crate::supervision::looks::Looks;
 use crate::time::Time;
 
-/// An instance that this node claims.
+/// An instance that this node runs, is about to run, or keeps the state of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Local {
     pub(crate) key: Key,
@@ -33,7 +33,7 @@ pub(crate) struct Local {
 }
 
 impl Local {
-    /// Whether this is only a claim, for which the driver runs nothing.
+    /// Whether this entry is only a kept state or a pending restart, for which the driver runs nothing.
     pub(crate) fn is_idle(&self) -> bool {
         self.kept || self.reserved
     }
@@ -43,7 +43,7 @@ impl Local {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Plan {
     at: Time,
-    /// The child has reached its restart limit, and waits until an earlier restart leaves the window.
+    /// The child has reached its restart limit, and waits until an earlier restart is too old to count towards it.
     intense: bool,
 }
 
@@ -63,7 +63,7 @@ pub(crate) struct Supervisor {
     instances: BTreeMap<u64, Local>,
     /// The instances that are not up yet.
     starting: BTreeSet<u64>,
-    /// How many entries of `instances` are only claims, for which the driver runs nothing.
+    /// How many entries of `instances` are only kept states or pending restarts, for which the driver runs nothing.
     idle: usize,
     restarts: BTreeMap<Key, Restarts>,
     held: BTreeMap<Key, Time>,
@@ -183,7 +183,7 @@ impl Supervisor {
         self.instances.range(from).inspect(|_| self.looks.add(1)).map(|(sequence, local)| (*sequence, local))
     }
 
-    /// Records that an instance of this start has failed.
+    /// Records that an instance of the start with the id `dot` has failed.
     pub(crate) fn failed(&mut self, key: &Key, dot: Dot) {
         let of = &mut self.restarts.entry(key.clone()).or_default().of;
         if !of.contains(&dot) {
@@ -219,7 +219,8 @@ impl Supervisor {
         Plan { at, intense }
     }
 
-    /// Moves a delayed restart to `now` in the history, so that it counts against the window from its actual time.
+    /// Records in the history that a delayed restart began at `now`, so that it counts towards the restart limit from
+    /// its actual time.
     pub(crate) fn began(&mut self, key: &Key, now: Time) {
         if let Some(planned) = self.restarts.get_mut(key).and_then(|restarts| restarts.times.back_mut()) {
             *planned = now.max(*planned);
@@ -285,7 +286,7 @@ impl Supervisor {
         self.due.first().map(|(at, _)| *at)
     }
 
-    /// Drops the restart histories that lie entirely outside the window.
+    /// Drops the restart histories in which every restart is older than `window`.
     pub(crate) fn prune(&mut self, now: Time, window: Duration) {
         let held = &self.held;
         self.restarts.retain(|key, restarts| {

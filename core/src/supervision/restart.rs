@@ -1,5 +1,5 @@
-//! Restarts of failed instances. The claim lasts through the back-off, so a restart needs no grant (rule M2 in
-//! `docs/placement.md`).
+//! Restarts of failed instances. This node keeps its claim on the child through the back-off, so it needs no new
+//! permission to restart it (rule M2 in `docs/placement.md`).
 
 use crate::config::{Migration, limits};
 use crate::driver::StopReason;
@@ -8,8 +8,8 @@ use crate::protocol::Act;
 use crate::registry::{Dot, Key, ME, Row};
 
 impl Hub {
-    /// Removes a failed instance from all tables. Its claim passes to the next instance, unless the child now belongs
-    /// elsewhere.
+    /// Removes a failed instance from all tables. This node keeps its claim on the child for the next instance, unless
+    /// the child now belongs elsewhere.
     pub(super) fn end_failed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.may_keep_claim(key) || self.registry.rows_of(ME) > limits::ROWS {
             self.end_instance(step, sequence);
@@ -18,8 +18,8 @@ impl Hub {
         }
     }
 
-    /// Claims a child for an instance that is not started yet. The row replaces the last one, so other members see no
-    /// gap.
+    /// Claims a child for an instance that is not started yet. The new row (registry entry) replaces the previous
+    /// instance's row, so other members never see the child unclaimed.
     fn reserve(&mut self, key: &Key, dot: Dot) {
         let mut row = Row::new(ME, dot, self.supervisor.reserve(key.clone()), self.quorum.lineage, Row::NO_TOKEN);
         row.role = self.config.redundancy.first_role();
@@ -27,7 +27,7 @@ impl Hub {
         self.publish(key);
     }
 
-    /// Starts the instance that a claim waits for, once the back-off is over.
+    /// Starts a reserved instance once its back-off is over, or drops the reservation if this node may not keep it.
     pub(crate) fn restart(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.may_keep_claim(key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
@@ -36,8 +36,8 @@ impl Hub {
         }
     }
 
-    /// Whether this node may keep its claim for a restart. Giving it up is always safe: the home grants the child again
-    /// if a node may take a new copy.
+    /// Whether this node may keep its claim on a child in order to restart it. Giving the claim up is always safe: the
+    /// member that places the child has it started again if any node may take a new copy.
     fn may_keep_claim(&self, key: &Key) -> bool {
         !self.quorum.locked
             && self.owns(key)
@@ -46,8 +46,8 @@ impl Hub {
             && !self.is_passed_over(key)
     }
 
-    /// Whether a local restart could race with the home's start of a second serving copy. With leases, the later copy
-    /// must have the higher token.
+    /// Whether a local restart could race with a second serving copy, started by the child's home (the member that
+    /// places it). That matters with leases, where the later copy must have the higher fencing token.
     fn may_race_for_token(&self, key: &Key) -> bool {
         let way = self.way(key);
         let overlaps = way.hot && !way.hands_over || self.config.migration == Migration::Autonomous;
@@ -58,14 +58,15 @@ impl Hub {
             && !self.has_continuity(key)
     }
 
-    /// Whether other members claim as many copies as are wanted, as they may after a partition.
+    /// Whether other members already have as many copies of the child as are wanted, as they may after a partition.
     pub(super) fn is_crowded(&self, key: &Key) -> bool {
         let others = self.registry.record(key).map_or(0, |record| record.theirs(&self.registry).count());
         others >= self.view.copies() && self.config.migration != Migration::Autonomous
     }
 
-    /// Whether a copy may be running without a visible row: through a grant that was pending when the view changed, or
-    /// on a lost member whose lease has not expired. A complete view rules out both.
+    /// Whether a copy may be running that the registry does not show: either its start was granted and still pending
+    /// when the view changed, or it is on a lost member whose lease has not expired. A complete view (one that all
+    /// members have installed) rules out both.
     pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
         let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
         let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));

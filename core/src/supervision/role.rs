@@ -1,4 +1,4 @@
-//! Makes a local copy active or passive, as granted by the child's home.
+//! Makes a local copy active or passive, as decided by the child's home (the member that places it).
 
 use crate::driver::Effect;
 use crate::hook::HookEvent;
@@ -24,7 +24,8 @@ impl Hub {
         step.look_at(key);
     }
 
-    /// Writes a role into this node's row. False if a promotion has to wait for its new token.
+    /// Sets the role in this node's registry entry for a child. Returns false if a promotion has to wait for its new
+    /// fencing token.
     pub(super) fn take_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
         let may = role == Role::Passive || !self.quorum.locked && self.renew_token(step, key);
         may && self.registry.edit_mine(key, |row| row.role = role).is_some()

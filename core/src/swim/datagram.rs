@@ -33,7 +33,7 @@ impl fmt::Display for Malformed {
 
 impl core::error::Error for Malformed {}
 
-/// An identity that borrows from the bytes of a datagram.
+/// A member's identity, borrowed from the bytes of a datagram.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RawId<'a> {
     pub(super) node: &'a str,
@@ -129,7 +129,8 @@ impl<'a> Datagram<'a> {
     }
 }
 
-/// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca does not produce itself.
+/// Encodes `message` from `sender` to `to` with at most one update, for datagrams that foca (the SWIM library) does not
+/// produce itself.
 pub(super) fn make(sender: &Id, to: &Id, message: Message<Id>, update: Option<foca::Member<Id>>) -> Vec<u8> {
     let header = Header { src: sender.clone(), src_incarnation: 0, dst: to.clone(), message };
     let mut bytes = Vec::new();
@@ -243,7 +244,7 @@ fn put_header(header: &Header<Id>, buf: &mut impl BufMut) {
     }
 }
 
-/// The third party of an indirect probe.
+/// The third member that a message of an indirect probe names, and the probe number. `None` for other messages.
 fn mentioned(message: &Message<Id>) -> Option<(&Id, u8)> {
     match message {
         Message::PingReq { target: id, probe_number }

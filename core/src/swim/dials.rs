@@ -130,7 +130,8 @@ impl Dials {
     pub(super) fn linked(&mut self, addr: &Addr, queue: &mut Queue<Due>) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.in_flight = false;
-            // Keep some failures: a link that keeps closing must not be reopened in a tight loop.
+            // Cap the failure count instead of resetting it: a link that keeps closing must not be reopened in a tight
+            // loop.
             dial.failures = dial.failures.min(2);
             if let Some(ticket) = dial.ticket.take() {
                 queue.cancel(ticket);
@@ -169,8 +170,8 @@ impl Dials {
         }
     }
 
-    /// Stops dialling the address of a node that has left. A seed is still dialled, because its next incarnation may
-    /// not dial any node itself.
+    /// Stops dialling the address of a node that has left. A seed address is still dialled, because a node that
+    /// restarts there may not dial any other node itself.
     pub(super) fn rest(&mut self, addr: &Addr, now: Time, queue: &mut Queue<Due>) {
         if self.is_seed(addr) {
             return self.at(addr, now + self.longest, queue);
@@ -195,7 +196,7 @@ impl Dials {
         }
     }
 
-    /// Updates the ticket of a dial after the queue has postponed it.
+    /// Updates a dial's `ticket` (its handle in the timer queue) after the queue has postponed the dial.
     pub(super) fn moved(&mut self, addr: &Addr, ticket: Ticket) {
         if let Some(dial) = self.dials.get_mut(addr) {
             dial.ticket = Some(ticket);

@@ -12,15 +12,16 @@ use crate::time::Time;
 /// The largest factor by which timeouts are stretched.
 pub(super) const MOST: u32 = 8;
 
-/// The factor falls by one after this long without a delay.
+/// The factor that stretches the timeouts falls by one after this long without a delay.
 const CALM: Duration = Duration::from_secs(1);
 
 /// Turns this node's recent delays into a factor by which it stretches its timeouts.
 #[derive(Debug)]
 pub(super) struct Health {
-    /// Delays shorter than this are normal. Each multiple of it adds one to the factor.
+    /// Delays shorter than this are normal. A longer delay adds one to the timeout factor for each multiple of this
+    /// duration.
     usual: Duration,
-    /// The factor at the time `since`, minus one.
+    /// The timeout factor at the time `since`, minus one.
     delayed: u32,
     since: Time,
 }

@@ -6,13 +6,15 @@ use crate::id::{Addr, Boot, Member, NodeId};
 /// incarnation.
 const LEFT: u32 = u32::MAX;
 
-/// No honest node reaches this generation.
+/// A generation (count of rejoins) that no honest node reaches.
 const NEVER: u32 = 1 << 31;
 
-/// A generation this high is forged. The node raises its boot instead, so that it never runs out of generations.
+/// A generation (count of rejoins) this high must be forged. Instead of adopting it, the node raises its boot
+/// (incarnation number), so that it never runs out of generations.
 pub(super) const MANY: u32 = NEVER / 2;
 
-/// Whether an update must be forged: from [`NEVER`] on, only a goodbye that marks the member down is honest.
+/// Whether an update must be forged. With a generation of [`NEVER`] or more, the only honest update is a leaving
+/// member's goodbye, which reports it as down.
 pub(super) fn is_forged(generation: u32, is_down: bool) -> bool {
     generation >= NEVER && !(is_farewell(generation) && is_down)
 }
@@ -27,7 +29,7 @@ pub(super) fn is_farewell(generation: u32) -> bool {
 pub(super) struct Id {
     pub(super) node: NodeId,
     pub(super) boot: Boot,
-    /// Raised by an incarnation that was declared down and comes back.
+    /// Counts rejoins: an incarnation raises it when it comes back after being declared down.
     pub(super) generation: u32,
     /// The advertised address. Comparisons of identities ignore it.
     pub(super) addr: Addr,

@@ -1,9 +1,9 @@
-//! Finds silent links, so that a link works in both directions or not at all.
+//! Detects and closes links on which nothing arrives, so that a link works in both directions or not at all.
 //!
-//! In a small cluster both ends of a link send a keep-alive in every period. In a large one that would be most of an
-//! idle node's work, so a node pings instead, and only where it waits for something: after it has sent a message or a
-//! probe, and on all links while any member is suspect. The first ping on a link releases the peer from sending
-//! keep-alives, except while hub messages arrive: on a slow link a ping would wait behind those.
+//! In a small cluster both ends of a link send a keep-alive in every period. In a large cluster that would be most of
+//! an idle node's work, so a node pings instead, and only on links where it expects a frame: after it has sent a
+//! message or a probe, and on all links while any member is suspect. After the first ping on a link the peer need not
+//! send keep-alives, except while it receives hub messages: on a slow link a ping would wait behind those messages.
 //! Each end decides for itself, so the two need not agree on the size of the cluster.
 
 use alloc::vec::Vec;
@@ -63,12 +63,14 @@ impl Membership {
                     .push(Fact::Send { to: member(), message: if pings { Message::Ping } else { Message::Keepalive } });
                 (link.sent, link.pinged, link.owes) = (*now, pings.then_some(*now).or(link.pinged), false);
             }
-            // A peer that does not ping would not notice that its own frames are lost.
+            // Start waiting for a frame from the peer. Always do so if the peer does not ping, because such a peer
+            // would not notice that its own frames are lost.
             if pings || !link.peer_pings || name.up.is_none() || !suspects.is_empty() {
                 link.awaited.get_or_insert(*now);
             }
             if name.up.is_none() && !name.id.has_left() {
-                // The exchange makes the side that was declared down rejoin.
+                // The peer is linked but considered down. Announce this node to it: the exchange that follows makes the
+                // side that was declared down rejoin.
                 swim.announce(name.id.clone());
             }
         }

@@ -64,7 +64,7 @@ impl foca::Runtime<Id> for Outbox {
 pub(super) struct Swim {
     foca: Foca<Id, Codec, ChaCha8Rng, NoCustomBroadcast>,
     pub(super) outbox: Outbox,
-    /// The number of errors that foca has returned. It stays usable after an error.
+    /// The number of errors that foca has returned. Foca stays usable after an error.
     errors: u64,
 }
 

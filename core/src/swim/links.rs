@@ -16,10 +16,12 @@ use crate::time::Time;
 /// The redial interval for an alias: a second address of a member that is linked already.
 const ALIAS: Duration = Duration::from_secs(30);
 
-/// How many times a dial of a seed must reach this node itself before the seed is treated as an alias.
+/// How many dials of a seed address must reach this node itself before the address is redialled only at the slow
+/// `ALIAS` interval.
 const OFTEN: u32 = 8;
 
-/// How long this node waits for a link that explains why a peer knows its boot.
+/// If a peer already knows this node's boot (incarnation number), how long this node waits for another link that
+/// explains it. Without such a link, the node assumes that an earlier incarnation used the same boot.
 const DOUBT: Duration = Duration::from_millis(100);
 
 pub(super) const RAISED: &str = "one end of this link goes on under a higher boot";
@@ -47,7 +49,8 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Another node knows a later incarnation of this name: raises this node's boot above it.
+    /// Handles a report that another node knows a later incarnation of this node's name: raises this node's boot
+    /// (incarnation number) above `known`.
     pub(crate) fn outlived(&mut self, now: Time, known: Boot, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left || known < self.me.boot {
@@ -90,8 +93,8 @@ impl Membership {
             self.dials.answered(&alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
-            // The handshake has shown the peer that a later incarnation is known, so it will reconnect with a higher
-            // boot.
+            // Close the link to this outdated incarnation. The handshake has shown the peer that a later incarnation is
+            // known, so it will reconnect with a higher boot number.
             let reason = SmolStr::new_static(OUTLIVED);
             facts.push(Fact::Hangup { member, reason });
             self.dials.failed(&addr, None, self.now, &mut self.queue);
@@ -113,7 +116,8 @@ impl Membership {
                 self.changed = true;
             }
         }
-        // Generation 0 revives no member that is down, but makes a new incarnation known at once.
+        // Report the peer as alive. `id` has generation 0, so this revives no member that is down, but it makes a new
+        // incarnation known at once.
         self.swim.apply(id, 0, State::Alive);
         self.settle(facts);
         facts.push(Fact::LinkUp(member.clone()));
@@ -124,7 +128,7 @@ impl Membership {
         }
     }
 
-    /// The reason to reject a link, if any. Otherwise records the peer's name.
+    /// The reason to reject a link, if any. If there is none, this records the peer's name.
     fn rejection_reason(&mut self, id: &Id, known: Option<Boot>) -> Option<&'static str> {
         if id.node == self.me.node {
             return Some("this is the name of the node at this end");
@@ -159,8 +163,9 @@ impl Membership {
         true
     }
 
-    /// Starts a timer because a peer already knows this node's boot. The peer may have learned it from a node whose
-    /// link the driver has not reported yet. If no such link appears, an earlier incarnation used the same boot.
+    /// Starts a timer because a peer already knows this node's boot (incarnation number). The peer may have learned it
+    /// from a node whose link the driver has not reported yet. If no such link appears in time, an earlier incarnation
+    /// used the same boot.
     fn doubt(&mut self) {
         if !self.introduced && !self.doubtful {
             self.doubtful = true;
@@ -168,7 +173,8 @@ impl Membership {
         }
     }
 
-    /// Handles the timer of `doubt`: raises the boot unless a new link has explained why a peer knew it.
+    /// Handles the timer that `doubt` started: raises this node's boot (incarnation number), unless a new link has
+    /// explained why a peer already knew it.
     pub(super) fn resolve_doubt(&mut self, facts: &mut Vec<Fact>) {
         self.doubtful = false;
         if !self.introduced {
@@ -176,8 +182,8 @@ impl Membership {
         }
     }
 
-    /// Raises this node's boot above `known`, if possible, and reopens its links. Each incarnation adds a different
-    /// amount, so that two which rise above the same boot do not collide.
+    /// Raises this node's boot (incarnation number) above `known`, if possible, and reopens its links. Each incarnation
+    /// adds a different amount, so that two which rise above the same boot do not collide.
     pub(super) fn raise(&mut self, known: Boot, facts: &mut Vec<Fact>) {
         let above = |by: u64| Some(Boot(known.0.checked_add(by)?)).filter(|boot| *boot <= Boot::MAX);
         let Some(boot) = above(1 + self.stride).or_else(|| above(1)) else { return };
@@ -272,7 +278,8 @@ impl Membership {
         let here = self.names.iter().filter(|(_, name)| name.id.addr == *addr && name.link.is_none());
         let here: Vec<NodeId> = here.map(|(node, _)| node.clone()).collect();
         match reason {
-            // A seed may be a DNS name for all nodes, so another node may answer next time.
+            // Keep dialling a seed that led to this node itself: it may be a DNS name for all nodes, so another node
+            // may answer next time.
             DialFailure::Myself if self.dials.is_seed(addr) => {
                 let often = self.dials.failures(addr) >= OFTEN;
                 return self.dials.failed(addr, often.then_some(ALIAS), self.now, &mut self.queue);

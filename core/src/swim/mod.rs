@@ -37,15 +37,15 @@ use crate::node::{MemberInfo, MemberState};
 use crate::protocol::Message;
 use crate::time::Time;
 
-/// How long the node with the larger name waits to be dialled before it dials.
+/// Of two nodes, the one whose name sorts later waits this long to be dialled before it dials the other.
 const GRACE: Duration = Duration::from_millis(300);
-/// The minimum interval between two announcements on all links.
+/// The minimum interval between two broadcasts of this node's identity on all its links.
 const ANNOUNCE: Duration = Duration::from_millis(50);
 
 /// An output of membership: a change that it has detected, or an action for the node to perform.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Fact {
-    /// A member is up. For each incarnation, `Up` and `Down` or `Left` alternate.
+    /// A member is up. For each incarnation, `Up` alternates with `Down` or `Left`.
     Up(Member),
     /// A member that was up is considered dead, or a later incarnation of its name is about to be up.
     Down(Member),
@@ -57,7 +57,8 @@ pub(crate) enum Fact {
     Dial { addr: Addr },
     /// Close the link to `member`.
     Hangup { member: Member, reason: SmolStr },
-    /// This node has raised its boot to this value, because a later incarnation of its name was already known.
+    /// This node has raised its boot (incarnation number) to this value, because a later incarnation of its name was
+    /// already known.
     Raised(Boot),
     /// A link to a member is open. The member need not be up yet.
     LinkUp(Member),
@@ -82,8 +83,8 @@ pub(crate) enum Route {
     Nowhere,
 }
 
-/// A timer that is this many keep-alive periods late means that the process stalled. At such a delay the health factor
-/// already lets a link stay silent four times as long.
+/// A timer that is this many keep-alive periods late means that the process stalled. Shorter delays only stretch the
+/// timeouts: at the most, a link may then stay silent for four times this many periods.
 const PAUSE: u32 = 6;
 
 /// The action to take when a timer expires.
@@ -97,11 +98,11 @@ enum Due {
     Beat,
     /// This node announces its identity on all links.
     Announce,
-    /// Decide whether an earlier incarnation used this node's boot.
+    /// Decide whether an earlier incarnation used this node's boot (incarnation number).
     Doubt,
     /// The suspicion timeout has passed `times` times without a refutation.
     Unrefuted { id: Id, incarnation: u16, times: u32 },
-    /// The next round of indirect probes of a suspect, or their end.
+    /// Run the next round of indirect probes of a suspect, or declare it down if no rounds are left.
     LastCall(LastCall),
 }
 
@@ -120,7 +121,7 @@ pub(crate) fn is_goodbye(bytes: &[u8]) -> bool {
     Datagram::parse(bytes).is_ok_and(|datagram| identity::is_farewell(datagram.sender.generation))
 }
 
-/// The upper bound of `Membership::stride`, the amount that a node adds when it raises its boot.
+/// The upper bound of `Membership::stride`, the amount that a node adds when it raises its boot (incarnation number).
 const STRIDES: u64 = 1 << 20;
 
 /// One node's state of the cluster membership.
@@ -129,7 +130,7 @@ pub(crate) struct Membership {
     config: MembershipConfig,
     addr: Addr,
     me: Member,
-    /// By how much this incarnation raises its boot.
+    /// The amount that this incarnation adds when it has to raise its boot (incarnation number).
     stride: u64,
     now: Time,
     health: Health,
@@ -145,10 +146,11 @@ pub(crate) struct Membership {
     beating: bool,
     /// Whether this node has ever had enough links to switch from keep-alives to pings.
     has_pinged: bool,
-    /// Whether this incarnation has linked to a node that did not know its boot. From then on, other nodes may learn
-    /// the boot by gossip.
+    /// Whether this incarnation has linked to a node that did not know its boot (incarnation number). From then on,
+    /// other nodes may learn the boot by gossip.
     introduced: bool,
-    /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this boot.
+    /// Whether a [`Due::Doubt`] is scheduled, because an earlier incarnation may have used this node's boot
+    /// (incarnation number).
     doubtful: bool,
     /// Whether a [`Due::Announce`] is scheduled.
     announcing: bool,
@@ -208,7 +210,7 @@ impl Membership {
         self.health.factor(self.now)
     }
 
-    /// Whether a member is up. A suspect is up.
+    /// Whether a member is up. A suspected member still counts as up.
     pub(crate) fn is_up(&self, member: &Member) -> bool {
         match self.names.get(&member.node) {
             Some(name) => name.up == Some(member.boot),
@@ -220,7 +222,8 @@ impl Membership {
         self.names.has_link(member)
     }
 
-    /// The lowest boot that a new incarnation of `node` may use, if the node is known. The handshake reports it.
+    /// The lowest boot (incarnation number) that a new incarnation of `node` may use, if the node is known. The
+    /// handshake reports it.
     pub(crate) fn known_boot(&self, node: &NodeId) -> Option<Boot> {
         if *node == self.me.node {
             return Some(self.me.boot);
@@ -259,8 +262,8 @@ impl Membership {
         self.names.get(node).filter(|name| name.up.is_none()).map(|name| name.id.member())
     }
 
-    /// Stops listing and dialling the absent members that `is_forgotten` accepts, and resumes both for the others.
-    /// Returns whether that changes [`Membership::members`].
+    /// Stops listing and dialling the absent members for which `is_forgotten` returns true, and resumes both for the
+    /// other absent members. Returns whether that changes [`Membership::members`].
     pub(crate) fn hide(&mut self, is_forgotten: impl Fn(&Member) -> bool) -> bool {
         let mut changed = false;
         for (_, name) in self.names.iter_mut().filter(|(_, name)| name.up.is_none()) {
@@ -286,8 +289,8 @@ impl Membership {
             return;
         }
         if self.names.get(&from.node).is_some_and(|name| name.id.boot > from.boot) {
-            // A later incarnation is known, and the sender would exhaust its generations trying to outrank it. A new
-            // handshake makes the sender raise its boot instead.
+            // Close the link: a later incarnation of the sender's name is known, and the sender would rejoin over and
+            // over trying to outrank it. A new handshake makes the sender raise its boot (incarnation number) instead.
             return self.hang_up(from, links::OUTLIVED, facts);
         }
         // Datagrams are never forwarded, so the sender must be the link's peer.
@@ -298,12 +301,13 @@ impl Membership {
         };
         let has_left = self.names.get(&from.node).is_some_and(|name| name.id.boot == from.boot && name.id.has_left());
         if has_left && datagram.sender.generation != u32::MAX {
-            // The sender is recorded as having left but still runs, so its goodbye was forged. It must raise its boot
-            // too.
+            // The sender is recorded as having left but still runs, so its goodbye was forged. Close the link, so that
+            // the next handshake makes it raise its boot (incarnation number).
             return self.hang_up(from, links::OUTLIVED, facts);
         }
         if datagram.sender.boot > from.boot {
-            // The sender raised its boot while this link was being opened.
+            // The sender raised its boot (incarnation number) while this link was being opened, so the link is to an
+            // outdated incarnation.
             return self.hang_up(from, links::RAISED, facts);
         }
         if let Some(id) = &datagram.vouched {
@@ -374,9 +378,9 @@ impl Membership {
         facts.push(Fact::Changed);
     }
 
-    /// Advances the clock. After a stall or a clock jump all deadlines shift, so that peers do not look silent. Call it
-    /// before scheduling anything, or the new timer shifts too. Short delays only stretch the timeouts: shifting for
-    /// each of them could stop time altogether.
+    /// Advances the clock. After a stall or a clock jump all deadlines shift, so that peers do not look silent. Call
+    /// this before scheduling a timer, or the new timer shifts too. Short delays only stretch the timeouts: if each of
+    /// them shifted the deadlines, no timeout might ever expire.
     fn advance_clock(&mut self, now: Time) {
         self.now = self.now.max(now);
         let late = self.queue.next().map_or(Duration::ZERO, |due| self.now.since(due));
@@ -395,7 +399,7 @@ impl Membership {
         }
     }
 
-    /// Drains foca's outbox into timers and facts.
+    /// Drains the outbox of foca (the SWIM library) into the timer queue and `facts`.
     fn settle(&mut self, facts: &mut Vec<Fact>) {
         if self.swim.outbox.is_empty() {
             return;
@@ -458,7 +462,8 @@ impl Membership {
         let Some(name) = self.names.rename(id) else { return };
         self.changed = true;
         if id.has_left() {
-            // SWIM reports the sender of a goodbye as up before it applies the goodbye.
+            // Report no `Up` for a member that has left: foca reports the sender of a goodbye as up just before it
+            // applies the goodbye.
             return;
         }
         if name.up != Some(id.boot) {
@@ -486,8 +491,8 @@ impl Membership {
     }
 
     fn announce_soon(&mut self) {
-        // One pending announcement is enough, as it carries the latest identity. One for each change would leave a long
-        // backlog after a burst.
+        // One pending announcement is enough, as it carries the latest identity. An announcement for each change would
+        // leave a long backlog after a burst.
         if !core::mem::replace(&mut self.announcing, true) {
             self.queue.push(self.now.max(self.announced + ANNOUNCE), Due::Announce);
         }

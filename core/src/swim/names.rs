@@ -25,9 +25,10 @@ pub(super) struct Link {
     pub(super) pinged: Option<Time>,
     /// Whether the peer has pinged, and so needs no keep-alives.
     pub(super) peer_pings: bool,
-    /// Whether this node owes the peer a keep-alive: a hub message has arrived since it last sent one, or a ping.
+    /// Whether this node owes the peer a keep-alive, because a hub message has arrived since this node last sent a
+    /// keep-alive or a ping.
     pub(super) owes: bool,
-    /// Since when this node has waited for a frame. Used only if this node pings the peer.
+    /// When this node began to wait for a frame from the peer, if it is waiting. Used only if this node pings the peer.
     pub(super) awaited: Option<Time>,
 }
 
@@ -43,29 +44,31 @@ pub(super) struct Name {
     /// When the node last came up or went down, or was first recorded.
     since: Time,
     pub(super) link: Option<Link>,
-    /// Whether this node ever had a link to the node.
+    /// Whether the local node ever had a link to the recorded node.
     met: bool,
     /// Whether this node closed the last link because nothing arrived on it.
     pub(super) fell_silent: bool,
     /// The latest unanswered probes of the node: their numbers and send times.
     probes: Vec<(u8, Time)>,
-    /// When the node's host last refused a dial from this node.
+    /// When the recorded node's machine last refused a connection from the local node.
     pub(super) refused: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
     pub(super) reports: BTreeMap<NodeId, Time>,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) suspected: bool,
-    /// The member that last probed the node successfully on this node's behalf, and when.
+    /// The member that last probed the recorded node successfully on the local node's behalf, and when.
     pub(super) vouched: Option<(NodeId, Time)>,
     /// Whether a `LastCall`, the final series of indirect probes, is running for the node.
     pub(super) called: bool,
-    /// When this node last disputed a report that the node is down or up. Limits the rate of such messages.
+    /// When the local node last disputed a report that the recorded node is down or up. Used to limit the rate of such
+    /// messages.
     pub(super) contested: Option<Time>,
     /// The relays that failed to reach the node, and when.
     pub(super) dead_ends: BTreeMap<NodeId, Time>,
-    /// A relay that has been seen to reach the node since another has failed. It is used until it fails too.
+    /// A relay that has reached the node after another relay failed to. It is used until it fails too.
     pub(super) proven_relay: Option<NodeId>,
-    /// The incarnation of the node that this node's hubs have forgotten.
+    /// The incarnation of the recorded node that the local hubs have forgotten. While absent, it is neither listed nor
+    /// dialled.
     pub(super) forgotten: Option<Boot>,
     pub(super) hash: u64,
 }
@@ -93,7 +96,8 @@ impl Name {
         }
     }
 
-    /// Whether the node is forgotten and has not returned. Its record stays, or old gossip would bring it back.
+    /// Whether the hubs have forgotten the node, and it has not returned. Its record is only hidden, because old gossip
+    /// would bring a deleted record back.
     pub(super) fn is_hidden(&self) -> bool {
         self.forgotten == Some(self.id.boot) && self.up.is_none() && self.link.is_none()
     }
@@ -131,7 +135,8 @@ impl Name {
         self.proven_relay = None;
     }
 
-    /// Records that `relay` has just reached the node. While no relay has failed, the route stays as it is.
+    /// Records that `relay` has just reached the node, so that it is preferred. Does nothing while no relay has failed,
+    /// so that the route stays the same.
     pub(super) fn reached_by(&mut self, relay: &NodeId) {
         if !self.dead_ends.is_empty() {
             self.proven_relay.get_or_insert_with(|| relay.clone());
@@ -225,8 +230,9 @@ impl Names {
         self.names.len() + 1 < limits::MEMBERS
     }
 
-    /// The name to evict: a forgotten one first, then one never linked, then the one down longest. A name learned just
-    /// now is spared, since it may be about to come up.
+    /// The name to evict, among those that are down and unlinked: first one that the hubs have forgotten, then one that
+    /// never had a link, then the one that has been down longest. A name learned just now is never chosen, since it may
+    /// be about to come up.
     pub(super) fn eviction_candidate(&self, now: Time) -> Option<NodeId> {
         let idle = self.names.iter().filter(|(_, name)| name.up.is_none() && name.link.is_none() && name.since < now);
         idle.min_by_key(|(_, name)| (!name.is_hidden(), name.met, name.since)).map(|(node, _)| node.clone())
@@ -248,7 +254,7 @@ impl Names {
         Some(name)
     }
 
-    /// Shifts the timestamps of links and probes past a stall of this process.
+    /// Moves the timestamps of links and probes forward by `span`, the length of a stall of this process.
     pub(super) fn shift(&mut self, span: Duration) {
         for name in self.names.values_mut() {
             if let Some(link) = &mut name.link {

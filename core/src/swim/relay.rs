@@ -11,7 +11,8 @@ use crate::time::Time;
 const DEAD_END: Duration = Duration::from_secs(1);
 
 impl Membership {
-    /// How a message reaches `to`. The relay chosen for a member changes only when links do, or on a failure.
+    /// How a message reaches `to`. The relay chosen for a member changes only when links open or close, or when a relay
+    /// fails.
     pub(crate) fn route(&self, to: &Member) -> Route {
         self.route_among(to, |_| true)
     }
@@ -35,8 +36,9 @@ impl Membership {
         let mut pair = [0; 24];
         pair[..8].copy_from_slice(&stable_hash(self.me.node.as_str().as_bytes()).to_le_bytes());
         pair[8..16].copy_from_slice(&target.hash.to_le_bytes());
-        // Prefer a proven relay, then one that never failed, then the oldest failure. A failed relay loses the message,
-        // so a node that sends rarely would otherwise take minutes to try them all.
+        // Prefer a relay that is known to reach the target, then one that never failed, then the one that failed
+        // longest ago. Each failure loses a message, so a node that sends rarely would otherwise take minutes to try
+        // all relays.
         let relay = relays.min_by_key(|(node, name)| {
             pair[16..].copy_from_slice(&name.hash.to_le_bytes());
             (target.proven_relay.as_ref() != Some(*node), target.dead_ends.get(*node).copied(), stable_hash(&pair))

@@ -1,4 +1,4 @@
-//! When this node declares a member down, and when it believes another's report of that.
+//! Decides when this node declares a member down, and when it believes another node's report that a member is down.
 
 use alloc::vec::Vec;
 use core::ops::Range;
@@ -25,11 +25,13 @@ pub(super) struct Sifted {
     pub(super) dropped: Vec<Range<usize>>,
     /// Members that are reported down, but are alive on their links to this node.
     pub(super) contested: Vec<Id>,
-    /// Members that are reported up, but are down here.
+    /// Members that are reported up, but that this node considers down.
     pub(super) risen: Vec<NodeId>,
-    /// The identity that this node must switch to, because others know a higher generation of its incarnation.
+    /// The identity that this node must switch to, because other nodes know its incarnation under a higher generation
+    /// (count of rejoins).
     pub(super) outgrown: Option<Id>,
-    /// Others know this incarnation under an impossibly high generation, so the node must raise its boot.
+    /// Other nodes know this incarnation under an impossibly high generation (count of rejoins), so this node must
+    /// raise its boot (incarnation number).
     pub(super) outlived: bool,
     /// Whether an update reports a member as suspect or down.
     pub(super) suspicion: bool,
@@ -83,13 +85,15 @@ impl Membership {
         let Ok(id) = update.id.id() else { return false };
         let room = self.learn(&id);
         if room && !id.has_left() {
-            // The long delay suits a node that is down. If the node comes up, `came_up` dials it sooner.
+            // Schedule the dial with the longest delay, since the node may be down. If it comes up, `came_up` dials it
+            // sooner.
             self.dials.at(&id.addr, self.now + self.config.redial_max, &mut self.queue);
         }
         room
     }
 
-    /// Notifies a member that is alive here that others have declared it down, so that it rejoins them.
+    /// Notifies a member that other nodes have declared it down, although its link to this node is alive, so that it
+    /// rejoins them.
     pub(super) fn contest(&mut self, id: &Id, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(&id.node) else { return };
         if name.contested.is_some_and(|last| self.now.since(last) < self.config.keepalive) {
@@ -114,8 +118,8 @@ impl Membership {
         }
     }
 
-    /// Gossips to `via` that `node` is down here. This node may have no link to `node`, but `via` contests the death,
-    /// which makes `node` rejoin.
+    /// Gossips to `via` that this node considers `node` down. This node may have no link to `node`, but `via` disputes
+    /// the report by notifying `node`, which then rejoins.
     pub(super) fn deny(&mut self, via: &Member, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(relay) = self.names.get(&via.node).map(|name| name.id.clone()) else { return };
         let Some(name) = self.names.get_mut(node) else { return };
@@ -138,8 +142,9 @@ impl Membership {
         }
     }
 
-    /// Handles a suspicion that has timed out `times` times. A slow node waits longer, since it may not have read the
-    /// refutation yet. Then it asks for indirect probes, whereas foca would declare the suspect down at once.
+    /// Handles a suspicion that has timed out `times` times. If this node is slow it waits longer, since it may not
+    /// have read the refutation yet. After the wait it asks for indirect probes, whereas foca would declare the suspect
+    /// down at once.
     pub(super) fn unrefuted(&mut self, id: Id, incarnation: u16, times: u32) {
         if times >= self.timeout_factor() {
             return self.call(id, incarnation, 4, self.config.probe_period / 4);
@@ -149,7 +154,7 @@ impl Membership {
         }
     }
 
-    /// Repeats the suspicion to a suspect whose link is alive, since its refutation has not arrived.
+    /// Sends the suspicion again to a suspect whose link is alive, since its refutation has not arrived.
     fn remind(&mut self, id: &Id, incarnation: u16, facts: &mut Vec<Fact>) {
         let update = foca::Member::new(id.clone(), incarnation, State::Suspect);
         let bytes = datagram::make(self.swim.id(), id, foca::Message::Gossip, Some(update));
@@ -198,8 +203,8 @@ impl Membership {
             return self.remind(&call.id, call.incarnation, facts);
         }
         if let Some((by, _)) = name.vouched.clone().filter(|(_, at)| *at >= call.since) {
-            // Another member reached the suspect, so its refutation was lost. That member's answer to an announcement
-            // contains the refutation.
+            // Another member reached the suspect, so the suspect's refutation was lost. Send that member an
+            // announcement, because its answer contains the refutation.
             return self.greet(&by);
         }
         if call.rounds == 0 {
@@ -212,7 +217,7 @@ impl Membership {
         self.queue.push(self.now + next.every * factor, Due::LastCall(next));
     }
 
-    /// Asks up to [`HELPERS`] linked members to probe a suspect. Each round picks the next ones.
+    /// Asks up to [`HELPERS`] linked members to probe a suspect. Each round asks the next group of members.
     fn ask_about(&mut self, call: &LastCall, facts: &mut Vec<Fact>) {
         let me = self.swim.id().clone();
         let linked: Vec<Id> = self.names.linked().map(|(_, name)| name.id.clone()).collect();
@@ -226,8 +231,8 @@ impl Membership {
         }
     }
 
-    /// A member's host has refused a dial, so its process is probably gone. If the link had fallen silent instead of
-    /// closing, a firewall may be refusing: then this node only suspects the member.
+    /// Handles a dial that a member's machine refused, which means that its process is probably gone. If the link had
+    /// fallen silent instead of closing, the refusal may come from a firewall: then this node only suspects the member.
     pub(super) fn was_refused(&mut self, node: &NodeId, facts: &mut Vec<Fact>) {
         let Some(name) = self.names.get_mut(node) else { return };
         let Some(boot) = name.up else { return };
@@ -246,7 +251,7 @@ impl Membership {
         self.count_refusals(node);
     }
 
-    /// Handles a report by `from` that the host of `member` refuses its dials.
+    /// Handles a report by `from` that the machine of `member` refuses connections from `from`.
     pub(crate) fn refused(&mut self, now: Time, from: &Member, member: &Member, facts: &mut Vec<Fact>) {
         self.advance_clock(now);
         if self.left || !self.is_up(from) || !self.is_up(member) || *member == self.me {
@@ -260,7 +265,8 @@ impl Membership {
         self.report_change(facts);
     }
 
-    /// Declares a member down if its host has recently refused all other members, except those that are gone too.
+    /// Declares a member down if its machine has recently refused connections from all other members, not counting
+    /// members that are gone too.
     fn count_refusals(&mut self, node: &NodeId) {
         let Some(name) = self.names.get(node).filter(|name| name.up.is_some() && name.link.is_none()) else { return };
         let recent = |at: &Time| self.now.since(*at) < self.refusal_holds();
@@ -294,13 +300,15 @@ fn is_premature(name: &Name, update: &RawUpdate<'_>, config: &MembershipConfig, 
     let current = update.id.boot == name.id.boot && update.id.generation >= name.id.generation;
     let left = update.id.generation == u32::MAX;
     let lately = config.keepalive * 2;
-    // A link that is pinged may rest for a long time. It is alive unless it owes a frame.
+    // A link on which this node pings may be idle for a long time. It counts as alive unless an expected frame is
+    // overdue.
     let is_resting = |link: &Link| link.pinged.is_some() && link.awaited.is_none_or(|since| now.since(since) < lately);
     let lately = if name.link.as_ref().is_some_and(is_resting) { Duration::MAX } else { lately };
     update.state == State::Down && current && !left && is_alive(name, update.id.boot, lately, now)
 }
 
-/// Whether an update is about an incarnation that is down here, or superseded by one that is.
+/// Whether an update is about an incarnation that this node considers down, or about an earlier incarnation of a node
+/// that is down.
 fn is_over(name: &Name, update: &RawUpdate<'_>) -> bool {
     let same = name.id.boot == update.id.boot && name.id.generation >= update.id.generation && !name.id.has_left();
     name.up.is_none() && (same || name.id.boot > update.id.boot)

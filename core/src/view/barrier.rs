@@ -1,4 +1,5 @@
-//! Drops members that do not mark a view in time (rule V4 in `docs/placement.md`).
+//! Drops members that do not mark a view (announce that they have installed it) in time (rule V4 in
+//! `docs/placement.md`).
 //!
 //! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
 //! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all
@@ -15,25 +16,29 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::time::{Time, earlier};
 
-/// The longest that a member which keeps making progress can delay a view, in barrier timeouts.
+/// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
+/// `barrier_timeout`.
 const MOST_TIMEOUTS: u32 = 120;
 
-/// Any message of at least this many bytes counts as progress, since a mark may be queued behind it.
+/// Any message of at least this many bytes counts as progress by its sender, whose mark (the announcement that it has
+/// installed the view) may be queued behind the message.
 const BULKY: usize = 16 << 10;
 
-/// The wait for the marks of the installed view.
+/// The state of the wait for all members to mark the installed view, that is, to announce that they have installed it
+/// too.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Barrier {
-    /// When this node next checks the members that have not marked the view.
+    /// When this node next checks the members that have not announced that they installed the view.
     pub(super) deadline: Time,
     probe: Option<Probe>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Probe {
-    /// The operation that the members acknowledge.
+    /// The operation number of the probe, which the members acknowledge.
     op: u64,
-    /// The members that had no mark at the timeout. One that has marked this view and moves on to the next is not late.
+    /// The members that had not marked the view (announced that they installed it) at the timeout. Only they can be
+    /// late: a member that has marked this view and then moves on to the next view is not.
     awaited: BTreeSet<NodeId>,
     /// The time after which a member's progress no longer keeps it in the view.
     until: Time,
@@ -46,8 +51,8 @@ impl Barrier {
 }
 
 impl Hub {
-    /// Handles the barrier timeout: members that have not marked the view are dropped from it until their next hello,
-    /// unless their marks may be under way.
+    /// Handles the timeout for marking the view. Members that have not marked it (announced that they installed it) are
+    /// dropped from it until their next hello, unless their marks may still be in transit.
     pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
         if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
             return;
@@ -76,23 +81,27 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    /// Until when a member without a mark stays in the view if it makes no more progress; `None` if it is late.
+    /// The time until which a member that has not announced the view stays in it without further progress; `None` if
+    /// the member is already late.
     fn spared_until(&self, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
         let until = peer.advanced_at + self.config.barrier_timeout;
         let Some(probe) = probe else { return Some(until) };
         (peer.acked_op() < probe.op).then_some(until.min(probe.until))
     }
 
-    /// Broadcasts the probe, a change that alters nothing. Returns its operation number, and the deadline for it.
+    /// Broadcasts the probe: an update that changes nothing, but that members acknowledge. Returns its operation number
+    /// and its deadline.
     fn send_probe(&mut self, now: Time) -> (u64, Time) {
         self.replication.count_op();
         self.outbox.phase(self.phase);
         (self.replication.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
     }
 
-    /// Records a member's progress for a message that is not part of its stream, but shares the link with the stream.
+    /// Counts a large message or a handover message as progress by its sender. Such a message is not part of the
+    /// sender's stream of updates, but shares the link with that stream and can delay it.
     pub(crate) fn note_progress(&mut self, now: Time, from: &NodeId, body: &HubMessage) {
-        // Even a small handover message counts: it may acknowledge chunks that are queued ahead of this node's stream.
+        // Even a small handover message counts as progress: it may acknowledge chunks of state that are queued on the
+        // link ahead of this node's updates.
         let is_progress = || matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY;
         if !self.view.is_complete()
             && let Some(peer) = self.peers.get_mut(from).filter(|_| is_progress())
@@ -107,7 +116,7 @@ impl Hub {
         self.peers.get(node).and_then(|peer| peer.out.as_ref()).is_some_and(|out| out.received_op() < probe.op)
     }
 
-    /// Checks the members at once if an awaited one has acknowledged the probe.
+    /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.
     pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
         let Barrier { deadline, probe } = &mut self.view.barrier;
         if probe.as_ref().is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node)) {

@@ -1,5 +1,6 @@
-//! Installs, marks and completes views (rules V1 to V3 in `docs/placement.md`). A member *marks* a view by announcing,
-//! after all its claims, that it has installed it.
+//! Installs, marks and completes views (rules V1 to V3 in `docs/placement.md`). A member *marks* a view by announcing
+//! that it has installed it, after publishing all its claims (records of its instances). A view is *complete* once all
+//! members have marked it.
 
 use alloc::vec::Vec;
 
@@ -14,21 +15,22 @@ use crate::registry::Key;
 use crate::view::{LAST_EPOCH, Marked, Members, Seat};
 
 impl Hub {
-    /// Installs and marks a new view if the members or the pause have changed. Repeats while that locks or unlocks the
-    /// hub.
+    /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
+    /// as long as the new view locks or unlocks the hub.
     pub(crate) fn refresh_view(&mut self, step: &mut Step<'_>) {
         while self.install_view(step) && self.apply_verdict(step) {}
     }
 
     /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
-    /// whenever an input of the verdict has changed.
+    /// whenever anything that the quorum depends on has changed.
     pub(crate) fn review(&mut self, step: &mut Step<'_>) {
         if self.apply_verdict(step) {
             self.refresh_view(step);
         }
     }
 
-    /// Installs a new view if the members or the pause have changed. Returns whether it did.
+    /// Installs a new view if the members have changed, or if rebalancing was paused or resumed. Returns whether it
+    /// installed one.
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
@@ -59,7 +61,8 @@ impl Hub {
         let is_unseated =
             |node: &&NodeId| !members.contains_key(*node) && self.peers.get(*node).is_some_and(Peer::takes_part);
         let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
-        // Do this before the view changes, while it still shows which of these members may own children.
+        // Call `doubt_stops` before the view changes, while the view still shows which of these members may own
+        // children.
         unseated.iter().for_each(|node| self.doubt_stops(node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
@@ -73,14 +76,14 @@ impl Hub {
             self.view.doubt(step.now + self.barrier());
         }
         if self.acts_alone() {
-            // Autonomous nodes reconcile at once, without waiting for all members to mark the view.
+            // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);
         }
         step.installed = true;
         self.note_members(step, &lost);
-        // The quorum has given these members' places to others. Their batches are now dropped, so their rows would stay
-        // for ever without a reset.
+        // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
+        // their rows (records of instances) would stay in the registry for ever.
         unseated.iter().for_each(|node| self.reset_peer(step.now, node));
         self.view.came.extend(came);
         self.view.went.extend(went);
@@ -91,7 +94,7 @@ impl Hub {
         true
     }
 
-    /// Adopts a higher epoch if a member has marked the same set of members under one.
+    /// Adopts a higher epoch (view number) if another member has announced the same set of members under that epoch.
     pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
         let epoch = self.marked().this.min(LAST_EPOCH);
         if epoch > self.view.epoch() {
@@ -106,13 +109,13 @@ impl Hub {
         self.begin_to_mark(step);
     }
 
-    /// Makes the view incomplete again, so that this node waits for all members to mark it. The timeout for that starts
-    /// again, unless the view was incomplete already.
+    /// Makes the view incomplete again, so that this node waits for all members to announce that they have installed
+    /// it. The timeout for that wait restarts, unless the view was incomplete already.
     pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
         self.view.reopen(step.now + self.barrier());
     }
 
-    /// The epochs that the other members have marked.
+    /// The highest epochs (view numbers) that other members have announced, for this set of members and for any set.
     fn marked(&self) -> Marked {
         let (mut marked, view) = (Marked { this: 0, any: 0 }, self.view.hash());
         for mark in self.peers.values().filter_map(|peer| peer.inb.installed) {
@@ -122,7 +125,8 @@ impl Hub {
         marked
     }
 
-    /// Ends the grants of the last view, and publishes all claims ahead of the mark of this one.
+    /// Cancels the grants (placement orders) of the previous view. Then begins to publish this node's claims on
+    /// children, which must all precede its announcement of the new view.
     fn begin_to_mark(&mut self, step: &mut Step<'_>) {
         for (key, may_have_started) in self.placement.grants.end() {
             self.work.wait(&key);
@@ -137,7 +141,8 @@ impl Hub {
         self.claim_starting(step);
     }
 
-    /// Sends a hello to newly admitted members whose batches were dropped, so that they repeat them.
+    /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
+    /// batches again.
     fn greet_admitted(&mut self, step: &mut Step<'_>) {
         let admitted = |peer: &&Peer| peer.missed && self.has_room_for(&peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
@@ -146,8 +151,8 @@ impl Hub {
         }
     }
 
-    /// How long a member may take to mark a view. With leases this includes the fence that it may have to wait out
-    /// first.
+    /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
+    /// wait for a lost node's lease to expire), which may have to pass first.
     pub(super) fn barrier(&self) -> core::time::Duration {
         let fence = self.quorum.needed().map_or(core::time::Duration::ZERO, |_| self.quorum.lease.spans().fence);
         self.config.barrier_timeout + fence
@@ -175,8 +180,8 @@ impl Hub {
         }
     }
 
-    /// Publishes the claims of starting instances, a slice at a time, and then marks the view. A mark promises that all
-    /// claims precede it.
+    /// Publishes the claims (registry entries) of starting instances, a slice at a time, and then marks the view. The
+    /// mark announces that this node has installed the view, and has published all its claims.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.view.claiming else { return };
         if self.announce_unreadable_slice() {
@@ -194,7 +199,8 @@ impl Hub {
         }
     }
 
-    /// Whether more claims can be published now.
+    /// Whether claims (registry entries) of starting instances remain to be published, and the outbox has room for
+    /// them.
     pub(crate) fn has_claims_to_publish(&self) -> bool {
         self.view.claiming.is_some() && !self.outbox.is_full()
     }
@@ -205,7 +211,8 @@ impl Hub {
         }
     }
 
-    /// Completes the view once every member has marked it, and queues the children that it may move.
+    /// Completes the view once every member has announced that it installed it, and queues the children that the view
+    /// may move.
     pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
         let all_have = || self.view.claiming.is_none() && self.silent().next().is_none();
         if !self.view.is_complete() && all_have() && !self.may_have_cofounder() && self.confirms_view(step) {
@@ -215,7 +222,8 @@ impl Hub {
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {
-                // A start that waits for all copies may have fewer owners now.
+                // Check every child again: a start request that waits for all copies may need fewer of them in this
+                // view.
                 self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
             }
         }
@@ -228,7 +236,8 @@ impl Hub {
         }
     }
 
-    /// Whether owners have joined or left; `None` unless a redistribution is in progress.
+    /// Whether the current redistribution is due to owners that joined or to owners that left; `None` if none is in
+    /// progress.
     pub(crate) fn topology_change(&self) -> Option<TopologyChange> {
         let change = if self.view.came.is_empty() { TopologyChange::NodeDown } else { TopologyChange::NodeUp };
         self.is_redistributing().then_some(change)
@@ -254,16 +263,16 @@ impl Hub {
         }
     }
 
-    /// A member has dropped this node or restarted its stream, and may have acted in views that this node never saw. So
-    /// until the member marks the view again, this node loses its right to start children in an incomplete view
-    /// ("continuity", rule H4 in `docs/placement.md`).
+    /// Handles a member that has dropped this node or restarted its stream of updates, and so may have acted in views
+    /// that this node never saw. Until the member announces the view again, this node loses its right to start children
+    /// in an incomplete view ("continuity", rule H4 in `docs/placement.md`).
     pub(crate) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
         if self.view.members().contains_key(member) {
             self.view.doubt(step.now + self.barrier());
         }
     }
 
-    /// The members that have not marked this view, or follow other settings.
+    /// The members that have not announced that they installed this view, or that follow other settings.
     pub(crate) fn silent(&self) -> impl Iterator<Item = &NodeId> {
         let agrees = |peer: &Peer| peer.mark_of(&self.view).is_some() && self.has_my_settings(peer);
         let installed = move |node: &NodeId| self.peers.get(node).is_some_and(agrees);

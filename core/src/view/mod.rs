@@ -1,4 +1,5 @@
-//! The view: the members on which a hub decides, the owners and homes among them, and whether it is complete.
+//! The view: the set of members on which a hub bases its decisions. It determines each child's owners and its home (the
+//! member that decides where the child runs), and is complete once all members have installed it.
 
 mod barrier;
 mod install;
@@ -20,19 +21,19 @@ use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
 
-/// The epochs that other members have marked.
+/// The highest epochs (view numbers) that other members have marked, that is, announced as installed.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Marked {
-    /// The highest epoch marked for the installed set of members.
+    /// The highest epoch that another member has announced for the installed set of members.
     pub(crate) this: u64,
-    /// The highest epoch marked for any set of members.
+    /// The highest epoch that another member has announced for any set of members.
     pub(crate) any: u64,
 }
 
-/// The cap on epochs, so that a forged mark cannot make them wrap around.
+/// The highest epoch (view number). The cap keeps a forged epoch from making the numbers wrap around.
 pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
-/// The members of a view: each in one incarnation.
+/// The members of a view, by name. A view has one incarnation of each name.
 pub(crate) type Members = BTreeMap<NodeId, Seat>;
 
 /// One member's entry in a view.
@@ -55,24 +56,25 @@ impl Seat {
     }
 }
 
-/// A summary of the hub's children, which selects how to find those that a view change may move.
+/// A summary of the hub's children. It determines how to search for the children that a view change may move.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Children {
-    /// Some children have pins or require labels, so the ring alone does not determine their owners.
+    /// Some children are pinned to nodes or require labels, so the hash ring alone does not determine their owners.
     Exceptions,
     /// The hashes of all children, which are so few that checking each is cheaper than comparing two rings.
     Few(Vec<u64>),
     Many,
 }
 
-/// The nodes that a child belongs to, the first owner first.
+/// The nodes that a child belongs to, in order of preference.
 pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 
-/// The installed view and the right to act on it.
+/// The installed view (the hub's set of members), and the state that determines whether this node may act on it.
 ///
-/// Homes decide once every member has published all its claims and then marked the same view: the view is then
-/// *complete* here. Until then a node starts only the children whose home it has been since the last complete view.
-/// That right is called *continuity* (rule H4 in `docs/placement.md`).
+/// A child's *home* is the member that decides where it runs. Homes decide once every member has published all its
+/// claims on children and then announced the same view: the view is then *complete* on this node. Until then a node
+/// starts only the children whose home it has been since the last complete view. That right is called *continuity*
+/// (rule H4 in `docs/placement.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
@@ -82,27 +84,30 @@ pub(crate) struct View {
     /// The members that can own children, for a custom distribution; else empty.
     candidates: Vec<Candidate>,
     hash: u64,
-    /// The last pause or resume of rebalancing. Each creates a new view, and so ends all grants at once.
+    /// The last pause or resume of rebalancing. Each of them creates a new view, and so cancels all pending placement
+    /// orders at once.
     pause: Option<Pause>,
-    /// Grows with each installed view. Members agree on one epoch for the same set of members, so that marks of an
-    /// earlier view of that set never count again.
+    /// The number of the view, which grows with each installed view. Members agree on one epoch for the same set of
+    /// members, so that announcements of an earlier view of that set never count again.
     epoch: u64,
-    /// The members that can own children. They have points on the ring only under consistent hashing.
+    /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
     /// This node's index among the ring's nodes, if it can own children.
     mine: Option<usize>,
     complete: bool,
-    /// The ring of the last complete view, then that of each view installed since, the present one included.
+    /// The hash rings of the last complete view and of each view installed since, including the current view.
     since: Vec<Ring>,
     /// Whether `since` begins with a complete view, and has the ring of every view installed after it.
     continuous: bool,
     /// A member may have acted in views that this node never saw, so this node starts no child until the view is
     /// complete again.
     doubted: bool,
-    /// Children that may run without a visible row until the view is complete.
+    /// Children that may be running although the registry does not show it. The set is cleared when the view is
+    /// complete.
     left_behind: BTreeSet<Key>,
     barrier: Barrier,
-    /// While claims are published ahead of the mark: the sequence after which starting instances are still unpublished.
+    /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
+    /// this value are still unpublished.
     claiming: Option<u64>,
     /// The owners that have joined since the last redistribution ended. `went` has those that have left.
     came: Vec<Member>,
@@ -122,7 +127,7 @@ pub(crate) struct View {
     met: Vec<NodeId>,
 }
 
-/// The most rings that `since` keeps. Beyond that, continuity ends and all starts wait for a complete view.
+/// The maximum number of rings in `since`. If it overflows, this node starts no child until a view is complete.
 const MAX_SINCE: usize = 8;
 
 impl View {
@@ -161,8 +166,8 @@ impl View {
         }
     }
 
-    /// Switches to the strategies of `config`. The caller then installs a view, whose completion reconciles every
-    /// child.
+    /// Switches to the strategies of `config`. The caller then installs a view. When that view is complete, the
+    /// placement of every child is checked again.
     pub(crate) fn switch(&mut self, config: &HubConfig) {
         (self.distribution, self.redundancy) = (config.distribution.clone(), config.redundancy.clone());
         self.candidates.clear();
@@ -177,24 +182,25 @@ impl View {
         self.hash
     }
 
-    /// The hash and epoch, by which a grant identifies its view.
+    /// The hash and epoch of the view. A grant (a placement order) uses them to identify its view.
     pub(crate) fn name(&self) -> (u64, u64) {
         (self.hash, self.epoch)
     }
 
-    /// The epoch under which the view was installed, from 1.
+    /// The epoch (view number) under which the view was installed. Epochs start at 1.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
     }
 
-    /// Adopts the epoch that others have marked for the same set, or takes one above all marks (rule V1 in
-    /// `docs/placement.md`). Call it before this node marks the view.
+    /// Adopts the epoch (view number) that other members have announced for the same set of members, or takes one above
+    /// all announced epochs (rule V1 in `docs/placement.md`). Call it before this node announces the view.
     pub(crate) fn meet(&mut self, marked: Marked) {
         let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
         self.epoch = epoch.min(LAST_EPOCH);
     }
 
-    /// Installs the same set under a higher epoch: the view has to be completed again.
+    /// Installs the same set of members under a higher epoch. The view is incomplete until all members have announced
+    /// that epoch.
     pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
         self.epoch = epoch.min(LAST_EPOCH);
         self.complete = false;
@@ -213,7 +219,7 @@ impl View {
         }
     }
 
-    /// Reopens the view, and ends continuity until it is complete again.
+    /// Makes the view incomplete, and keeps this node from starting any child until it is complete again.
     pub(crate) fn doubt(&mut self, deadline: Time) {
         self.complete = false;
         self.doubted = true;
@@ -224,8 +230,9 @@ impl View {
         self.doubted
     }
 
-    /// Keeps this node from starting a child before the view is complete, even if it has been the child's home
-    /// throughout. Called if a lost member claimed the child, or a grant to start it was pending as the view changed.
+    /// Keeps this node from starting a child before the view is complete, even if this node has been responsible for
+    /// placing it throughout. Called if a lost member had an instance of the child, or an order to start it was pending
+    /// as the view changed.
     pub(crate) fn leave_behind(&mut self, key: &Key) {
         if !self.complete {
             self.left_behind.insert(key.clone());
@@ -236,7 +243,8 @@ impl View {
         !self.complete && self.left_behind.contains(key)
     }
 
-    /// Ends continuity, and has the next complete view reconcile every child.
+    /// Forgets the earlier views. This node then starts no child until a view is complete, and checks the placement of
+    /// every child in that view.
     pub(crate) fn forget(&mut self) {
         self.complete = false;
         self.continuous = false;
@@ -255,12 +263,13 @@ impl View {
         self.complete
     }
 
-    /// When members that have not marked this view are dropped; `None` once it is complete.
+    /// When members that have not announced this view are dropped from it; `None` once all have announced it.
     pub(crate) fn deadline(&self) -> Option<Time> {
         (!self.complete).then_some(self.barrier.deadline)
     }
 
-    /// Installs the view of these members, under an epoch that is new here. It is not complete.
+    /// Installs a view of these members, under an epoch that this node has not used before. The view is not complete
+    /// yet.
     pub(crate) fn install(&mut self, members: Members, deadline: Time) {
         let before = self.ring.clone();
         let gone: Vec<NodeId> =
@@ -268,7 +277,8 @@ impl View {
         for node in &gone {
             self.ring = self.ring.without(node);
         }
-        // Other distributions need no points, which are the costly part of a ring.
+        // Only consistent hashing needs points on the ring. They are costly to compute, so other distributions get
+        // none.
         let by_ring = self.distribution == Distribution::ConsistentHashing;
         #[cfg(feature = "sabotage")]
         let by_ring = by_ring || self.unmapped;
@@ -299,7 +309,7 @@ impl View {
         }
     }
 
-    /// The ring, as installed.
+    /// The hash ring of the installed view.
     pub(crate) fn ring(&self) -> &Ring {
         &self.ring
     }
@@ -346,7 +356,7 @@ impl View {
         self.redundancy.copies(ring.nodes().len())
     }
 
-    /// The nodes that a child belongs to, the first owner first: none while no member can own it.
+    /// The nodes that a child belongs to, in order of preference. Empty while no member can own it.
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
         #[cfg(feature = "sabotage")]
         if self.in_join_order {
@@ -371,7 +381,7 @@ impl View {
         owners
     }
 
-    /// A child's owners without a pin.
+    /// The owners that the distribution chooses for a child, ignoring any nodes that the child is pinned to.
     fn by_distribution(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         match &self.distribution {
             Distribution::ConsistentHashing => self.on_ring(subject, copies),
@@ -379,7 +389,7 @@ impl View {
                 let nodes = subject.spec.map(|spec| strategy.owners(spec, &self.candidates, copies));
                 self.among(&nodes.unwrap_or_default(), subject.requires(), copies)
             }
-            // These distributions place children only by pins.
+            // These distributions place a child only by pinning it (assigning it explicitly) to nodes.
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         }
     }
@@ -421,7 +431,7 @@ impl View {
         self.ring.owners(subject.hash, usize::MAX).filter(has).take(copies).collect()
     }
 
-    /// The first owner.
+    /// The first of a child's owners, if any member can own it.
     pub(crate) fn owner(&self, subject: &Subject<'_>) -> Option<&NodeId> {
         self.owners(subject).first().copied()
     }
@@ -477,8 +487,8 @@ impl View {
         }
     }
 
-    /// The member that decides where a child runs (rule H1 in `docs/placement.md`). On the ring that is the child's
-    /// first owner, which can therefore start it without a message.
+    /// The member that decides where a child runs (rule H1 in `docs/placement.md`). With a hash ring that is the
+    /// child's first owner, which can therefore start the child without asking another node.
     pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
         let first = match self.distribution {
             // The leader places all children, so that a single node weighs the members' loads.
@@ -495,13 +505,15 @@ impl View {
         self.home(hash) == Some(&self.me)
     }
 
-    /// Whether this node is a child's home, or was by the ring of the last complete view.
+    /// Whether this node is a child's home (the member that places it), or was its home by the ring of the last
+    /// complete view.
     pub(crate) fn is_or_was_home(&self, hash: u64) -> bool {
         self.is_home(hash)
             || !self.complete && self.since.first().is_some_and(|ring| ring.owner(hash) == Some(&self.me))
     }
 
-    /// Whether this node was a child's home in the last complete view and in every view since.
+    /// Whether this node was a child's home (the member that places it) in the last complete view and in every view
+    /// since.
     pub(crate) fn was_home_all_along(&self, hash: u64) -> bool {
         self.continuous && !self.doubted && self.since.iter().all(|ring| ring.owner(hash) == Some(&self.me))
     }
@@ -518,14 +530,16 @@ pub(crate) fn candidate((node, seat): (&NodeId, &Seat)) -> Candidate {
     Candidate { node: node.clone(), weight: *weight, labels: labels.clone() }
 }
 
-/// A hash of the members and the pause, which identifies a view. Collisions are negligible.
+/// A hash of the members and of the last pause or resume of rebalancing, which identifies a view. Collisions are
+/// negligible.
 fn hash_of(members: &Members, pause: Option<&Pause>) -> u64 {
     let mut text = String::new();
     for (node, seat) in members {
         let Seat { boot, attributes, .. } = seat;
         // Writing to a String cannot fail.
         let _ = write!(text, "{}:{node}/{boot}/{}", node.as_str().len(), seat.phase as u8);
-        // Include the version, so that old marks do not count when attributes change and change back.
+        // Include the version, so that announcements of an old view do not count when attributes change and then change
+        // back.
         let _ = write!(text, "/{}/{}/{}", attributes.version, attributes.weight, attributes.seniority);
         let _ = write!(text, "/{}/{}", u8::from(attributes.cordoned), attributes.term);
         for label in attributes.labels.iter() {

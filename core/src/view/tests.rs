@@ -31,7 +31,7 @@ fn plain(names: &[&str]) -> Members {
     names.iter().map(|node| (name(node), seat(|_| {}))).collect()
 }
 
-/// The view of node a.
+/// The view of node `a`, with `members` installed.
 fn view(config: &HubConfig, members: Members) -> View {
     let mut view = View::new(name("a"), config);
     view.install(members, Time::from_millis(5));
@@ -86,7 +86,8 @@ fn continuity_requires_an_unchanged_home() {
     assert_eq!(view.completed(&Children::Many), [(0, u64::MAX)], "every child is looked at");
 }
 
-/// The child may be running on the node that was briefly its home.
+/// If another node was briefly a child's home (the member that places it), the child may be running there. So this node
+/// must not start it before the view is complete.
 #[test]
 fn brief_change_of_home_ends_continuity() {
     let mut view = view(&config(), plain(&["a"]));
@@ -271,8 +272,8 @@ fn leaving_member_counts_if_once_ready() {
     assert!(counts(Phase::Ready, 0) && !counts(Phase::Joining, 1));
 }
 
-/// Members that reach the same set in different orders agree on an epoch, and a mark for an earlier view of that set no
-/// longer counts.
+/// Members that reach the same set of members in different orders agree on an epoch (view number), and an announcement
+/// of an earlier view of that set no longer counts.
 #[test]
 fn members_converge_on_a_fresh_epoch() {
     let mut view = view(&config(), plain(&["a"]));

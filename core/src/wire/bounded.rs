@@ -1,7 +1,7 @@
 //! Fields whose size is checked before memory is allocated.
 //!
-//! A claimed length allocates nothing: lists and maps grow as elements arrive, and text and bytes are copied out of the
-//! frame, so that a length beyond its end fails first.
+//! A length field alone allocates nothing. Lists and maps grow as elements arrive. Text and bytes are copied out of the
+//! frame, so a length that runs past the frame's end fails before any allocation.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeMap;
@@ -78,7 +78,7 @@ pub(crate) mod boxed {
     }
 }
 
-/// At most [`limits::FRAME`] bytes.
+/// Decodes a byte string of at most [`limits::FRAME`] bytes.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     from.deserialize_bytes(Raw::<{ limits::FRAME }>)
 }
@@ -99,12 +99,13 @@ pub(crate) mod payload {
     }
 }
 
-/// Unbounded bytes, for this node's own flight records. The core checks the limits when it handles the input.
+/// Decodes a byte string of any length, for this node's own flight records (its recorded inputs). The core checks the
+/// limits when it handles the input.
 pub(crate) fn any<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     from.deserialize_bytes(Raw::<{ usize::MAX }>)
 }
 
-/// Unbounded bytes, or an error text.
+/// Decodes a `Result` that holds either a byte string of any length or an error text.
 pub(crate) fn any_or_error<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, SmolStr>, D::Error> {
     #[derive(serde::Deserialize)]
     struct Any(#[serde(deserialize_with = "any")] Bytes);
@@ -142,7 +143,7 @@ pub(crate) fn reply<'de, D: Deserializer<'de>>(from: D) -> Result<Result<Bytes, 
     Ok(reply.map(|Answer(bytes)| bytes))
 }
 
-/// Metadata of at most [`limits::METADATA`] bytes, no key twice.
+/// Decodes metadata of at most [`limits::METADATA`] bytes, and rejects duplicate keys.
 pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D::Error> {
     struct Entries;
 
@@ -173,7 +174,7 @@ pub(crate) fn metadata<'de, D: Deserializer<'de>>(from: D) -> Result<Metadata, D
     from.deserialize_map(Entries)
 }
 
-/// At most [`limits::BATCH`] labels.
+/// Decodes a list of at most [`limits::BATCH`] labels.
 pub(crate) fn labels<'de, D: Deserializer<'de>>(from: D) -> Result<Labels, D::Error> {
     let labels = from.deserialize_seq(List::<SmolStr, { limits::BATCH }>(PhantomData))?;
     Ok(labels.into_iter().collect())

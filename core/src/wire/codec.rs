@@ -1,4 +1,4 @@
-//! Messages to bytes and back. The only module that knows which format is used.
+//! Encodes messages to bytes and decodes them. This is the only module that knows which format is used.
 
 #![cfg_attr(
     not(feature = "internals"),
@@ -73,7 +73,7 @@ pub fn encode_in(version: u16, message: &Message, out: &mut Vec<u8>) -> Result<(
     encode_versioned(version, &*message.ok_or(EncodeError::Version(version))?, out)
 }
 
-/// Appends the version's first byte and `message`. On an error, `out` is unchanged.
+/// Appends the byte that identifies `version`, and then `message`. On an error, `out` is unchanged.
 pub(crate) fn encode_versioned(
     version: u16,
     message: &impl serde::Serialize,
@@ -88,7 +88,7 @@ pub(crate) fn encode_versioned(
     result
 }
 
-/// [`encode_in`] as a frame: with its length in front.
+/// Like [`encode_in`], but appends a frame: the message with its length in front.
 ///
 /// # Errors
 /// As [`encode_in`].
@@ -113,7 +113,7 @@ pub(crate) fn framed(
 /// Decodes one message, in any of [`VERSIONS`], which must take up all of `bytes`.
 ///
 /// # Errors
-/// When `bytes` are not exactly one valid message. A claimed length allocates nothing.
+/// When `bytes` are not exactly one valid message. A false length field in `bytes` causes no allocation.
 pub fn decode(bytes: &[u8]) -> Result<Message, DecodeError> {
     if bytes.len() > limits::FRAME {
         return Err(DecodeError::TooLarge(bytes.len()));
@@ -158,7 +158,7 @@ pub(crate) fn encode_body<T: serde::Serialize>(value: &T, room: usize, out: &mut
 
 /// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode_body<'de, T: serde::Deserialize<'de>>(bytes: &'de [u8]) -> Result<T, DecodeError> {
-    // Borrow text and bytes, so that a claimed length allocates nothing.
+    // Borrow text and bytes from the input, so that a false length field causes no allocation.
     match bincode::serde::borrow_decode_from_slice(bytes, format()) {
         Ok((value, consumed)) if consumed == bytes.len() => Ok(value),
         Ok((_, consumed)) => Err(DecodeError::Trailing(bytes.len() - consumed)),

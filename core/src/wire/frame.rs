@@ -19,7 +19,7 @@ pub enum FrameError {
     /// A frame has, or claims, more bytes than allowed.
     #[error("a frame of {len} bytes, the limit here is {limit}")]
     TooLarge {
-        /// Its size in bytes.
+        /// The frame's size in bytes.
         len: usize,
         /// The limit in bytes.
         limit: usize,

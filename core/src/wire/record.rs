@@ -1,8 +1,8 @@
 //! Flight records: a node's arguments and inputs as bytes, enough to replay it exactly.
 //!
-//! A node is a function of its configuration, its boot, its seed, and each `(now, Input)`. A record of these is not a
-//! message: it is read by the version that wrote it, on a machine of the same word size, and it is never taken from
-//! another node.
+//! A node's behaviour depends only on its configuration, its boot (incarnation number), its seed, and each `(now,
+//! Input)`. A record of these is not a network message: it is read by the version that wrote it, on a machine of the
+//! same word size, and it is never accepted from another node.
 
 use alloc::vec::Vec;
 
@@ -20,20 +20,21 @@ use crate::time::Time;
 #[allow(deprecated, reason = "their old path")]
 pub use crate::compat::{Entry, Fingerprint};
 
-/// The version of these encodings. A record names it, and a reader rejects any other.
+/// The version of the flight record format. A record states its version, and a reader rejects any other.
 ///
-/// Inputs keep the bytes of the frozen interface, so that earlier releases can read a record too. Newer inputs are stored
-/// in an envelope, which those releases read as a cast.
+/// Inputs are encoded as in the frozen (deprecated) driver interface, so that earlier releases can read a record too.
+/// An input that this interface lacks is wrapped in an envelope, which those releases read as a cast (a message without
+/// a reply).
 pub const VERSION: u16 = 3;
 
 /// The start of a flight record: the arguments of [`crate::Node::new`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Beginning {
-    /// Its configuration.
+    /// The node's configuration.
     pub config: NodeConfig,
-    /// The incarnation.
+    /// The node's incarnation number.
     pub boot: Boot,
-    /// The seed of its random decisions.
+    /// The seed of the node's random decisions.
     pub seed: u64,
 }
 

@@ -40,7 +40,7 @@ pub(crate) fn of_first_byte(byte: u8) -> Option<u16> {
     VERSIONS.into_iter().find(|version| first_byte(*version) == byte)
 }
 
-/// The versions of a node that speaks none above `max_protocol`, for
+/// The range of protocol versions from the oldest up to `max_protocol`, for
 /// [`HandshakeConfig::versions`](super::HandshakeConfig::versions).
 ///
 /// # Errors
@@ -57,7 +57,7 @@ impl HubMessage {
     /// The oldest of [`VERSIONS`] that has this message. Send it only to members that speak that version.
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
-        // A variant that is not listed is new.
+        // A variant that is not listed here requires the newest protocol version.
         let is_in_oldest = matches!(
             self,
             HubMessage::Hello(_)
@@ -152,7 +152,8 @@ impl Message {
         Some(Cow::Owned(message))
     }
 
-    /// Converts a decoded message from its wire form back to the newest types: a special call becomes a `StartOnce`.
+    /// Converts a decoded message from its wire form back to the newest types: a `Call` that encodes a `StartOnce`
+    /// becomes a `StartOnce` again.
     pub(crate) fn restored(mut self) -> Self {
         if let Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } = &mut self {
             body.restore_start();

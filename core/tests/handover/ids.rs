@@ -1,4 +1,5 @@
-//! Each state has an id, which ensures that it is merged exactly once, whichever messages its node has missed.
+//! Each handed-over state has an id, which ensures that it is merged exactly once, whichever messages the node that
+//! keeps it has missed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -54,7 +55,8 @@ fn state_is_not_merged_into_its_own_descendant() {
     assert_eq!((given(&world), world.hubs["n1"].lost_states()), (2, 0));
 }
 
-/// The others consider `n1` dead, and its successor serves. `n1` notices nothing.
+/// Builds a cluster in which `n2` and `n3` consider `n1` dead, and the child's new copy serves. `n1` has noticed
+/// nothing.
 fn unnoticed() -> (World, ChildId) {
     let (mut world, child) = moving("hot:handover", &HandoverStep::Commit);
     let old = world.member("n1").unwrap();

@@ -52,7 +52,7 @@ fn kept_state_returns_when_its_target_leaves() {
 }
 
 /// A child runs on `from` and also on a third node that is cut off. One of the two copies has since restarted twice, so
-/// it has the higher token and wins.
+/// it has the higher fencing token and is the one to survive.
 struct Apart {
     moving: Moving,
     third: String,
@@ -115,8 +115,8 @@ fn abandoned_transfer_frees_its_buffer_budget() {
     }
 }
 
-/// The owner keeps a state, and a copy that was started during a partition has a higher token. That copy merges the
-/// kept state and then moves back to the owner.
+/// The owner keeps a stopped copy's state, and a copy that was started during a partition has a higher fencing token.
+/// That second copy merges the kept state and then moves back to the owner.
 #[test]
 fn kept_state_merges_into_higher_token_copy() {
     let mut apart = Apart::new(false);
@@ -186,7 +186,8 @@ fn failed_take_back_causes_no_second_merge() {
 fn no_take_back_beside_a_serving_copy() {
     let (mut moving, both) = merged_unacknowledged();
     meet(&mut moving, &both);
-    // The standby comes up after the other node's row has arrived, but before the home has granted anything.
+    // The standby comes up after its node has learned of the other node's copy, but before any placement decision has
+    // arrived.
     let is_known = |moving: &Moving| {
         moving.world.hubs[&both[1].node].registry().lookup(&id("c")).is_some_and(|found| !found.placements.is_empty())
     };
@@ -205,7 +206,8 @@ fn no_take_back_beside_a_serving_copy() {
     assert_eq!(moving.world.hubs[&both[1].node].migrations(), 0);
 }
 
-/// The standby must restart: while it waited, a copy across the partition may have written to the child's database.
+/// The standby must restart: while it waited, a copy on the other side of the partition may have written to the child's
+/// database.
 #[test]
 fn standby_restarts_when_kept_state_never_arrives() {
     let mut moving = Moving::new(cold());

@@ -1,5 +1,5 @@
-//! States of children while a hub is locked. A state survives if no other node has run its child meanwhile. Otherwise
-//! it is dropped, and the loss is reported.
+//! Tests of children's states while a hub is locked (has no quorum). A state survives if no other node has run its
+//! child meanwhile. Otherwise it is dropped, and the loss is reported.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -132,7 +132,8 @@ fn minority_gets_its_states_back_within_the_fence() {
     }
 }
 
-/// No claim shows the takeover any more: its instances have ended in a second lock, without a snapshot.
+/// The old state must be dropped even if the registry no longer shows that other nodes took the children over. Here
+/// their instances have ended without a snapshot when the hub locked a second time.
 #[test]
 fn state_is_dropped_after_an_unseen_takeover() {
     let mut world = working(WAYS[0]);
@@ -147,7 +148,8 @@ fn state_is_dropped_after_an_unseen_takeover() {
     assert_eq!((lost(&world), emptied(&world)), (2 * taken.len(), taken));
 }
 
-/// Only `n1` gets all answers in its lease round, so it alone acts on the view. The others must remember that view too.
+/// Only `n1` gets all answers to its lease requests, so it alone acts on the majority's view. The other nodes must
+/// remember that view too, because `n1` then crashes.
 #[test]
 fn state_is_dropped_if_the_only_node_that_acted_is_gone() {
     let mut world = working(WAYS[0]);
@@ -177,7 +179,7 @@ fn takeover_of_one_child_spares_the_others() {
     assert_eq!((emptied(&world), lost(&world)), (vec![id("c1")], 1));
 }
 
-/// To the core, a `takeover_delay` looks like the very slow start in this test.
+/// The very slow start in this test stands in for a `takeover_delay`, which looks the same to the core.
 #[test]
 fn takeover_that_never_came_up_loses_no_state() {
     let mut world = working(WAYS[0]);
@@ -223,7 +225,7 @@ fn migrate(world: &mut World, child: &ChildId, to: &str) {
 
 type Loses = fn(&NodeId, &NodeId, &HubMessage) -> bool;
 
-/// Drops the batches that would show the source that its successor serves.
+/// Drops the updates from which the old node, `n2`, would learn that the new copy on `n5` serves.
 const UNSEEN: Loses = |from, to, body| {
     let HubMessage::Batch { batch, .. } = body else { return false };
     (from.as_str(), to.as_str()) == ("n5", "n2") && batch.rows.iter().any(|row| row.state == RowState::Running)

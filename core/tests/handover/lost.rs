@@ -41,7 +41,8 @@ fn stopping_copy_acknowledges_a_merged_state() {
     assert!(moving.world.wires.iter().any(|(_, _, body)| taken(body)));
 }
 
-/// A standby that was presumed dead before it received `Commit` must not stay, and later serve an outdated state.
+/// A standby that was presumed dead before it received `Commit` must be stopped, or it could later serve an outdated
+/// state.
 #[test]
 fn standby_presumed_dead_is_stopped() {
     let mut moving = Moving::new(hot());
@@ -60,7 +61,8 @@ fn standby_presumed_dead_is_stopped() {
     assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)]);
 }
 
-/// A frozen copy that was presumed dead returns, and a new copy has started without its state. That state must survive.
+/// A copy that was frozen for a handover and presumed dead returns, after a new copy has started without its state.
+/// That state must survive.
 #[test]
 fn presumed_dead_copy_has_its_state_merged() {
     let mut moving = Moving::new(hot());
@@ -86,7 +88,8 @@ fn presumed_dead_copy_has_its_state_merged() {
     assert_eq!(moving.wanted(), ["new: give 5 merge"]);
 }
 
-/// The successor must not handle a cast to the frozen instance.
+/// A cast (a message without a reply) that is addressed to the old, frozen instance must not be handled by its
+/// successor.
 #[test]
 fn cast_to_pid_skips_the_successor() {
     let mut moving = Moving::new(hot());
@@ -182,7 +185,7 @@ fn temporary_child_failing_during_move_ends() {
     }
 }
 
-/// A state waits for its merge even if the receiver has no room for some seconds.
+/// A state that is to be merged is kept and waits, even if the receiver has no room for it for some time.
 #[test]
 fn merge_waits_for_a_busy_receiver() {
     let mut moving = Moving::at_rest(&["n1", "n2"], hot());
@@ -237,7 +240,8 @@ fn copy_resumes_when_target_is_lost() {
     assert_eq!(moving.wanted(), ["old: serve"]);
 }
 
-/// `Abort` may be lost. The standby must not stay, and serve an outdated state when the resumed copy fails.
+/// The standby must stop even if the `Abort` message is lost. Otherwise it could serve an outdated state when the
+/// resumed copy fails.
 #[test]
 fn standby_ends_although_abort_is_lost() {
     let mut moving = Moving::new(hot());
@@ -285,7 +289,7 @@ fn undelivered_offer_does_not_block_a_move() {
     assert_eq!(moving.wanted().first().map(String::as_str), Some("old: take"));
 }
 
-/// A standby that is still starting when its child has no target left must not stay for ever.
+/// A standby that is still starting when no node is left for its child to move to must not stay for ever.
 #[test]
 fn standby_without_a_target_is_stopped() {
     let config = HubConfig { migration: hot(), ..HubConfig::new(hub_id()) };
@@ -314,7 +318,8 @@ fn hanging_start_does_not_block_other_moves() {
     assert!(world.count("n2") > 10, "{} have moved", world.count("n2"));
 }
 
-/// A copy must not move before the source of a merged state knows of the merge, or its successor merges it again.
+/// A copy that has merged a state must not move until the state's sender knows of the merge. Otherwise the copy's
+/// successor would merge the state again.
 #[test]
 fn successor_does_not_repeat_a_merge() {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration: hot(), ..HubConfig::new(hub_id()) });
@@ -327,14 +332,14 @@ fn successor_does_not_repeat_a_merge() {
     world.start("n1", vec![spec(&child)], StartOptions::default()).unwrap();
     world.partition(&["n1"], &["n2", "n3"]);
     world.run_for(2_000);
-    // Restart the owner's copy, so that it has the higher token of the two.
+    // Restart the owner's copy, so that it has the higher fencing token of the two copies.
     for _ in 0..3 {
         world.exit("n1", &child, ExitReason::Error("again".into()));
         world.run_for(500);
     }
     assert_eq!(world.live.len(), 2);
     world.states.iter_mut().flat_map(|states| states.values_mut()).for_each(|state| *state = "done".into());
-    // Drop n1's acknowledgement of the merge to n2, which keeps the state.
+    // Drop n1's acknowledgement of the merge, so that n2 goes on keeping the state.
     world.loses = Some(|from, to, body| {
         let taken = matches!(body, HubMessage::Handover { step: HandoverStep::Taken(_), .. });
         taken && (from.as_str(), to.as_str()) == ("n1", "n2")

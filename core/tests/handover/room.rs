@@ -59,7 +59,8 @@ fn refused_snapshot_does_not_block_other_moves() {
     assert!(world.live.contains_key(&(moving[0].clone(), node("n1"))));
 }
 
-/// Both sides of a partition run every child. Duplicates must stop at once, even if their owner is slow to start them.
+/// Both sides of a partition run every child. When it heals, the duplicate copies must stop at once, even if the node
+/// that now owns the children is slow to start them.
 #[test]
 fn duplicates_stop_regardless_of_move_limit() {
     let mut world = World::with(&["n1", "n2"], HubConfig { concurrent_moves: 1, ..HubConfig::new(hub_id()) });
@@ -79,7 +80,8 @@ fn duplicates_stop_regardless_of_move_limit() {
     assert_eq!(world.live.keys().filter(|(id, _)| is_on(id, "n1") && is_on(id, "n2")).count(), 0);
 }
 
-/// Only two owners remain for three copies, so the first copy that stops is not replaced.
+/// Two of four nodes drain, which leaves two nodes for three copies of each child. So the first copy that stops is
+/// never replaced, and other moves must not wait for that replacement.
 #[test]
 fn unreplaced_copy_blocks_no_other_move() {
     let settings = config(&[("redundancy", "replication:3"), ("concurrent_moves", "1")]);

@@ -238,7 +238,8 @@ fn cold_swap_stops_before_it_starts() {
     assert!(moving.world.hubs.values().all(|hub| hub.migrations() == 0));
 }
 
-/// If the child returns to the node that keeps its state, the node keeps that state until a copy serves with it.
+/// The target of a move is lost, so the child returns to the node that keeps its state. That node must keep the state
+/// until a new copy serves with it, even if earlier attempts fail.
 #[test]
 fn kept_state_outlasts_failed_standbys() {
     let mut moving = Moving::new(cold());
@@ -266,7 +267,8 @@ fn kept_state_outlasts_failed_standbys() {
     assert_eq!(moving.world.hubs[&node(&from)].migrations(), 0);
 }
 
-/// After a partition a running copy and a kept state must not yield to each other, which would lose both states.
+/// After a partition, one node runs a copy of the child and another keeps a stopped copy's state. They must not each be
+/// discarded in favour of the other, which would lose both states.
 #[test]
 fn copy_and_kept_state_never_both_yield() {
     for has_begun in [false, true] {
@@ -342,8 +344,8 @@ fn kept_state_expires_despite_retries() {
     panic!("no copy begins without the state");
 }
 
-/// A call that waits too long for a frozen copy is returned to the caller's node, which holds it until that copy serves
-/// again.
+/// A copy is frozen (handles no messages) during its handover. A call that waits too long for it is returned to the
+/// caller's node, which holds the call until that copy serves again.
 #[test]
 fn remote_call_reaches_a_resumed_copy() {
     let mut moving = Moving::among(&["n1", "n2", "n3"], hot());
@@ -514,7 +516,8 @@ fn oversized_or_corrupt_state_is_rejected() {
     assert_eq!(moving.wanted(), [format!("new: stop {:?}", StopReason::NotNeeded)], "its checksum is wrong");
 }
 
-/// A snapshot waits for a pending merge. Otherwise the successor's state would lack it.
+/// A copy's snapshot is not taken while the copy is merging another copy's state into its own. Otherwise the successor
+/// would lack the merged state.
 #[test]
 fn snapshot_waits_for_a_pending_merge() {
     let mut moving = Moving::new(hot());
@@ -548,7 +551,8 @@ fn snapshot_waits_for_a_pending_merge() {
     assert_eq!(moving.wanted(), ["new: give 5"], "a frozen copy merges no state");
 }
 
-/// Concurrent offers to one copy are queued: a source may drop its state before it would repeat the offer.
+/// If several sources offer their states to one copy at once, the offers are queued. They cannot be ignored, because a
+/// source may drop its state before it repeats its offer.
 #[test]
 fn concurrent_merge_offers_are_queued() {
     let mut moving = Moving::new(hot());

@@ -11,7 +11,8 @@ use process_hub_core::steering::Steer;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// A standby comes up before the view is complete. Its node must reconcile the child again once the view completes.
+/// A standby (a new copy that waits for its state) comes up before all members have confirmed the current view of the
+/// cluster. Once they have, its node must check the child again and let the standby serve.
 #[test]
 fn early_standby_serves_once_view_completes() {
     let mut world = World::with(&["n1", "n2"], handing_over());
@@ -62,7 +63,7 @@ fn state_merges_once_despite_raised_boot() {
     assert!(!times.is_empty() && times.iter().all(|times| *times == 1), "{times:?}");
 }
 
-/// A repeated offer must not be answered as if the state had been taken.
+/// If a copy has rejected a state, a repeated offer of that state must not be answered as if it had been accepted.
 #[test]
 fn rejected_state_is_never_reported_delivered() {
     let mut world = two_that_were_apart();
@@ -77,8 +78,8 @@ fn rejected_state_is_never_reported_delivered() {
     assert!(told(HookKind::MigrationFailed) > 0);
 }
 
-/// A move is reversed while both copies' rows show them as serving, and the child's home no longer knows which one was
-/// the standby. The successor, which has the newer state, must survive.
+/// A move is reversed while the registry shows both copies as serving, and the node that places the child (its home) no
+/// longer knows which copy is the successor. The successor has the newer state, and must survive.
 #[test]
 fn reversed_move_keeps_the_successor() {
     let quorum = Partition::DynamicQuorum { quorum_size: 50, threshold_time: Duration::from_secs(30) };

@@ -171,8 +171,8 @@ fn large_batch_is_processed_in_slices() {
     assert!(world.messages - before < 200, "idle nodes send few messages: {}", world.messages - before);
 }
 
-/// A start that spans several batches is answered only once all of them are acknowledged. Otherwise the loss of the
-/// declaring node would lose the remaining children.
+/// A start request that spans several batches is answered only once all of them are acknowledged. Otherwise the
+/// children in the unacknowledged batches would be lost if the requesting node crashed.
 #[test]
 fn start_waits_for_all_batch_acks() {
     let mut world = World::new(&["n1", "n2"]);
@@ -196,7 +196,8 @@ fn start_waits_for_all_batch_acks() {
     world.run();
     assert_eq!(world.live.len(), 4);
     assert!(!world.replies.contains_key(&request), "n2 has half of it");
-    // A large batch may still be on its way over a slow link, so it is repeated only after up to four seconds.
+    // Wait for n1 to resend the lost batches. That takes up to four seconds, because n1 allows for a large batch still
+    // being on its way over a slow link.
     world.run_for(4_500);
     assert!(world.replies.contains_key(&request));
     world.replies.clear();
@@ -242,8 +243,8 @@ fn child_declared_in_incomplete_view_starts() {
     world.assert_converged(60);
 }
 
-/// A child's owner changes in a view that n1 never sees complete, and changes back to n1 in the next. The interim owner
-/// may run the child, so n1 must not start it merely because it was the owner in its last complete view.
+/// A child passes from n1 to n3 and back, before n1 has seen all members confirm the view in which n3 owns it. n3 may
+/// be running the child, so n1 must not start it merely because n1 owned it in the last confirmed view.
 #[test]
 fn interim_owner_prevents_a_second_copy() {
     let mut world = World::new(&["n1", "n2"]);
@@ -258,7 +259,7 @@ fn interim_owner_prevents_a_second_copy() {
         let options = StartOptions { wait: false, ..StartOptions::default() };
         Request::Start { hub: hub_id(), children: vec![spec(child.as_str())], options }
     };
-    // n3 joins. n2's mark of the new view does not reach n1, so the view never completes on n1.
+    // n3 joins. n2's confirmation of the new view does not reach n1, so n1 never considers that view complete.
     world.cut.insert((node("n2"), node("n1")));
     world.join("n3", 1, false);
     world.run_for(500);
@@ -295,8 +296,8 @@ fn interim_owner_prevents_a_second_copy() {
     assert_eq!(world.live.keys().collect::<Vec<_>>(), [&(child, node("n1"))]);
 }
 
-/// Stopped copies have no rows. So a joiner must learn the highest token from the end of a member's listing, the list
-/// of all its rows that it sends first.
+/// A joiner must issue higher fencing tokens than stopped copies had, but those copies are no longer in the registry.
+/// So each member reports its highest token at the end of the list of copies that it sends to the joiner.
 #[test]
 fn joiner_tokens_exceed_those_of_stopped_copies() {
     let mut world = World::new(&["n1"]);
@@ -382,8 +383,8 @@ fn stops_spread_however_large_the_context() {
     world.assert_converged(0);
 }
 
-/// Sending all of a member's rows (its listing) may take longer than `barrier_timeout`. Restarting the listing at each
-/// timeout would run the member's children twice.
+/// Sending the list of all copies that a member runs may take longer than `barrier_timeout`. If the transfer began
+/// again at each timeout, the member's children would run twice.
 #[test]
 fn slow_listing_keeps_member_in_view() {
     let mut world = World::new(&["n1", "n2"]);
@@ -394,7 +395,7 @@ fn slow_listing_keeps_member_in_view() {
     assert_eq!(world.live.len(), 24_000);
     world.trickle = Duration::from_millis(600);
     world.heal();
-    // Allow a minute for the rows, and another for the grants that stop the duplicate copies.
+    // Allow a minute for the lists of copies to arrive, and another for the orders that stop the duplicates.
     for _ in 0..120 {
         world.run_for(1_000);
         assert!(world.hubs.values().all(|hub| hub.view().len() == 2), "a slow member was left out");
@@ -404,7 +405,7 @@ fn slow_listing_keeps_member_in_view() {
     assert_eq!(world.live.len(), 12_000);
 }
 
-/// Each step does bounded work, however many children the other side has stopped.
+/// After a partition heals, each step does bounded work, however many children were stopped on the other side.
 #[test]
 fn stops_after_heal_apply_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
@@ -436,7 +437,8 @@ fn large_rollback_runs_in_slices() {
     assert!(world.most_effects < 9 * limits::SLICE, "{}", world.most_effects);
 }
 
-/// Children pass to a newcomer before this node reconciles them, and back when the newcomer dies.
+/// n1 inherits the children of a lost node. Before it has started them all, some pass to a newcomer, and return when
+/// the newcomer dies. n1 must still start them.
 #[test]
 fn children_that_a_newcomer_briefly_owned_are_started() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -448,7 +450,8 @@ fn children_that_a_newcomer_briefly_owned_are_started() {
         world.down(name, &gone);
         (0..20).for_each(|_| world.input(name, HubInput::Tick));
     }
-    // Deliver messages until n1 has n2's mark of the view without n3. n1 then begins to reconcile its new children.
+    // Deliver messages until n2's confirmation of the view without n3 reaches n1. n1 then begins to start the children
+    // that it inherits from n3.
     while let Some((from, to, body)) = world.wires.pop_front() {
         let marks =
             to.node.as_str() == "n1" && matches!(&body, HubMessage::Batch { batch, .. } if batch.installed.is_some());

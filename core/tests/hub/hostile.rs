@@ -38,7 +38,8 @@ proptest! {
     }
 }
 
-/// A forged goodbye must not exclude a linked member for the rest of its incarnation.
+/// A forged goodbye in a member's name must not exclude that member until it restarts, if the node has a direct link to
+/// it.
 #[test]
 fn direct_link_overrides_relayed_goodbye() {
     let hub = HubId::new("h").unwrap();
@@ -85,7 +86,8 @@ fn rows_of_a_joining_member_are_ignored() {
     assert_eq!(hub.registry().lookup(&id), None);
 }
 
-/// A node stores only a limited number of rows per member, and each step does bounded work.
+/// A node stores only a limited number of registry rows (one for each copy of a child) per member, and each step does
+/// bounded work.
 #[test]
 #[ignore = "long"]
 fn rows_per_member_are_capped() {
@@ -124,7 +126,8 @@ fn rows_per_member_are_capped() {
     assert_eq!([1, most, most + 1, most + limits::BATCH].map(runs), [true, true, false, false]);
 }
 
-/// A forged hello with the highest version must not override a member's own attributes, or no view would complete.
+/// A relayed hello with the highest version number may be forged, so it must not override the attributes that the
+/// member sends directly. Otherwise the members would never agree on a view.
 #[test]
 fn a_members_own_attributes_override_relayed_ones() {
     let config = HubConfig::new(HubId::new("h").unwrap());

@@ -1,4 +1,4 @@
-//! Whole hubs and nodes.
+//! Tests of whole hubs and nodes.
 
 mod any_input;
 mod cluster;

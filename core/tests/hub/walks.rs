@@ -1,4 +1,5 @@
-//! Checks the code walks in `docs/architecture.md`: each function is in the file named there, and calls the next one.
+//! Checks the call chains that `docs/architecture.md` describes: each function is in the file named there, and calls
+//! the next one.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -82,7 +82,7 @@ fn batch() -> Batch {
     }
 }
 
-/// A batch with one grant of each kind.
+/// A batch with one grant (a placement order to a member) of each kind.
 fn grants(unreadable: Vec<WireFailure>) -> Batch {
     use StopReason::{Leaving, Locked, Moved, NotNeeded, RolledBack, Stopped, Superseded};
     let (to, claim) = (member("n2").node, Stamp { sequence: 5, state: RowState::Running, role: Role::Active });
@@ -267,7 +267,8 @@ pub(crate) fn one_of_each() -> Vec<(String, Message)> {
     messages.into_iter().map(|message| (name(&message), message)).collect()
 }
 
-/// The matches are exhaustive on purpose. For a new message type, add a sample above and regenerate the golden file.
+/// The name of a message's type. The matches are exhaustive, so that a new type fails to compile here: add a sample for
+/// it above, and regenerate the golden file.
 fn name(message: &Message) -> String {
     match message {
         Message::Keepalive => "keepalive".into(),

@@ -17,7 +17,7 @@ const COUNT: usize = 30;
 const RUNNING: &str = "has been running";
 const WAYS: [&str; 2] = ["hot:handover", "cold:handover"];
 
-/// The boot of a process that begins at this second.
+/// The boot number of a process that starts at the given second.
 fn boot(second: u64) -> Boot {
     Boot((second * 1_000) << 20)
 }
@@ -77,7 +77,7 @@ fn running_children_win_over_lone_starts() {
     }
 }
 
-/// The founder of a cluster is also alone when it declares its children, so both starts are lone starts.
+/// n1 founds the cluster, so like n3 it is alone when it starts the children. n1's starts are earlier, and must win.
 #[test]
 fn the_earlier_of_two_lone_starts_wins() {
     let mut world = world(&["n1"], config(&[("migration", WAYS[0])]), 4);
@@ -101,7 +101,8 @@ fn without_handover_children_that_stay_keep_their_instance() {
     }
 }
 
-/// Both sides run the same starts, so only the choice among the instances can save the state.
+/// n3 restores n1's saved registry, so both sides run children from the same start requests. The states survive only if
+/// the hub prefers the instances that were already running to the restored ones.
 #[test]
 fn running_instances_win_over_restored_ones() {
     for (way, names) in WAYS.into_iter().flat_map(|way| [&["n1"][..], &["n1", "n2"]].map(|names| (way, names))) {

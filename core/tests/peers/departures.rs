@@ -21,7 +21,7 @@ fn founding(partition: &str) -> HubConfig {
     config(&[("partition", partition), ("first_start", "true")])
 }
 
-/// A hub of `nodes` nodes under a majority, with six children.
+/// A hub of `nodes` nodes with a majority quorum and six children.
 fn majority(nodes: usize) -> Net {
     let mut net = Net::new(&NAMES[..nodes]);
     open(&mut net, &NAMES[..nodes], &founding(&format!("majority:{nodes}")));
@@ -79,7 +79,8 @@ fn leave_waits_until_a_replacement_counts() {
 fn needed_node_stays_and_is_ready_again() {
     let mut net = majority(3);
     net.0.kill(0);
-    // n2 has yet to notice the loss, and must not count on a node that does not answer.
+    // n2 has not noticed n1's crash yet. It must not count n1, which does not answer, towards the quorum that would
+    // remain.
     let id = try_leave(&mut net, "n2", 9);
     net.0.run(5 * SECOND);
     assert_eq!(net.reply("n2", id), None);
@@ -121,7 +122,8 @@ fn whole_cluster_stops_without_waiting() {
     net.0.latency = 1_000..40_000;
     assert_eq!(leave_together(&mut net, &NAMES), NAMES);
 
-    // n2 waits to leave because the quorum needs it, and n3 has the last copies.
+    // Second case: n2 is waiting to leave because the quorum needs it, and n3 runs the last copies. Once n3 leaves too,
+    // both may go.
     let mut net = majority(3);
     leave_together(&mut net, &["n1"]);
     net.ask("n2", steer(Steer::Drain { deadline: SECOND }));

@@ -1,4 +1,5 @@
-//! Forgotten nodes are removed from the members, and count towards no limit. Their children are not affected.
+//! Nodes that an operator has forgotten (permanently removed) are no longer members, and count towards no limit. The
+//! children that they started are not affected.
 
 use std::time::Duration;
 
@@ -96,7 +97,8 @@ fn restore(world: &mut World, at: &str, parts: Vec<SavedPart>) {
     }
 }
 
-/// Restoring a pod's saved state adds its name and starts to the hub, as a join would, but at a fraction of the cost.
+/// To simulate many pods cheaply, this test restores their saved states. That adds each pod's name and starts to the
+/// hub, as a join would.
 #[test]
 #[ignore = "long"]
 fn more_names_than_a_message_holds_come_and_go() {
@@ -121,7 +123,7 @@ fn more_names_than_a_message_holds_come_and_go() {
         }
     }
 
-    // A newcomer learns all names, and saves them too.
+    // A newcomer learns all the forgotten names, and includes them in its saved state.
     world.join("n3", 1, false);
     world.crash("n1");
     world.crash("n2");

@@ -1,4 +1,4 @@
-//! Hellos that arrive late.
+//! Hellos (the messages with which members introduce themselves) that arrive late.
 
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::{Hello, HubInput, HubMessage};

@@ -1,4 +1,5 @@
-//! Node incarnations: a clock that was set back, and third-party claims about members that are up.
+//! Node incarnations (the runs of a node between restarts): a clock that was set back, and one member's claims about
+//! another member that is up.
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Effect, Effects, Packet, Request};
@@ -52,7 +53,7 @@ fn hello_of(hub: &Hub, minted: Boot) -> HubMessage {
     }))
 }
 
-/// Filters the batches out of a list of messages.
+/// Returns the batches among the given messages.
 fn batches(sent_after: &[HubMessage]) -> Vec<&Batch> {
     let mut batches: Vec<&Batch> = Vec::new();
     for body in sent_after {
@@ -97,7 +98,8 @@ fn starts_below_a_closed_boot_are_renamed() {
     assert_eq!(changes.stops[0].dots.iter().map(|dot| boot(dot.origin)).collect::<Vec<_>>(), [Boot(5)]);
 }
 
-/// n2 sends a hello, and answers the resulting comparison with a claim about another node's incarnation.
+/// n2 sends a hello, which makes the hub ask to compare registries. n2's answer includes `told`, a claim about another
+/// node's incarnation.
 fn claim(hub: &mut Hub, told: &WireLife) {
     let hello = hello(hub);
     let asked = receive(hub, hello);

@@ -70,7 +70,7 @@ impl TwoJoin {
     }
 }
 
-/// A joiner that has synchronized only with another joiner must not become ready when that one does.
+/// A joiner that has synchronized only with another joiner must not become ready just because the other joiner does.
 #[test]
 fn syncing_with_a_joiner_is_not_enough() {
     let mut two = TwoJoin::new();
@@ -92,7 +92,7 @@ fn joiners_alone_keep_looking() {
     two.assert_nothing_restarts();
 }
 
-/// A joiner that has met only one member must not delay the starts of all others.
+/// A joiner that has not met all members yet must not delay the restarts of children on the other nodes.
 #[test]
 fn partly_connected_joiner_delays_no_restart() {
     let mut world = World::new(&["n1", "n2", "n3"]);

@@ -13,7 +13,7 @@ use crate::world::{World, hub_id, id};
 
 const COUNT: usize = 16;
 
-/// Two nodes without a grace period, whose children are so large that a save has several parts.
+/// Two nodes with a `recovery_grace` of zero, whose children are so large that the saved registry has several parts.
 fn running() -> World {
     let config = HubConfig { recovery_grace: Duration::ZERO, ..HubConfig::new(hub_id()) };
     let mut world = World::with(&["n1", "n2"], config);
@@ -34,7 +34,7 @@ fn restore(world: &mut World, part: &SavedPart) -> bool {
     world.replies.remove(&request) == Some(Reply::Restored(Ok(())))
 }
 
-/// Restarts n1 as the only node, and returns its save.
+/// Restarts n1 as the only node. Returns the world, and the registry parts that n1 saved before the restart.
 fn restarted_alone() -> (World, Vec<SavedPart>) {
     let mut world = running();
     let parts = save(&world, "n1");

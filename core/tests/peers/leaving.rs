@@ -36,7 +36,7 @@ fn leaving_joiner_rejects_pending_requests() {
     assert_eq!(world.live, before, "running children are untouched");
 }
 
-/// A closing hub broadcasts its rollbacks, however many changes it has broadcast just before.
+/// A closing hub broadcasts the rollback of its unfinished starts, however many changes it has broadcast just before.
 #[test]
 fn a_closing_hub_broadcasts_its_rollbacks() {
     for told in [0, 6] {
@@ -64,7 +64,8 @@ fn a_closing_hub_broadcasts_its_rollbacks() {
     }
 }
 
-/// The rollback must reach the children on other nodes, since the caller is answered that they have ended.
+/// A leaving node rolls back its unfinished starts. The rollback must reach the children on other nodes, since the
+/// reply to the caller reports them as stopped.
 #[test]
 fn leaving_node_rolls_back_open_starts() {
     let mut world = World::new(&["n1", "n2"]);
@@ -85,7 +86,7 @@ fn leaving_node_rolls_back_open_starts() {
     assert_eq!(world.live.len(), 1, "only the child that ran before is left");
 }
 
-/// The registry releases past incarnations even while a call stays open.
+/// The registry drops its records of a node's past incarnations even while a call is waiting for its reply.
 #[test]
 fn open_call_retains_no_past_incarnation() {
     use process_hub_core::request::Target;
@@ -142,7 +143,8 @@ fn crash_during_leave_loses_no_child() {
     }
 }
 
-/// A joiner that waits for a quorum stays `Joining`. The leaving node must not wait for it until the deadline.
+/// A joiner that waits for a quorum stays `Joining`. Once it has synchronized, a leaving node must go, instead of
+/// waiting until its deadline for the joiner to become ready.
 #[test]
 fn locked_node_leaves_once_joiner_has_synced() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };

@@ -80,8 +80,8 @@ impl Net {
     }
 }
 
-/// Defect 22 in `simtests/CONFORMANCE.md`: a copy on each member means each member of the hub, not each node of the
-/// cluster.
+/// Defect 22 in `simtests/CONFORMANCE.md`: `Factor::ClusterSize` means one copy on each member of the hub, not on each
+/// node of the cluster.
 #[test]
 fn d22_cluster_size_counts_only_hub_members() {
     let mut net = Net::new(&["n1", "n2", "n3"]);
@@ -121,7 +121,8 @@ fn d22_cluster_size_counts_only_hub_members() {
     assert_eq!(net.0.machines[2].killed, 0);
 }
 
-/// The rollback must reach the children that are up, or hang, on other nodes.
+/// A node leaves while its start request is unfinished. The rollback must reach the children on other nodes, whether
+/// they are up or still starting.
 #[test]
 fn leave_deadline_rolls_back_open_starts() {
     let mut net = Net::new(&["n1", "n2"]);

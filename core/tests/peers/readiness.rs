@@ -67,7 +67,7 @@ fn node_without_quorum_reports_locked() {
 }
 
 /// An operator who starts nodes one by one must see that the first ones wait for a quorum (`Locked`). A node that joins
-/// or restarts into a sufficient cluster must report another reason, since it only needs time.
+/// or restarts when there are enough nodes for a quorum must report a different reason, since it only needs time.
 #[test]
 fn readiness_distinguishes_locked_from_joining() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };

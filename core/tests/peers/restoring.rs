@@ -70,7 +70,8 @@ fn two_joiners_alone_start_nothing() {
     world.assert_converged(20);
 }
 
-/// A node with a disk is restarted without the hub's custom strategy.
+/// A node restores its saved registry, but lacks the hub's custom strategy and so cannot join. It must not start the
+/// restored children while the other members are up.
 #[test]
 fn restored_children_wait_beside_mismatched_members() {
     let mut world = World::with(&["n1", "n2"], HubConfig { migration: own_migration(), ..HubConfig::new(hub_id()) });
@@ -185,7 +186,8 @@ fn grace_ends_when_all_named_nodes_are_back() {
     world.assert_converged(30);
 }
 
-/// n1's disk predates n3, which only n2's disk names.
+/// n1 saved its registry before n3 joined, so only n2's saved registry names n3. After a restart, both must wait for n3
+/// until `recovery_grace` ends.
 #[test]
 fn grace_lasts_while_any_disk_names_a_missing_node() {
     let save = |world: &World, at: &str| {

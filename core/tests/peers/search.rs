@@ -1,4 +1,4 @@
-//! A node founds a cluster only if its search has shown that there is none.
+//! A node founds a new cluster only if its search has shown that no cluster exists.
 
 use std::time::Duration;
 
@@ -145,7 +145,7 @@ fn first_start_founds_a_cluster_that_others_join() {
         net.repeat(&input, 5);
         assert_eq!([net.readiness(1), net.readiness(2)], [Ok(()); 2]);
 
-        // n2 is in its cluster now, so it may found further hubs.
+        // n2 has joined its cluster now, so it may be the first node to open a new hub.
         let later = HubId::new("later").unwrap();
         net.0.with(2, |host, _| host.ask(Request::open_hub(HubConfig::new(later.clone()))));
         net.repeat(&input, 5);

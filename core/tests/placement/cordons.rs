@@ -22,7 +22,7 @@ fn steer(world: &mut World, at: &str, act: Steer) -> Option<Result<Steered, Stee
     }
 }
 
-/// A node of weight 0 is a member that owns nothing.
+/// A node of weight 0 is a member but owns no children, so it cannot take those of a draining node.
 #[test]
 fn drain_without_target_nodes_is_rejected() {
     let mut world = World::new(&["n1", "n2"]);
@@ -137,8 +137,8 @@ fn draining_node_keeps_children_without_target() {
     assert_eq!((world.count("n1"), world.count("n2")), (0, 40));
 }
 
-/// Children were moved to a node that then crashed, and restarted on n1. They stay there while their owner is cordoned,
-/// even if n1's weight drops to 0.
+/// An operator moved the children to n3, which crashed, so they restarted on n1. They stay on n1 even if its weight
+/// drops to 0, because the only other node is cordoned.
 #[test]
 fn moved_child_stays_without_another_target() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -162,8 +162,8 @@ fn moved_child_stays_without_another_target() {
     assert_eq!(world.count("n1"), 30);
 }
 
-/// Both copies of a child must move, and each node orders its limited moves differently. A stopped copy is replaced at
-/// once, without waiting for the other copy to stop.
+/// Both copies of a child must move, but each node makes one move at a time, in its own order. A stopped copy must be
+/// replaced at once, without waiting for the other copy to stop.
 #[test]
 fn moved_copies_are_replaced_independently() {
     let config = HubConfig { concurrent_moves: 1, ..copies(Model::ActiveActive) };

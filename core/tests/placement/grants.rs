@@ -1,4 +1,5 @@
-//! Grants: the orders that a child's home node sends, and how members carry them out.
+//! Grants: the placement orders sent by the node that decides where a child runs (its home), and how members carry them
+//! out.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::handover::steps::{Moving, hot};
 use crate::world::build::{children, config, start, way};
 use crate::world::{World, hub_id, id, node, spec};
 
-/// A guided hub, and a child whose home is n1.
+/// A hub with guided distribution (callers choose the nodes), and the id of a child whose placement n1 decides.
 fn guided() -> (World, ChildId) {
     let (distribution, restart_backoff) = (Distribution::Guided, Duration::from_secs(1));
     let world =
@@ -69,8 +70,9 @@ fn lost_grant_is_sent_again() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// When the stream to a member restarts while a grant to it is pending, the view's epoch must rise, which cancels the
-/// grant. Otherwise the home could mistake a repeated old claim for the result of its grant.
+/// If the stream of changes to a member restarts while a grant (a placement order) to it is pending, the view's epoch
+/// must rise, which cancels the grant. Otherwise the granting node could mistake an old registry row that the new
+/// stream repeats for the result of its grant.
 #[test]
 fn new_stream_with_pending_grant_raises_epoch() {
     let (mut world, child) = guided();
@@ -94,8 +96,9 @@ fn new_stream_with_pending_grant_raises_epoch() {
     assert_eq!((hosts(&world), world.starts), (vec!["n2"], 1));
 }
 
-/// n1 restarts with its clock set back, so its boot number is lower than those of its compacted incarnations. It grants
-/// starts before it learns that. The starts then get new ids, and must be granted again.
+/// n1 restarts with its clock set back, so its boot number is lower than those of its earlier incarnations, whose
+/// records are compacted. It orders children to start before it learns that. Those starts then get new ids, so the
+/// orders must be sent again.
 #[test]
 fn renamed_starts_are_granted_again() {
     let mut world = World::with(&["n2"], config(&[("redundancy", "replication:2"), ("past_lives", "1")]));
@@ -132,7 +135,8 @@ fn a_child_restarts_while_its_home_is_silent() {
 
 #[test]
 fn standby_with_stale_token_is_replaced() {
-    // The child moves away and then back, so that the home is the node of the standby.
+    // Move the child away and then back, so that the standby (the new copy) is on the node that decides the child's
+    // placement.
     let mut moving = Moving::new(hot());
     let ended = || ChildEvent::Exited { reason: ExitReason::Killed };
     for back in [false, true] {
@@ -149,7 +153,8 @@ fn standby_with_stale_token_is_replaced() {
     // `Commit` was lost, and now the standby fails. The next standby starts just as the source resumes.
     moving.world.cut.clear();
     moving.wanted();
-    // A new epoch cancels the handover grant, so the home does not wait for a withdrawal to be acknowledged.
+    // Force a new view epoch. That cancels the order to hand over, so the node that sent the order need not withdraw it
+    // and wait for an acknowledgement.
     let (source, from) = (moving.from.clone(), moving.world.member(&moving.to).unwrap());
     moving.input(&source, HubInput::Message { from, body: HubMessage::Resync { epoch: 9 } });
     moving.input(&source, HubInput::Tick);

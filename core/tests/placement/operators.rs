@@ -120,7 +120,8 @@ fn one_duplicate_survives_without_owners() {
     }
 }
 
-/// With a copy on every node, one copy of each child keeps running when no node owns anything any more.
+/// Each child has a copy on every node. When no node may own children any more, one copy of each child must keep
+/// running.
 #[test]
 fn one_replica_survives_without_owners() {
     let (factor, signal) = (Factor::ClusterSize, Signal::Active);
@@ -242,7 +243,8 @@ fn guided_move_keeps_absent_node_mapped() {
     }
 }
 
-/// A drain must not stop a guided child, which would lose its state. It reports the child as remaining.
+/// A drain must not stop a guided child (one whose node the caller chose), because its state would be lost. The drain
+/// reports the child as remaining.
 #[test]
 fn guided_child_stays_on_draining_node() {
     let migration = Migration::hot_swap().with_handover();
@@ -281,7 +283,7 @@ fn failed_copy_restarts_beside_cordoned_copy() {
     assert_eq!(hosts(&world, &child), ["n2", "n3"]);
 }
 
-/// A merge whose transfer stalls for two seconds is offered again.
+/// If the transfer of a state for a merge stalls for two seconds, the state is offered again.
 #[test]
 fn stalled_merge_is_retried() {
     let mut world = World::with(
@@ -306,7 +308,7 @@ fn stalled_merge_is_retried() {
     assert_eq!((world.live.len(), world.given.values().sum::<usize>()), (1, 1));
 }
 
-/// Pausing rebalancing cancels pending moves, so their standbys must stop.
+/// Pausing rebalancing cancels pending moves, so the new copies that wait to take over (the standbys) must stop.
 #[test]
 fn pause_stops_unneeded_standbys() {
     let migration = Migration::hot_swap().with_handover();
@@ -322,7 +324,8 @@ fn pause_stops_unneeded_standbys() {
     assert_eq!(world.live.len(), 20);
 }
 
-/// A member is presumed dead and returns before its rows are removed. Its instances must not count as stopped.
+/// A member is presumed dead, and returns before its entries are removed from the registry. Its instances must not
+/// count as stopped.
 #[test]
 fn briefly_lost_member_causes_no_duplicates() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: false };
@@ -341,7 +344,7 @@ fn briefly_lost_member_causes_no_duplicates() {
     assert_eq!(world.live.len(), 6_000, "some run twice");
 }
 
-/// The next incarnation of the operator's node must not undo a completed move.
+/// A completed move must not be undone when the node through which the operator requested it restarts.
 #[test]
 fn completed_move_survives_operator_node_restart() {
     let config = HubConfig { distribution: Distribution::Guided, ..HubConfig::new(hub_id()) };
@@ -353,7 +356,7 @@ fn completed_move_survives_operator_node_restart() {
     });
     ask(&mut world, "n3", migrate("a", "n1", 10));
     assert_eq!(hosts(&world, "a"), ["n1"]);
-    // n3's new incarnation synchronizes with n2, which missed the move. Its messages reach the others only later.
+    // The restarted n3 synchronizes with n2, which missed the move. n3's messages reach n1 and n4 only later.
     world.loses = Some(|from, to, body| {
         let asks = matches!(body, HubMessage::Pull { .. } | HubMessage::PullRange { .. });
         let tells = from.as_str() == "n3" && matches!(body, HubMessage::Batch { .. });

@@ -374,7 +374,8 @@ fn weights_and_labels_move_children_while_they_run() {
     assert_eq!((said.nodes[&node("n2")].weight, said.nodes[&node("n1")].labels.len()), (0, 0));
 }
 
-/// The node that coordinates a move restarts midway. The move must not stay stuck because its name is back in the view.
+/// The node that coordinates a move restarts midway. The move must be cancelled, not left pending, although a node of
+/// the same name is a member again.
 #[test]
 fn coordinator_restart_cancels_its_move() {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
@@ -416,7 +417,8 @@ fn unacknowledged_move_is_cancelled() {
     world.assert_converged(20);
 }
 
-/// An acknowledgement shows that a member has received a change, not that its own changes have arrived.
+/// A move must wait until its target has seen the old copy. An acknowledgement alone is not enough: it shows that a
+/// member has received a change, not that the member's own changes have arrived.
 #[test]
 fn move_waits_until_target_sees_old_copy() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -465,8 +467,8 @@ fn double_loss_locks_without_starting_children() {
     assert_eq!(started, []);
 }
 
-/// Invariant S19 in `simtests/README.md`: if the sender crashed between a start and its mapping, the child would run
-/// nowhere.
+/// Invariant S19 in `simtests/README.md`: a child's mapping to nodes must arrive no later than its start. Otherwise, if
+/// the sender crashed between the two, the child would run nowhere.
 #[test]
 fn a_mapping_arrives_no_later_than_its_start() {
     // Each argument size puts the batch boundaries in different places.

@@ -23,7 +23,7 @@ fn concurrent_balanced_starts_leave_one_active() {
         let redundancy =
             Redundancy::Replication { factor: Factor::Copies(2), model: Model::ActivePassive, signal: Signal::None };
         let mut world = World::with(&["n1", "n2", "n3", "n4"], HubConfig { redundancy, ..balanced() });
-        // The second node does not receive the first start.
+        // Hold back the messages to `second`, so that it does not learn of the start that is requested on `first`.
         for from in ["n1", "n4", first] {
             world.waits.insert(way(from, second));
         }
@@ -62,7 +62,7 @@ fn a_partly_broadcast_pause_outlives_its_author() {
 fn stopped_copy_ends_despite_concurrent_start() {
     let distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { distribution, ..HubConfig::new(hub_id()) });
-    // n3 receives no starts, and n1 never finishes its comparison with n3.
+    // n3 receives no starts, and n1 never finishes comparing its registry with n3's.
     world.loses = Some(|_, to, body| match body {
         HubMessage::Same { .. } | HubMessage::Digests { .. } | HubMessage::Listing { .. } => to.as_str() != "n2",
         HubMessage::Batch { .. } => to.as_str() == "n3",
@@ -84,7 +84,8 @@ fn stopped_copy_ends_despite_concurrent_start() {
     assert_eq!(here(&world), 0);
 }
 
-/// The next node on the ring, which lacks the pin, must not start a copy beside the pinned node's.
+/// n3 pins (assigns) a child to n2, and crashes before the pin reaches n1. n1 is next on the hash ring, but must not
+/// start a second copy beside n2's.
 #[test]
 fn a_partly_broadcast_pin_outlives_its_author() {
     let restart_backoff = Duration::from_secs(1);
@@ -110,7 +111,8 @@ fn a_partly_broadcast_pin_outlives_its_author() {
         world.run();
     }
     world.crash("n3");
-    // The new home lacks the pin until the next comparison, so it may move the child once unnecessarily.
+    // n1 now decides the child's placement, but lacks the pin until the next registry comparison. So it may move the
+    // child once unnecessarily.
     for _ in 0..400 {
         world.run_for(50);
         assert!(!(on(&world, "n1").contains(&child) && world.live.contains_key(&at)), "it runs twice");
@@ -118,7 +120,8 @@ fn a_partly_broadcast_pin_outlives_its_author() {
     assert!(world.live.contains_key(&at));
 }
 
-/// Four nodes and a child that an operator has moved. With pins in use, a lost node may have pinned other children too.
+/// Four nodes and a child that an operator has moved, which pins (assigns) it to its new node. Once a pin exists, the
+/// hub must allow for a lost node having pinned other children too.
 fn four_with_a_child_that_was_moved() -> World {
     let mut world = World::new(&["n1", "n2", "n3", "n4"]);
     world.start_ok("n1", 60);
@@ -127,8 +130,8 @@ fn four_with_a_child_that_was_moved() -> World {
     world
 }
 
-/// Answers take three seconds on a busy link while the view keeps changing. Late answers must still count, or the lost
-/// node's children would not restart until the link is idle.
+/// n4's answers in registry comparisons take three seconds to reach n1, while the view keeps changing. Late answers
+/// must still count, or the crashed node's children would not restart until the link is idle.
 #[test]
 fn failover_survives_late_answers_and_view_changes() {
     let mut world = four_with_a_child_that_was_moved();
@@ -170,7 +173,8 @@ impl Replicate for OnHalfOfThem {
     }
 }
 
-/// A copy is promoted while rebalancing is paused. The copy on a new owner must not become active beside it.
+/// A passive copy is promoted to active while rebalancing is paused. When the pause ends, the copy on the child's new
+/// owner must not become active as well.
 #[test]
 fn new_copy_respects_promotion_during_pause() {
     let redundancy = Redundancy::Custom(Arc::new(OnHalfOfThem));
@@ -190,7 +194,8 @@ fn new_copy_respects_promotion_during_pause() {
         world.request("n3", steer(Steer::Migrate { id: id.clone(), to, timeout }));
     }
     world.run_for(5_000);
-    // n1 crashes. All nodes agree on the new view, but n2 cannot finish its comparisons with the others.
+    // n1 crashes. All nodes agree on the new view, but n2 cannot finish comparing its registry with those of the
+    // others.
     world.loses = Some(|_, to, body| matches!(body, HubMessage::Same { .. }) && to.as_str() == "n2");
     world.crash("n1");
     world.run_for(20);
@@ -211,7 +216,8 @@ fn new_copy_respects_promotion_during_pause() {
     assert_eq!(led_by(&world, "n2") + led_by(&world, "n6"), given.len());
 }
 
-/// A promoted copy needs a higher token than the last active one, even if its node has not received that row.
+/// A promoted copy needs a higher fencing token than the last active copy, even if its node never received that copy's
+/// registry entry.
 #[test]
 fn next_active_copy_has_higher_token() {
     let (factor, model, signal) = (Factor::Copies(3), Model::ActivePassive, Signal::None);
@@ -242,7 +248,8 @@ fn next_active_copy_has_higher_token() {
     assert!(second == node("n2") && after > before, "{after} after {before}");
 }
 
-/// A node that learns of a start only by its stop must not run the next start beside the old copy.
+/// A child is started, stopped and started again, and n2 receives the stop without the first start. n2 must not run the
+/// new copy while the old copy is still running.
 #[test]
 fn start_waits_for_copy_of_unseen_start() {
     for hangs in [true, false] {
@@ -260,7 +267,7 @@ fn start_waits_for_copy_of_unseen_start() {
             world.input("n1", HubInput::Request { id: RequestId(world.next), request });
         };
         let start = |children| Request::Start { hub: hub_id(), children, options: quick.clone() };
-        // After a burst of changes, the node sends the following ones in a single batch.
+        // Cause a burst of changes first, so that the node sends the next three in a single batch.
         (0..6).for_each(|at| ask(start(vec![spec(format!("other{at}"))])));
         ask(start(vec![spec("c").requires(["left"])]));
         ask(Request::Stop {
@@ -276,7 +283,8 @@ fn start_waits_for_copy_of_unseen_start() {
     }
 }
 
-/// The stop reaches the node of the first copy only by anti-entropy.
+/// A child is stopped and started again on another node. The stop reaches the first copy's node only through the
+/// periodic registry comparison (anti-entropy), and the new copy must wait until then.
 #[test]
 fn restart_elsewhere_waits_for_first_copy() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -298,7 +306,7 @@ fn restart_elsewhere_waits_for_first_copy() {
         ids: vec![id("c")],
         options: StopOptions { wait: false, ..StopOptions::default() },
     };
-    // After a burst of changes, the node sends the following ones in a single batch.
+    // Cause a burst of changes first, so that the node sends the stop and the new start in a single batch.
     let others = (0..6).map(|at| Request::Start {
         hub: hub_id(),
         children: vec![spec(format!("other{at}")).requires(["right"])],

@@ -70,7 +70,8 @@ proptest! {
             prop_assert_eq!(at_once.owner_index(hash), one_by_one.owner_index(hash));
             prop_assert!(at_once.owners(hash, 9).eq(one_by_one.owners(hash, 9)));
         }
-        // Compare the whole rings, not just samples. A node of weight 0 bypasses the shortcut for equal node sets.
+        // Compare the whole rings, not just samples. `moved` returns early for rings with the same nodes and weights,
+        // so add a node of weight 0 to one ring.
         let marker = node("other");
         prop_assert_eq!(moved(&at_once, &one_by_one.with(&marker, 0)), vec![]);
     }
@@ -93,7 +94,8 @@ proptest! {
         let joiner = node("n3x");
         let back = ring.with(&joiner, weight).without(&joiner);
         prop_assert_eq!(&back, &ring);
-        // A node of weight 0 bypasses the shortcut for equal node sets, so the rings are compared point by point.
+        // `moved` returns early for rings with the same nodes and weights. Adding a node of weight 0 makes it compare
+        // them point by point.
         prop_assert_eq!(moved(&back, &ring.with(&node("z"), 0)), vec![]);
     }
 
@@ -175,8 +177,8 @@ proptest! {
     }
 }
 
-/// If fewer nodes have a weight than owners are requested, a lookup must not scan the whole ring for the rest. That
-/// would make `moved_owners` quadratic.
+/// If more owners are requested than there are nodes with a non-zero weight, a lookup must not scan the whole ring for
+/// the missing owners. That would make `moved_owners` quadratic.
 #[test]
 fn owner_search_stops_at_weighted_nodes() {
     let members = |serving: u32| (0..6).map(move |at| (node(&format!("n{at}")), u32::from(at < serving) * 64));
@@ -187,7 +189,8 @@ fn owner_search_stops_at_weighted_nodes() {
     assert!(each.into_iter().all(|count| count == 2));
 }
 
-/// Heavy nodes put so many points into each section of the ring that lookups use binary search.
+/// The high weights put so many points into each section of the ring that lookups use binary search, which this test
+/// covers.
 #[test]
 fn heavy_ring_depends_only_on_its_set() {
     let all: Vec<(NodeId, u32)> = (0..12).map(|number| (node(&format!("n{number}")), 64)).collect();
@@ -304,7 +307,8 @@ fn shares_follow_weights() {
     assert!((7_200..7_800).contains(&large), "three quarters, not {large} of 10,000");
 }
 
-/// Lines of `tests/data/ring.txt`: a member set, `|`, a child's name, its hash, its owners in order.
+/// Checks placement against `tests/data/ring.txt`. Each line has a member set, `|`, a child's name, its hash, and its
+/// owners in order.
 #[test]
 fn placement_never_changes() {
     let golden = include_str!("../data/ring.txt");

@@ -58,7 +58,8 @@ fn active_active_signals_follow_the_setting() {
     }
 }
 
-/// Each copy starts passive. The active one was promoted, and a change of role is always signalled.
+/// Every copy starts passive, so the active copy got its role by promotion. A change of role is always signalled,
+/// whichever `Signal` is set.
 #[test]
 fn active_passive_always_signals_the_active_copy() {
     for signal in SIGNALS {

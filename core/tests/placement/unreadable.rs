@@ -22,7 +22,8 @@ fn cannot_read(world: &mut World, name: &str, child: &ChildId) {
     world.run();
 }
 
-/// Eight children run on n3. Their owner n2 announced that it cannot read their specs before their home n1 knew them.
+/// Eight children run on n3. Their owner n2 announced that it cannot read their specs before n1, which decides their
+/// placement, knew of the children.
 fn announced_early(migration: Migration) -> World {
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { migration, ..HubConfig::new(hub_id()) });
     let labels = || ["l"].into_iter().collect();
@@ -41,7 +42,7 @@ fn announced_early(migration: Migration) -> World {
     world.run_for(1_000);
     assert_eq!(world.count("n3"), homed.len());
 
-    // The announcements reach n1 before the starts, which arrive only by anti-entropy.
+    // n2's announcements reach n1 before the starts, which arrive only through the periodic registry comparison.
     world.behind.extend(["n2", "n3"].map(|from| (way(from, "n1"), Duration::from_millis(100))));
     world.heal();
     world.run_for(20_000);

@@ -8,8 +8,8 @@ use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::steering::Steer;
 use std::time::Duration;
 
-/// Members must not forward a rumor from a node that is not admitted. None of them applies its batch, so it would look
-/// new each time and circulate for ever.
+/// Members must not forward a rumor (a change spread by gossip) from a node that is not admitted to the quorum. No
+/// member applies the change, so it would look new each time and circulate for ever.
 #[test]
 fn rumors_of_unadmitted_nodes_are_not_forwarded() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -37,14 +37,15 @@ fn rumors_of_unadmitted_nodes_are_not_forwarded() {
     assert_eq!(world.wires, []);
 }
 
-/// A restarted node that does not count for the quorum yet must not begin a new lease round with each answer.
+/// A restarted node that does not count for the quorum yet must not send a new round of lease requests each time it
+/// receives an answer.
 #[test]
 fn uncounted_node_asks_once_per_round() {
     let partition = Partition::StaticQuorum { quorum_size: 2, startup_confirm: true };
     let mut world = World::with(&["n1", "n2", "n3"], HubConfig { partition, ..HubConfig::new(hub_id()) });
     world.run_for(60_000);
     world.crash("n3");
-    // Only n1's grants reach n3. One member is not enough for n3 to recover its quorum state.
+    // Only n1's lease grants reach n3. Answers from one member are not enough for n3 to recover its quorum state.
     world.loses = Some(|from, to, body| {
         from.as_str() == "n2" && to.as_str() == "n3" && matches!(body, HubMessage::LeaseGrant { .. })
     });

@@ -20,7 +20,8 @@ fn reconnect(world: &mut World) {
     world.run();
 }
 
-/// The cuts begin at every phase of a lease round. Each lasts two seconds, plus half a second to reconnect.
+/// The network is cut repeatedly, each time at a different point between two lease renewals. Each cut lasts two
+/// seconds, plus half a second to reconnect.
 #[test]
 fn short_cuts_end_no_child() {
     let mut world = founded("majority:5", &NAMES, false);
@@ -35,7 +36,8 @@ fn short_cuts_end_no_child() {
     assert_eq!((locks(&world), &world.live), (before, &live));
 }
 
-/// TCP delivers the messages that a cut has delayed, long after later rounds have begun.
+/// After a network cut, TCP delivers the delayed lease messages long after newer requests have been sent. The late
+/// answers must still renew the lease.
 #[test]
 fn late_answers_keep_the_lease() {
     let mut world = founded("majority:5", &NAMES, false);
@@ -59,7 +61,8 @@ fn long_cut_still_ends_children_within_the_lease() {
     assert_eq!(world.live.len(), 0);
 }
 
-/// A relay may deliver a node's lease request after that node has released its lease.
+/// A node's lease request may arrive through a relaying node after the sender has released its lease and left. That
+/// must not delay the next view.
 #[test]
 fn late_request_of_a_leaver_delays_no_view() {
     let mut world = founded("majority:5", &NAMES, false);

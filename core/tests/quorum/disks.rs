@@ -1,4 +1,4 @@
-//! Nodes that save their quorum promises to disk.
+//! Nodes that save their quorum state, such as the leases that they have granted, to disk.
 
 use process_hub_core::id::Token;
 use process_hub_core::saved::DurableState;
@@ -51,7 +51,8 @@ fn two_of_three_with_disks_serve() {
     }
 }
 
-/// n3 serves on n2's vote alone. n2 restarts beside n1, which has not granted n3 anything for a long time.
+/// n3's lease depends on n2's vote alone. n2 restarts and reaches only n1, which has not voted for n3 for a long time.
+/// The two must start no child until the lease that n2 granted before its restart has expired.
 #[test]
 fn restarted_node_waits_out_its_earlier_grants() {
     let mut world = founded("majority:3", &NAMES, true);
@@ -66,7 +67,8 @@ fn restarted_node_waits_out_its_earlier_grants() {
     assert_eq!(world.count("n1") + world.count("n2"), 30);
 }
 
-/// Only n2's disk knows the last ballot.
+/// Fencing tokens must keep growing, although after the crashes only n2's disk holds the latest ballot (a counter that
+/// is part of each token).
 #[test]
 fn tokens_grow_across_a_restart_of_the_common_member() {
     let mut world = founded("majority:3", &NAMES, true);
@@ -120,7 +122,8 @@ fn promises_under_another_rule_are_ignored() {
     assert_eq!(serving(&world).len(), 0);
 }
 
-/// A state with the section `quorum`, as first released: n2 in boot 10, under `majority:3`, with ballot 5.
+/// A saved state with the section `quorum`, in the first released format: node n2 with boot number 10, under
+/// `majority:3`, with the `ballot` counter at 5.
 const SAVED: &[u8] =
     b"\x01h\x02n2\x0a\x01\x06quorum\x41\x01\x0a\x1fmajority:initial_cluster_size=3\x09\x00\x00\x03\x00\x05\
     \x03\x02n1\x02n2\x02n3\x00\x03\x02n1\x0a\x02n3\x0a\x02n2\x0a\x00";

@@ -45,7 +45,7 @@ impl Restarted {
         restarted
     }
 
-    /// The hello of a peer with the given phase and quorum memory.
+    /// The hello of a peer with the given phase and quorum state (`memory`).
     fn hello(&self, phase: Phase, memory: WireMemory) -> HubMessage {
         HubMessage::Hello(Box::new(Hello {
             config: self.hub.config().digest(),
@@ -82,7 +82,8 @@ impl Restarted {
         self.sent_after(HubInput::Tick);
     }
 
-    /// Lets n1 begin a lease round, and returns the `Standing` that it then reports to n2.
+    /// Lets n1 send a round of lease requests. Returns the `Standing` that it then reports to n2: whether it counts
+    /// towards a quorum.
     fn counts_for(&mut self) -> Standing {
         self.pass(2);
         let ask = HubMessage::LeaseAsk { round: 9, ballot: 0, known: Known::default() };
@@ -94,7 +95,8 @@ impl Restarted {
     }
 }
 
-/// A loss that a peer reports keeps its age, even if it happened before this node's clock started.
+/// A peer reports how long ago a member was lost. The node must preserve that age, even if the loss happened before its
+/// own clock started.
 #[test]
 fn loss_expires_on_time_after_restart() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -169,7 +171,7 @@ fn superseded_reset_is_ignored() {
     assert_eq!(n1.counts_for(), Standing::Waited);
 }
 
-/// Losses of unknown names are ignored, so a hostile member cannot exhaust the others' memory.
+/// A node ignores reports that unknown nodes were lost, so that a hostile member cannot exhaust its memory with them.
 #[test]
 fn only_names_that_were_members_can_be_lost() {
     let mut config = HubConfig::new(HubId::new("h").unwrap());
@@ -220,7 +222,7 @@ fn names_are_resent_after_reconnect() {
     assert!(told.iter().any(|body| matches!(body, HubMessage::Memory(_))), "{told:?}");
 }
 
-/// A node that never took part does not enlarge the quorum, so its grants must not count.
+/// A node that was never admitted does not raise the quorum's size, so the leases that it grants must not count either.
 #[test]
 fn unadmitted_node_sustains_no_lease() {
     let partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };

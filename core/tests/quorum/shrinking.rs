@@ -1,4 +1,5 @@
-//! Removal of names from the quorum: those of forgotten nodes, and of nodes that leave a cluster which has grown.
+//! Removal of nodes from the quorum: nodes that an operator has forgotten, and nodes that leave a cluster which has
+//! grown.
 
 use process_hub_core::driver::Reply;
 use process_hub_core::steering::{Steer, Steered};
@@ -66,7 +67,8 @@ fn forgotten_names_no_longer_count() {
         let before = locks(&world);
         world.crash("n4");
         world.crash("n5");
-        // Neither n3 nor n2 is the first member, and the view is not complete yet.
+        // Make the requests in the hardest way: before the new view is complete, and not through the first member (n1),
+        // which is the node that shrinks the quorum.
         forget(&mut world, "n3", "n4");
         forget(&mut world, "n2", "n5");
         world.run_for(10_000);
@@ -84,7 +86,8 @@ fn minority_cannot_forget_itself_into_a_quorum() {
     assert_eq!(serving(&world), FIVE[2..]);
 }
 
-/// According to the forgotten nodes' disks, three of five nodes are a quorum. Together with n3 they would be three.
+/// The forgotten nodes n4 and n5 return with disks on which three of five nodes are still a quorum. Together with n3
+/// they are three, but must not serve.
 #[test]
 fn forgotten_nodes_cannot_return_as_a_quorum() {
     let mut world = founded("majority:5", &FIVE, true);
@@ -129,7 +132,8 @@ fn removal_waits_for_older_members() {
     assert_eq!(serving(&world).len(), 0);
 }
 
-/// Both newcomers read from a quorum, but only n1 learns their names before the cut.
+/// The newcomers n4 and n5 both get the quorum state from a majority, but only n1 learns their names before the
+/// partition. These three must not count as a majority.
 #[test]
 fn two_newcomers_cannot_outvote_the_members() {
     let mut world = founded("majority:3", &FIVE[..3], false);

@@ -1,4 +1,4 @@
-//! The registry rows of a member that disconnects and reconnects.
+//! The registry rows (one for each copy of a child) of a member that disconnects and reconnects.
 
 use std::sync::Arc;
 
@@ -56,7 +56,7 @@ fn send_hello(hub: &mut Hub) {
     receive(hub, HubMessage::Hello(Box::new(hello)));
 }
 
-/// The other member's complete listing: one child, with the given token.
+/// The other member's complete list of its copies: one child, with the given token.
 fn listing(epoch: u32, token: u64) -> HubMessage {
     let id = ChildId::new("c").unwrap();
     let dot = WireDot { origin: 0, counter: 1 };
@@ -72,14 +72,14 @@ fn listing(epoch: u32, token: u64) -> HubMessage {
     HubMessage::Batch { epoch, number: 0, batch: Arc::new(batch) }
 }
 
-/// The children of a member that returns before its rows are swept must not be reported twice.
+/// If a lost member returns before its rows are removed from the registry, its children must not be reported twice.
 #[test]
 fn briefly_hidden_instance_is_reported_once() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
     let mut hub = Hub::new(HubConfig::new(HubId::new("h").unwrap()), me, true, Time::ZERO).unwrap();
     assert_eq!(connect_and_list(&mut hub, 1), ["child_registered"]);
     for number in 1..=3 {
-        // Declare enough children that a sweep takes more than one step.
+        // Declare so many children that removing a lost member's rows (the sweep) takes more than one step.
         let entry = |counter| {
             let spec = ChildSpec::new(ChildId::new(format!("{counter}")).unwrap(), Kind::new("k").unwrap(), Vec::new());
             WireEntry { dot: WireDot { origin: 0, counter }, spec: Arc::new(spec) }
@@ -93,8 +93,8 @@ fn briefly_hidden_instance_is_reported_once() {
     assert_eq!(events(&mut hub, HubInput::Tick), [""; 0], "already reported");
 }
 
-/// Invariant MIR in `simtests/README.md`: a copy is promoted and demoted while its stream is cut. The next listing has
-/// its old role with a new token, which must be reported as a registry change.
+/// Invariant MIR in `simtests/README.md`: a copy is promoted and demoted while its node is cut off. The node's next
+/// list of copies shows the old role with a new token, which must be reported as a registry change.
 #[test]
 fn new_token_in_listing_is_reported() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -118,7 +118,8 @@ fn former_instances_end_confirms_no_stop() {
     assert_eq!((result.stopped.as_slice(), &result.errors[0].reason), (&[][..], &ChildFailure::NodeDown));
 }
 
-/// An instance's end does not confirm a stop that its lost node never acknowledged, even if no next instance was seen.
+/// If a node is lost before it acknowledges a stop, the end of its instance does not confirm the stop, even if the node
+/// reported no newer instance.
 #[test]
 fn unacknowledged_stop_fails_when_node_is_lost() {
     let result = stopped_while_the_other_goes(false);
@@ -186,7 +187,8 @@ fn stale_stream_takes_no_copy_down() {
     assert_eq!((up("c"), up("d")), (1, 1));
 }
 
-/// A rumor can overtake a new stream, which then repeats older changes. Those must not undo the rumor's change.
+/// A rumor (a change spread by gossip) can overtake a member's restarted stream of changes. The older changes that the
+/// stream then repeats must not undo the rumor's change.
 #[test]
 fn stale_stream_does_not_undo_rumors() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -220,8 +222,8 @@ fn stale_stream_does_not_undo_rumors() {
     assert_eq!(shown(&hub), ["d", "e"]);
 }
 
-/// Invariant DROP in `simtests/README.md`: a row of the next instance may be the only sign that a transfer's source has
-/// ended. The next state must not wait for that transfer.
+/// Invariant DROP in `simtests/README.md`: the registry row of a newer instance may be the only sign that the instance
+/// which was sending its state has ended. The next state transfer must not wait for the abandoned one.
 #[test]
 fn ended_source_does_not_block_next_transfer() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };
@@ -259,7 +261,8 @@ fn ended_source_does_not_block_next_transfer() {
     assert_eq!(asks_for(HubMessage::Batch { epoch: 2, number: 1, batch }), [6]);
 }
 
-/// A new stream must not remove the rows of the listing that it interrupts.
+/// If a member's stream of changes restarts while the member is listing its copies, the rows received so far must stay
+/// in the registry.
 #[test]
 fn interrupted_listing_removes_no_rows() {
     let me = Member { node: NodeId::new("n1").unwrap(), boot: Boot(1) };

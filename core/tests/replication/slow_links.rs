@@ -1,4 +1,5 @@
-//! A view changes while a link has a backlog: progress keeps a member in the view, within bounds.
+//! The membership view changes while a link has a backlog. The member behind that link stays in the view while the link
+//! makes progress, up to a time limit.
 
 use std::sync::Arc;
 
@@ -32,7 +33,8 @@ fn with_backlog() -> World {
     world
 }
 
-/// Runs until n1 drops a member or `most` milliseconds have passed, with `meanwhile` every 100 ms. Returns the time.
+/// Runs until n1 drops a member or `most` milliseconds have passed, calling `meanwhile` every 100 ms. Returns the
+/// milliseconds until the drop, if there was one.
 fn until_dropped(world: &mut World, most: u64, mut meanwhile: impl FnMut(&mut World, u64)) -> Option<u64> {
     world.hooks.clear();
     (100..=most).step_by(100).find(|now| {
@@ -61,7 +63,7 @@ fn member_stays_while_its_mark_waits_behind_a_backlog() {
 #[test]
 fn member_stays_while_the_view_waits_behind_a_backlog() {
     let mut world = with_backlog();
-    // Only n2's stream can bring the new view to n1.
+    // Pausing changes the view, and n1 can learn of that only over the backlogged link from n2.
     world.request("n2", steer(Steer::Pause));
     world.hooks.clear();
     world.run_for(90_000);
@@ -90,7 +92,8 @@ fn member_is_dropped_a_timeout_after_its_progress_ends() {
     assert!(until_dropped(&mut world, BARRIER, |_, _| ()).is_some());
 }
 
-/// Forwards n2's messages to n1, with the marks removed. Acknowledgements are dropped unless `acks` is set.
+/// Forwards n2's messages to n1, with the marks (n2's confirmations of a view) removed. Acknowledgements are dropped
+/// unless `acks` is set.
 fn pass_without_marks(world: &mut World, acks: bool) {
     for (from, _, mut body) in std::mem::take(&mut world.held_messages) {
         match &mut body {

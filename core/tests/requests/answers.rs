@@ -29,8 +29,8 @@ fn answer(world: &mut World, request: process_hub_core::id::RequestId) -> Option
     }
 }
 
-/// A remote job that finishes before its node has published its row counts as started. It must not count as stopped and
-/// roll back its batch.
+/// A job that finishes on another node, before that node has announced it as running, counts as started. It must not
+/// count as stopped, which would roll back the whole request.
 #[test]
 fn instantly_finished_job_counts_as_started() {
     for restart in [Restart::Temporary, Restart::Transient] {
@@ -82,7 +82,8 @@ fn early_finished_replica_counts_as_started() {
     }
 }
 
-/// The job must not run again after its node unlocks, or after the last node restarts.
+/// A job finishes while its hub is locked (has no quorum) or its node is leaving. The job must not run again after the
+/// hub unlocks, or after the last node restarts.
 #[test]
 fn job_finishing_during_lock_or_leave_ends() {
     for leaves in [false, true] {
@@ -105,7 +106,8 @@ fn job_finishing_during_lock_or_leave_ends() {
     }
 }
 
-/// The caller must not get a timeout for a child that runs.
+/// With `startup_confirm` off, children run before the quorum is first reached. The start must then succeed at once,
+/// instead of timing out for a child that runs.
 #[test]
 fn start_before_first_quorum_succeeds_immediately() {
     let partition = Partition::StaticQuorum { quorum_size: 3, startup_confirm: false };
@@ -129,7 +131,7 @@ fn rolled_back_batch_reports_failure() {
     assert_eq!((result.status, result.errors.len(), result.rollback, world.live.len()), (Status::Error, 1, true, 0));
 }
 
-/// A start is durable only once a member that stays has acknowledged it. A leaving member does not count.
+/// A start counts as safely replicated only once a member that is not leaving has acknowledged it.
 #[test]
 fn leaving_members_ack_is_not_durable() {
     let mut world = World::new(&["n1", "n2", "n3"]);
@@ -166,7 +168,8 @@ fn paused_start_completes_with_enough_copies() {
     assert_eq!((result.status, result.started[0].1.len()), (Status::Ok, 2));
 }
 
-/// A job finishes before its node has received its stop. That must not end a later start of the same id.
+/// A job is stopped, but finishes by itself before its node receives the stop. Its exit must not end a later start of
+/// the same id.
 #[test]
 fn finished_job_spares_a_later_start() {
     // `takes` decides whether the first copy is already up or still starting.
@@ -197,8 +200,8 @@ fn finished_job_spares_a_later_start() {
     }
 }
 
-/// Invariant S8 in `simtests/README.md`: a node that has a copy's row but not its start must not broadcast that start
-/// as stopped.
+/// Invariant S8 in `simtests/README.md`: a node may learn of a running copy before it receives the start that declared
+/// the child. It must not then broadcast that start as stopped.
 #[test]
 fn unseen_start_is_not_considered_stopped() {
     let mut world = World::new(&["n1", "n2", "n3"]);

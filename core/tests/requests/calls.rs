@@ -11,7 +11,8 @@ use process_hub_core::request::{CallError, StopOptions, Target};
 use crate::handover::steps::{Moving, cold};
 use crate::world::{World, hub_id, id, node};
 
-/// Passes message `number` from `from` to `host`, and returns how often the host delivers it to the child `c0`.
+/// Passes message `number` from `from` to the node `host`, and returns how often that node delivers it to the child
+/// `c0`.
 fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> usize {
     let sequence = world.live[&(id("c0"), host.clone())];
     let body = HubMessage::Call { number, id: id("c0"), sequence, reply: false, payload: "x".into() };
@@ -21,8 +22,8 @@ fn delivered(world: &mut World, host: &NodeId, from: &Member, number: u64) -> us
     effects.into_iter().filter(|effect| matches!(effect, Effect::Deliver { .. })).count()
 }
 
-/// A message is handled at most once, even if a relay repeats its frame after the host has lost the caller and met the
-/// same incarnation again.
+/// A message is handled at most once, even if a relaying node repeats it after the child's node has lost the caller's
+/// node and reconnected to the same process.
 #[test]
 fn duplicate_after_reconnect_is_not_delivered() {
     let mut world = World::new(&["n1", "n2"]);

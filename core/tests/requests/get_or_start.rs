@@ -26,7 +26,7 @@ fn child_of(world: &World, starter: &str) -> ChildId {
     (0..1_000).map(|number| id(format!("c{number}"))).find(is_its).unwrap()
 }
 
-/// Passes the request to a node, and delivers nothing yet.
+/// Passes a get-or-start request to the node `at`, without delivering the resulting messages.
 fn ask(world: &mut World, at: &str, spec: ChildSpec) -> RequestId {
     world.next += 1;
     let (id, timeout) = (RequestId(world.next), Duration::from_secs(2));

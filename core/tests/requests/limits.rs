@@ -17,7 +17,8 @@ fn large(name: &str, bytes: usize) -> ChildSpec {
     ChildSpec::new(ChildId::new(name).unwrap(), Kind::new("counter").unwrap(), vec![7; bytes])
 }
 
-/// One request within all limits, on two nodes without any fault: 1,000 children with 12 KiB of arguments each.
+/// The request is within all limits but larger than the send window: 1,000 children with 12 KiB of arguments each. On
+/// two healthy nodes it must complete.
 #[test]
 fn start_larger_than_window_completes() {
     let mut world = World::new(&["n1", "n2"]);
@@ -44,7 +45,7 @@ fn node_joins_during_large_open_start() {
     assert!(world.hubs.values().all(|hub| hub.view().len() == 3 && hub.is_settled()));
 }
 
-/// Nothing arrives between two nodes, and neither has noticed yet.
+/// Cuts the link between two nodes in both directions, without either node noticing.
 fn silence(world: &mut World, one: &str, other: &str) {
     world.cut.extend([(node(one), node(other)), (node(other), node(one))]);
 }
@@ -194,7 +195,8 @@ fn stopped_with_many_incarnations() -> World {
     world
 }
 
-/// Models 100 nodes that each restarted 42 times, while a lost node that was never forgotten prevented compaction.
+/// Models 100 nodes that each restarted 42 times. The records of those restarts could not be compacted, because a lost
+/// node was never forgotten by an operator.
 #[test]
 fn stop_survives_four_thousand_restarts() {
     let mut world = stopped_with_many_incarnations();
@@ -204,8 +206,9 @@ fn stop_survives_four_thousand_restarts() {
     world.assert_converged(0);
 }
 
-/// Truncated contexts must not all omit the same incarnations. Otherwise a restarted node would mistake their stopped
-/// starts for new ones.
+/// A context (the set of starts that a node has seen) is truncated to fit a message, but must not omit the same
+/// incarnations each time. Otherwise a restarted node would mistake the stopped starts of those incarnations for new
+/// ones.
 #[test]
 fn stop_survives_restart_of_all_witnesses() {
     let mut world = stopped_with_many_incarnations();
@@ -222,7 +225,8 @@ fn stop_survives_restart_of_all_witnesses() {
     world.assert_converged(0);
 }
 
-/// A context lists each start that was seen after a gap. With many incarnations and gaps it must still fit a message.
+/// A context (the set of starts that a node has seen) lists a start individually if it follows a gap in the start
+/// numbers. With many incarnations and gaps, the context must still fit a message.
 #[test]
 fn a_context_fits_into_a_message() {
     let mut world = World::new(&["n1"]);

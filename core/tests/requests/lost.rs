@@ -16,7 +16,8 @@ use crate::world::{World, hub_id, id, node, spec};
 struct Pair {
     world: World,
     child: String,
-    /// The replies that the child owes, and how many messages it has received.
+    /// The child's replies that the test has not passed to the hub yet. `handled` counts the messages that the child
+    /// has received.
     owed: Vec<(String, HubInput)>,
     handled: usize,
 }

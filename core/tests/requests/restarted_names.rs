@@ -70,7 +70,7 @@ fn failed_concurrent_starts_leave_nothing() {
     let mut world = World::new(&["n1", "n2"]);
     let child = of(&world, "n1");
     world.broken.insert(id(&child));
-    // An instance that is stopped while it is still starting reports a failed start.
+    // Make the instance ignore a stop while it is starting, so that it still reports a failed start.
     world.hangs.insert(id(&child));
     world.takes = Duration::from_millis(100);
     world.waits.extend([(node("n1"), node("n2")), (node("n2"), node("n1"))]);

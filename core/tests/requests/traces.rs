@@ -13,7 +13,7 @@ use crate::world::{World, hub_id, id};
 
 const HEADER: &str = "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01";
 
-/// A trace whose state is `name`.
+/// A trace whose `tracestate` value is `name`.
 fn trace(name: &str) -> Trace {
     Trace::new(TraceContext::parse(HEADER, name), ())
 }
@@ -24,7 +24,7 @@ fn call(payload: &'static str, trace: Trace) -> HubInput {
     HubInput::Request { id: RequestId(1_000 + payload.len() as u64), request }
 }
 
-/// Takes the delivered payloads, sorted, each with the state of its trace.
+/// Takes the delivered payloads, sorted, each with the `tracestate` value of its trace.
 fn delivered(moving: &mut Moving) -> Vec<String> {
     let (mut lines, mut state) = (Vec::new(), None);
     for (_, effect) in moving.seen.drain(..) {

@@ -197,7 +197,7 @@ fn unsuitable_quorum_is_rejected() {
     world.crash("n4");
     world.loses = None;
 
-    // An absent member may be part of a quorum under the old rule.
+    // A crashed member still counts towards the number of nodes, because it may be part of a quorum under the old rule.
     set(&mut world, "n1", "partition", "majority:3").unwrap();
     world.join("n4", 2, false);
     world.run_for(12_000);

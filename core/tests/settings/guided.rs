@@ -1,4 +1,4 @@
-//! A hub becomes guided: its children stay where they are.
+//! A running hub changes to guided distribution (callers choose the nodes). Its children stay where they are.
 
 use std::time::Duration;
 
@@ -11,7 +11,8 @@ use super::changes::{COUNT, running, set};
 use crate::world::build::{config, steer, way};
 use crate::world::{World, hub_id, id, node};
 
-/// Pins all children to a node that then crashes. They restart on their ring owners, and the pins are left stale.
+/// Pins (assigns) all children to a node that then crashes. They restart on their owners on the hash ring, but their
+/// pins still name the crashed node.
 fn with_stale_pins(migration: &str) -> World {
     let mut world = running(config(&[("migration", migration)]));
     world.join("n4", 1, false);
@@ -126,7 +127,7 @@ fn stale_pin_is_replaced_after_a_restart_of_all() {
     world.run_for(20_000);
     world.assert_converged(COUNT);
 
-    // The new mapping is permanent.
+    // The children's new mapping to nodes is permanent: they neither return to n4 nor fail over.
     let before = world.live.clone();
     world.join("n4", 2, false);
     world.run_for(20_000);

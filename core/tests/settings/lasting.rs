@@ -133,7 +133,7 @@ fn a_changed_configuration_applies_at_a_restart_of_all_nodes() {
     let autonomous = ("migration", "autonomous");
     boot(&mut world, &["n1", "n2"], 2, &config(&[autonomous]));
     assert_effective(&world, &config(&[autonomous, GOSSIP]));
-    // A node with the earlier configuration and disk yields to the members.
+    // A node that returns with the earlier configuration and its old disk adopts the settings of the running members.
     boot(&mut world, &["n3"], 2, &config(&[]));
     assert_effective(&world, &config(&[autonomous, GOSSIP]));
     restart_all(&mut world, 3, &config(&[]));

@@ -130,7 +130,7 @@ fn stop_during_alter_prevents_start() {
     assert_eq!(hub.local_len(), 0);
 }
 
-/// Starts twenty children, which wait for their handlers while a second member appears.
+/// Requests twenty children, which wait for their alter handlers while a second member appears. Returns their specs.
 fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<ChildSpec> {
     let children: Vec<ChildSpec> = (0..20).map(|n| spec(&format!("c{n}"))).collect();
     let request = Request::Start { hub: hub_id(), children: children.clone(), options: StartOptions::default() };
@@ -153,8 +153,8 @@ fn meet_during_alter(hub: &mut Hub, phase: Phase, opening: Snapshot) -> Vec<Chil
     children
 }
 
-/// A copy waits for handlers while its node is alone, and then the child's owner appears. It must not start: a node
-/// that was ready before the two met may run any child.
+/// A copy waits for its alter handlers while its node is alone, and then a second node appears. The copy must not start
+/// if the second node owns the child, or was ready before the two met and so may already run any child.
 #[test]
 fn owner_change_during_alter_prevents_start() {
     let ways = [(Phase::Joining, Snapshot::Not), (Phase::Joining, Snapshot::Part), (Phase::Ready, Snapshot::Part)];
@@ -191,7 +191,7 @@ fn autonomous_owner_alters_only_once() {
     assert!(hub.local_len() > 0);
 }
 
-/// A hub is not settled while an alter handler runs.
+/// A hub does not report that it is settled (has no work pending) while an alter handler runs.
 #[test]
 fn pending_alter_keeps_hub_unsettled() {
     let mut hub = hub(true);

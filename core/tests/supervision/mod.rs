@@ -1,4 +1,4 @@
-//! Instances, and the hooks around them.
+//! Supervision of child instances, and the hooks that fire as they start and stop.
 
 mod alter;
 mod hooks;

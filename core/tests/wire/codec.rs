@@ -26,8 +26,9 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// Lines of `tests/data/messages.txt`: the name of a message of [`one_of_each`], and its bytes. A difference here is a
-/// change of protocol: nodes of the two builds do not understand each other.
+/// Checks the encoding against `tests/data/messages.txt`, where each line has the name and bytes of a message from
+/// [`one_of_each`]. A difference is a change of protocol: nodes built before and after it would not understand each
+/// other.
 #[test]
 fn encoding_never_changes() {
     let golden = include_str!("../data/messages.txt");

@@ -92,7 +92,7 @@ fn peer(name: &str, known: u64) -> Peer {
 #[test]
 fn shared_cookie_authenticates_both_sides() {
     let mut pair = Pair::new(config("n1"), config("n2"));
-    // Each side learns which boot the other side last knew for it.
+    // Each side learns the boot number that the other side last knew for it.
     assert_eq!(pair.run(), (Ok(peer("n2", 41)), Ok(peer("n1", 42))));
     assert_eq!(pair.sent.len(), 4);
     assert!(pair.sent.iter().all(|sent| sent.len() < 256));
@@ -207,12 +207,14 @@ fn a_node_does_not_talk_to_itself() {
     assert_eq!(responder, Err(taken("n1", "n1")));
 }
 
-/// The error with which `by` reports that the name `holder` belongs to the process that [`config`] describes.
+/// The `NameTaken` error in which the node `by` reports that the name `holder` is in use, at the address that
+/// [`config`] gives it.
 fn taken(holder: &str, by: &str) -> HandshakeError {
     HandshakeError::NameTaken { holder: member(holder), addr: format!("{holder}:7401").into(), by: member(by) }
 }
 
-/// The younger process gets `NameTaken`, regardless of which side dialled and of which boot number is higher.
+/// If two processes have the same node name, the younger one gets `NameTaken`, regardless of which side dialled and of
+/// which boot number is higher.
 #[test]
 fn younger_duplicate_learns_name_is_taken() {
     let seconds = std::time::Duration::from_secs;
@@ -311,7 +313,8 @@ fn replayed_session_does_not_authenticate() {
     assert!(initiator.is_err());
 }
 
-/// The responder's message holds exactly one proof and no boot. The initiator rejects anything added to it in transit.
+/// The responder's last message holds exactly one proof and no boot number. The initiator rejects it if anything is
+/// added in transit.
 #[test]
 fn nothing_can_be_added_to_the_last_proof() {
     let known = |sent: &mut Vec<u8>| drop(sent.splice(9..10, [1, 5]));
@@ -447,8 +450,8 @@ proptest! {
 /// Shows that the fuzz oracle is not vacuous: with messages delivered in order, links do open.
 #[test]
 fn the_adversary_can_be_honest() {
-    // Deliver n1's hello to n2, n2's answer to n1, and so on. The index counts all messages of one side, then all of
-    // the next, so indexes shift as each side sends more.
+    // Deliver n1's hello to n2, n2's answer to n1, and so on. The second argument of `deliver` is an index into all of
+    // n1's messages followed by all of n2's, so it shifts as more are sent.
     let deliver = |to: u8, what: u8| [(to << 4) | 15, what, 0];
     let script = [deliver(1, 0), deliver(0, 1), deliver(1, 1), deliver(0, 3)].concat();
     adversary::run(&script);

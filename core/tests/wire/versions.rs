@@ -20,7 +20,8 @@ fn older_versions_match_released_bytes() {
     check_released(3, include_str!("../../../fuzz/fixtures/encoding-5.txt"));
 }
 
-/// Compares with `fixture`, the bytes that the last release of `version` wrote for each of its message types.
+/// Encodes each sample message in protocol `version`, and compares it with `fixture`: the bytes that the last release
+/// of that version wrote for each of its message types.
 fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
     let is_converted = |name: &str| {

@@ -41,7 +41,8 @@ pub(crate) struct World {
     pub(crate) behind: BTreeMap<(NodeId, NodeId), Duration>,
     /// The minimum interval between two batches on a link. Simulates a slow link.
     pub(crate) trickle: Duration,
-    /// The bytes a second that each link (from, to) carries, in order. Other links take no time.
+    /// The bandwidth of each link (from, to), in bytes per second. Messages stay in order, and links that are not
+    /// listed have no delay.
     pub(crate) rates: BTreeMap<(NodeId, NodeId), u32>,
     /// When the last batch queued on each link arrives.
     free: BTreeMap<(NodeId, NodeId), Time>,
@@ -168,8 +169,8 @@ impl World {
         world
     }
 
-    /// Adds a node with the given boot and connects it to all others. `alone` is for the cluster's first node, which
-    /// has no peers to wait for.
+    /// Adds a node with the given boot number and connects it to all others. Set `alone` for the cluster's first node,
+    /// which has no peers to wait for.
     pub(crate) fn join(&mut self, name: &str, boot: u64, alone: bool) {
         let me = Member { node: node(name), boot: Boot(boot) };
         let hub = match self.disks.get(name) {
@@ -235,7 +236,8 @@ impl World {
             Effect::GiveState { id, sequence, state, why, .. } => {
                 *self.given.entry((at.clone(), sequence)).or_default() += 1;
                 let states = self.states.as_mut()?;
-                // Like a child's default `merge`, keep the instance's own state.
+                // Only a handover replaces the state. On a merge the instance keeps its own, as a child's default
+                // `merge` does.
                 if why == StateUse::Handover {
                     states.insert((id, at), state);
                 }
@@ -333,7 +335,7 @@ impl World {
     }
 
     /// The hubs that have a timer due, or `None` if the cluster is idle. Hubs batch updates for a moment before sending
-    /// them, so a timer within the next 1 ms advances the clock and is due at the next call.
+    /// them, so if a timer is due within 1 ms, this advances the clock to it, and the next call returns its hub.
     pub(crate) fn due_hubs(&mut self) -> Option<Vec<NodeId>> {
         let (now, next) = (self.now, self.hubs.values().filter_map(Hub::next_timeout).min());
         self.now = next.filter(|at| *at <= now + Duration::from_millis(1))?.max(now);
@@ -413,7 +415,7 @@ impl World {
         self.input(at, HubInput::MemberDown(gone.clone()));
     }
 
-    /// Raises a node's boot, as happens when a node that was considered down comes back.
+    /// Raises a node's boot number, as happens when a node that was considered down comes back.
     pub(crate) fn raise(&mut self, name: &str, boot: u64) {
         let Some(before) = self.member(name) else { return };
         let me = Member { boot: Boot(boot), ..before.clone() };

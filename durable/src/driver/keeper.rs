@@ -1,5 +1,5 @@
-//! The two tasks that keep a node's shards available: one probes the store, and one declares the shards that are
-//! missing.
+//! The two tasks that keep a node's shards (the ordinary children that host durable children) available: one probes the
+//! store, and one declares the shards that are missing.
 //!
 //! A shard requires the label `store:IDENTITY:KIND`. So it runs only on nodes that know its kind and reach its store.
 
@@ -116,7 +116,8 @@ impl Node {
         }
     }
 
-    /// Compares the registry with this node's kinds and store. Finds nothing until the store has been opened.
+    /// Finds the shards of this node's kinds that are missing from the registry, or declared for another store. Finds
+    /// nothing until the store has been opened.
     pub(crate) fn survey(&self) -> Survey {
         let mut survey = Survey::default();
         let Some(identity) = lock(&self.state.health).identity() else { return survey };
@@ -137,7 +138,7 @@ impl Node {
         survey
     }
 
-    /// For how long the oldest record of any kind has been due.
+    /// How long the most overdue alarm or other scheduled work has been waiting, over all kinds.
     pub(crate) fn overdue(&self) -> Duration {
         let of = |kind| lock(&self.state.machine).host.gauges(self.now(), kind).1;
         (0..self.state.kinds.len()).map(of).max().unwrap_or_default()
@@ -164,8 +165,8 @@ fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
     DurableError::new(ErrorKind::OtherStore, text)
 }
 
-/// Whether a child of the hub is a shard of a durable kind. Nodes declare those themselves, so an export leaves them
-/// out.
+/// Whether a child of the hub is a shard, which hosts durable children of one kind. Nodes declare shards automatically,
+/// so an export of the hub's children leaves them out.
 #[must_use]
 pub fn is_shard(spec: &ChildSpec) -> bool {
     let is_its_label = |label: &str| label.starts_with(PREFIX) && label.rsplit(':').next() == Some(spec.kind.as_str());

@@ -23,7 +23,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Checks the kind's constants.
     fn check(&self) -> Result<(), String>;
     fn spec(&self, range: Range) -> Result<ChildSpec, SpecError>;
-    /// Sends one attempt to the child's shard.
+    /// Sends one attempt of a request to the shard that hosts the durable child.
     fn call<'a>(&self, node: &'a Node, request: Request, timeout: Duration)
     -> BoxFuture<'a, Result<Answer, CallError>>;
     fn run<'a>(&self, node: &'a Node, id: ChildId, job: Job) -> BoxFuture<'a, Ran>;
@@ -47,7 +47,8 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     fn check(&self) -> Result<(), String> {
-        /// The minimum for `KEEP_KEYS`. With less, a handle could still be retrying a call after its key has expired.
+        /// The minimum for `KEEP_KEYS`. With less, a caller could still be retrying a call after the child has
+        /// forgotten the key that identifies it.
         const SHORTEST: Duration = Duration::from_secs(60);
         if D::READS < D::VERSION {
             return Err(format!("kind `{}` could not read its own states: raise `READS` to `VERSION`", D::KIND));
@@ -134,7 +135,8 @@ async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, published, work,
     })
 }
 
-/// Rule 10: a state that cannot be read is refused, and never replaced by the default.
+/// Decodes a stored state, or returns the default if there is none. Rule 10: a state that cannot be read is refused,
+/// and never replaced by the default.
 fn read_state<D: Durable>(state: Option<State>) -> Result<D, Refusal> {
     let Some(State { version, bytes }) = state else { return Ok(D::default()) };
     if version > D::READS {

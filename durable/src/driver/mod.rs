@@ -33,7 +33,7 @@ use crate::wire::{Answer, Request};
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // No user code runs under these locks.
+    // Ignoring a poisoned lock is safe, because no user code runs under these locks.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct State {
 
 struct Machine {
     host: Host,
-    /// The open attempts, each with the trace in which it was sent.
+    /// The call attempts that await an answer: the responder of each, and the trace in which it was sent.
     responders: BTreeMap<CallId, (Responder<Answer>, Option<Trace>)>,
     next_call: CallId,
     /// The earliest time at which a task will tick the host.
@@ -106,7 +106,7 @@ impl Node {
         jobs.into_iter().for_each(|job| self.spawn(job));
     }
 
-    /// The span for a job's callback, under that of its caller.
+    /// The tracing span for a job's callback. Its parent is the caller's span.
     fn scope(&self, kind: &str, id: &ChildId, job: &Job) -> Scope {
         let sender = job.call.and_then(|call| lock(&self.state.machine).responders.get(&call)?.1.clone());
         let callback = match job.work {
@@ -121,7 +121,8 @@ impl Node {
         self.step(|_| input).into_iter().for_each(|job| self.spawn(job));
     }
 
-    /// Steps the host, and carries out the effects that need no waiting. Returns the others.
+    /// Passes one input to the `Host` state machine, and carries out the effects that need no waiting. Returns the
+    /// remaining effects.
     fn step(&self, input: impl FnOnce(&mut Machine) -> Input) -> Vec<Effect> {
         let (mut effects, mut answers) = (Vec::new(), Vec::new());
         let mut machine = lock(&self.state.machine);
@@ -163,8 +164,8 @@ impl Node {
         effects
     }
 
-    /// Carries out an effect in a new task. That task also carries out one effect of each step that it causes, so that
-    /// a single call needs no task switches.
+    /// Carries out an effect in a new task. If the result causes further effects, the same task continues with one of
+    /// them, so that a single call needs no task switches.
     fn spawn(&self, effect: Effect) {
         /// After this many effects the task ends, so that it cannot keep a thread for ever.
         const IN_A_ROW: usize = 16;

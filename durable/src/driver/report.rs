@@ -87,7 +87,7 @@ impl Reporter {
         }
     }
 
-    /// Logs a message that its receiver has not answered, or has failed on.
+    /// Logs a message between durable children if its receiver did not answer it, or failed to handle it.
     pub(super) fn delivered(&self, now: Time, from: &Address, result: &Result<Option<DurableError>, DurableError>) {
         let (error, is_repeated) = match result {
             Ok(None) => return,

@@ -14,7 +14,7 @@ use crate::simulation::{Observer, Sizes};
 use crate::store::{AnyStore, StateStore, StoreId, StoreTrouble};
 
 const LONGEST_KIND: usize = 64;
-/// The most durable kinds in a hub. Each kind uses one of a node's 64 labels.
+/// The maximum number of durable kinds in a hub. It is limited because each kind uses one of a node's 64 labels.
 const MOST_KINDS: usize = 48;
 
 #[derive(Default)]

@@ -55,7 +55,7 @@ impl Node {
 pub(crate) struct Shard<D> {
     node: Node,
     kind: usize,
-    /// `None` once the host knows that the shard has ended.
+    /// The shards that this child hosts; `None` once their end has been reported to the node's `Host`.
     range: Option<Range>,
     state: PhantomData<fn() -> D>,
 }
@@ -66,7 +66,7 @@ impl<D: Durable> Child for Shard<D> {
     type Message = Request;
     type Reply = Answer;
 
-    /// Rule 19: this does not touch the store, so that an outage cannot make the hub remove the shard.
+    /// Rule 19: starting a shard does not touch the store, so that a store outage cannot make the hub remove the shard.
     async fn start(range: Range, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         let node = Node::of(Layer::of(ctx.hub())).ok_or_else(|| ChildError::new("the hub has no durable kind"))?;
         let kind = node.kind(D::KIND)?;

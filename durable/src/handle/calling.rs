@@ -19,7 +19,7 @@ const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
-/// A request before it has a key.
+/// A request that has not yet been given the key that identifies its repeats.
 pub(super) enum Ask<'a> {
     Call { name: Option<&'a str>, message: Bytes },
     Delete,
@@ -103,7 +103,8 @@ impl Node {
         result.and_then(reply).map_err(about)
     }
 
-    /// Delivers a child's message. `Ok` means that no retry is needed, and holds the receiver's error if it failed.
+    /// Delivers a message from one durable child to another. `Ok` means that no retry is needed, and holds the
+    /// receiver's error if it failed.
     pub(crate) async fn deliver(&self, delivery: &Delivery) -> Result<Option<DurableError>, DurableError> {
         let Delivery { to, key, message } = delivery;
         let about = |error: DurableError| error.about(&to.kind, to.id.as_str());
@@ -127,7 +128,8 @@ impl Node {
             let request = Request { id: address.id.clone(), op: op.clone(), wait_ms };
             let (error, is_final) = match kind.call(self, request, limit).await {
                 Ok(Answer::Done(outcome)) => return Ok(outcome),
-                // A later message has arrived, so another instance of the sender has delivered this one.
+                // The receiver already has a later message from this sender, so another instance of the sender must
+                // have delivered this one.
                 Ok(Answer::Refused { refusal: Refusal { why: Why::Abandoned, .. }, .. }) if is_send => {
                     return Ok(Outcome::Reply(Bytes::new()));
                 }
@@ -138,7 +140,8 @@ impl Node {
             if is_final {
                 return Err(error.perhaps(perhaps));
             }
-            // The last attempts are short, and their timeouts must not hide the real cause.
+            // Prefer an earlier error to a timeout: attempts near the deadline are short, and their timeouts must not
+            // hide the real cause.
             let error = cause.take().filter(|_| error.kind() == ErrorKind::Timeout).unwrap_or(error);
             if self.layer.now() + pause >= deadline {
                 return Err(self.explain(error).perhaps(perhaps));

@@ -1,4 +1,5 @@
-//! Operations on the durable children of any kind, by its name. Most go to the store directly, and wake no child.
+//! Operations on durable children that take the kind's name instead of its type. Most go to the store directly, and
+//! wake no child.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -15,7 +16,7 @@ use crate::record::{Record, RecordInfo};
 use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version, Write, Written};
 use crate::wire::{Refusal, Why};
 
-/// The most ids that one request takes from the store.
+/// The maximum number of ids that one listing returns.
 const LONGEST_PAGE: usize = 10_000;
 /// An export's page ends once it has this many bytes, or has read this many ids.
 const EXPORT_BYTES: usize = 4 << 20;
@@ -33,7 +34,8 @@ pub struct Durables(Option<Node>);
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ExportPage {
-    /// Whole records with their alarms, keys and unsent messages, also those of deleted children.
+    /// The children's complete records, with their alarms, call keys and unsent messages. Records of deleted children
+    /// are included.
     pub records: Vec<(ChildId, Bytes)>,
     /// Where the next page begins. `None` after the last one.
     pub next: Option<ChildId>,
@@ -45,7 +47,7 @@ pub struct ExportPage {
 pub struct Imported {
     /// How many records were written.
     pub written: usize,
-    /// The children that were left alone, because they have a record or were changed meanwhile.
+    /// The children that were not imported, because they already have a record or were changed during the import.
     pub kept: Vec<ChildId>,
 }
 
@@ -60,7 +62,7 @@ impl Durables {
         self.0.as_ref().map_or(&[], |node| &node.state.names)
     }
 
-    /// Why this node's last probe of the store has failed. `None` if the store has answered, or the hub has none.
+    /// The error of this node's last probe of the store. `None` if the probe succeeded, or the hub has no store.
     #[must_use]
     pub fn store_failure(&self) -> Option<StoreError> {
         lock(&self.0.as_ref()?.state.health).failure().cloned()
@@ -99,16 +101,17 @@ impl Durables {
         node.shard_id(kind, id).map_err(|error| DurableError::new(ErrorKind::Invalid, error))
     }
 
-    /// [`DurableRef::delete`](crate::DurableRef::delete) by the kind's name. It also replaces a damaged record.
+    /// Like [`DurableRef::delete`](crate::DurableRef::delete), but takes the kind's name. It also works on a child
+    /// whose record is damaged.
     ///
     /// # Errors
-    /// As that method.
+    /// The same as for `DurableRef::delete`.
     pub async fn delete(&self, kind: &str, id: &str) -> Result<(), DurableError> {
         let (node, address) = self.address(kind, id)?;
         node.request(&address, Ask::Delete, TIMEOUT).await.map(drop)
     }
 
-    /// The records after `after`, as they are stored.
+    /// Returns one page of an export: the records whose ids follow `after`, exactly as they are stored.
     ///
     /// # Errors
     /// When the kind is unknown, or the store fails.

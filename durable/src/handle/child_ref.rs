@@ -19,8 +19,8 @@ use crate::wire::MAX_MESSAGE;
 
 /// Calls one durable child, on any node, and wakes it if it sleeps. Cheap to clone.
 ///
-/// Each method repeats its request until the timeout, through moves, crashes and outages of the store. Concurrent calls
-/// have no order.
+/// Each method retries its request until the timeout, even if the child moves, a node crashes or the store is down.
+/// Concurrent calls may be handled in any order.
 pub struct DurableRef<D> {
     node: Node,
     address: Address,
@@ -39,8 +39,8 @@ impl<D: Durable> DurableRef<D> {
         &self.address.id
     }
 
-    /// Sets for how long this handle repeats a request, at most half of [`Durable::KEEP_KEYS`]. Default 15 s, which
-    /// outlasts a takeover under a quorum.
+    /// Sets how long this handle retries a request, at most half of [`Durable::KEEP_KEYS`]. The default of 15 s is long
+    /// enough for another node to take over the child in a hub with a quorum.
     #[must_use]
     pub fn with_timeout(self, timeout: Duration) -> Self {
         Self { timeout, ..self }
@@ -49,21 +49,23 @@ impl<D: Durable> DurableRef<D> {
     /// Sends a message, and returns the reply once its effects are stored. It takes effect at most once.
     ///
     /// # Errors
-    /// See [`DurableError::may_have_taken_effect`].
+    /// When the call fails or times out. It may have taken effect anyway: see [`DurableError::may_have_taken_effect`].
     pub async fn call(&self, message: D::Message) -> Result<D::Reply, DurableError> {
         self.request(Ask::Call { name: None, message: self.encode(message)? }).await
     }
 
-    /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For [`Durable::KEEP_KEYS`],
-    /// any further call to this child under that key gets the first one's reply, whichever message it has.
+    /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For the duration of
+    /// [`Durable::KEEP_KEYS`], any further call to this child under that key gets the first call's reply, even if its
+    /// message differs.
     ///
     /// # Errors
-    /// As [`DurableRef::call`]. It is safe to repeat the call after any error, also from another process.
+    /// The same as for [`DurableRef::call`]. It is safe to repeat the call after any error, even from another process.
     pub async fn call_once(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
         self.request(Ask::Call { name: Some(key), message: self.encode(message)? }).await
     }
 
-    /// Reads the state. The reply reflects every call that was answered before, which costs a read of the store.
+    /// Reads the state. The reply reflects every call that was answered before the query began. That guarantee costs a
+    /// read of the store.
     ///
     /// # Errors
     /// When the child or the store does not answer in time, or the state cannot be read.
@@ -75,7 +77,7 @@ impl<D: Durable> DurableRef<D> {
     /// may be stale if another node has had the child since, as during a partition.
     ///
     /// # Errors
-    /// As [`DurableRef::query`].
+    /// The same as for [`DurableRef::query`].
     pub async fn query_cached(&self, query: D::Query) -> Result<D::Reply, DurableError> {
         self.request(Ask::Query { query: self.encode(query)?, is_cached: true }).await
     }
@@ -83,13 +85,13 @@ impl<D: Durable> DurableRef<D> {
     /// Discards the child's state and alarms, as [`Turn::delete`](crate::Turn::delete) does. No callback runs.
     ///
     /// # Errors
-    /// As [`DurableRef::call`].
+    /// The same as for [`DurableRef::call`].
     pub async fn delete(&self) -> Result<(), DurableError> {
         self.node.request(&self.address, Ask::Delete, self.timeout).await.map(drop)
     }
 
-    /// Subscribes to the child's events. The subscription has each event that is stored after this returns, or a gap in
-    /// its place. It neither wakes the child nor keeps it awake.
+    /// Subscribes to the child's events. Each event that is stored after this returns is either delivered or reported
+    /// as a gap. Subscribing neither wakes the child nor keeps it awake.
     ///
     /// # Errors
     /// When the store does not answer in time, or the record cannot be read.
@@ -103,7 +105,7 @@ impl<D: Durable> DurableRef<D> {
     /// [`DurableRef::call`] for a message with its own reply type.
     ///
     /// # Errors
-    /// As [`DurableRef::call`].
+    /// The same as for [`DurableRef::call`].
     pub async fn ask<M: MessageTo<D>>(&self, message: M) -> Result<M::Reply, DurableError> {
         M::from_reply(self.call(message.into_message()).await?).ok_or_else(|| self.other_reply::<M>())
     }
@@ -111,7 +113,7 @@ impl<D: Durable> DurableRef<D> {
     /// [`DurableRef::call_once`] for a message with its own reply type.
     ///
     /// # Errors
-    /// As [`DurableRef::call_once`].
+    /// The same as for [`DurableRef::call_once`].
     pub async fn ask_once<M: MessageTo<D>>(&self, key: &str, message: M) -> Result<M::Reply, DurableError> {
         M::from_reply(self.call_once(key, message.into_message()).await?).ok_or_else(|| self.other_reply::<M>())
     }
@@ -119,7 +121,7 @@ impl<D: Durable> DurableRef<D> {
     /// [`DurableRef::query`] for a query with its own reply type.
     ///
     /// # Errors
-    /// As [`DurableRef::query`].
+    /// The same as for [`DurableRef::query`].
     pub async fn read<Q: QueryTo<D>>(&self, query: Q) -> Result<Q::Reply, DurableError> {
         Q::from_reply(self.query(query.into_query()).await?).ok_or_else(|| self.other_reply::<Q>().perhaps(false))
     }

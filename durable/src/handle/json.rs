@@ -14,7 +14,8 @@ impl Durables {
     /// [`DurableRef::call`](crate::DurableRef::call) in JSON, or `call_once` if there is a key.
     ///
     /// # Errors
-    /// As those methods. A message that does not fit the kind is not sent.
+    /// The same as for `DurableRef::call` and `call_once`. A message that does not match the kind's message type is
+    /// rejected without being sent.
     pub async fn call_json(
         &self,
         kind: &str,
@@ -29,7 +30,8 @@ impl Durables {
     /// [`DurableRef::query`](crate::DurableRef::query) in JSON.
     ///
     /// # Errors
-    /// As that method. A query that does not fit the kind is not sent.
+    /// The same as for `DurableRef::query`. A query that does not match the kind's query type is rejected without being
+    /// sent.
     pub async fn query_json(
         &self,
         kind: &str,
@@ -40,10 +42,11 @@ impl Durables {
         self.request_json(kind, id, query, None, timeout).await
     }
 
-    /// [`Durables::info`] with the stored state, which is `None` for a deleted child or if it has no JSON form.
+    /// Like [`Durables::info`], but also returns the stored state as JSON. The state is `None` if the child was deleted
+    /// or the state has no JSON form.
     ///
     /// # Errors
-    /// As that method.
+    /// The same as for `Durables::info`.
     pub async fn show(&self, kind: &str, id: &str) -> Result<Option<(RecordInfo, Option<Value>)>, DurableError> {
         let record = self.record(kind, id).await?;
         Ok(record.map(|record| (record.info(), record.state.and_then(|state| layer::decode(&state.bytes).ok()))))

@@ -60,7 +60,8 @@ impl DurableBuilder for HubBuilder {
 
 /// Adds durable children to a [`Hub`].
 pub trait DurableHub: sealed::Sealed {
-    /// A handle of the durable child with this id. Every id exists.
+    /// Returns a handle to the durable child with this id. The child need not be created first: an unused id has the
+    /// default state.
     ///
     /// # Errors
     /// When the id is invalid, or the kind is not registered on this node.

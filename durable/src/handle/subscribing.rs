@@ -1,5 +1,5 @@
-//! Subscriptions to durable children. The hub carries the events; this module reads the stored position of a child's
-//! events for the hub.
+//! Subscriptions to durable children. The hub carries the events. This module reads from the store how many events a
+//! child has published (its position), so that the hub can detect missed ones.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -17,15 +17,16 @@ use crate::machine::Address;
 use crate::record::Record;
 use crate::store::{Loaded, Read, StateStore, Version};
 
-/// The version of a record when it was last read, and its position. The store does not send an unchanged record again.
+/// The version and event position of a record when it was last read. Given that version, the store does not send an
+/// unchanged record again.
 type Known = Option<(Version, Position)>;
 
 impl Durables {
-    /// [`DurableRef::subscribe`](crate::DurableRef::subscribe) by the kind's name, with any type that can read its
-    /// events, such as a JSON value.
+    /// Like [`DurableRef::subscribe`](crate::DurableRef::subscribe), but takes the kind's name. `E` may be any type
+    /// that the events can be decoded into, such as a JSON value.
     ///
     /// # Errors
-    /// As that method.
+    /// The same as for `DurableRef::subscribe`.
     pub async fn subscribe<E>(&self, kind: &str, id: &str) -> Result<Subscription<E>, DurableError>
     where
         E: DeserializeOwned + Send + Sync + 'static,
@@ -68,7 +69,8 @@ impl Node {
         Err(about(error))
     }
 
-    /// Rule 22: subscribers compare their position with the stored one, since a node may crash right after a write.
+    /// Reads from the store how many events the child has published. Rule 22: subscribers compare that with their own
+    /// position, since a node may crash after a write and before it sends the events.
     async fn stored_position(&self, address: &Address, known: &Mutex<Known>) -> Result<Position, DurableError> {
         require_own_store(self)?;
         let before = *lock(known);

@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::Address;
 use crate::store::Profile;
 
-/// A batch takes no further request beyond this many bytes.
+/// Once a batch has this many bytes, no further request is added to it.
 const BATCH_BYTES: usize = 4 << 20;
 
 #[derive(Debug)]

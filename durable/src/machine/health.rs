@@ -13,7 +13,7 @@ const PROBE_FAILING_EVERY: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default)]
 pub(crate) struct Health {
-    /// The identity from the first probe that succeeded.
+    /// The store's identity, from the first probe that succeeded.
     identity: Option<StoreId>,
     /// Since when the probes have failed, and the last error.
     failure: Option<(Time, StoreError)>,

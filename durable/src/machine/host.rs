@@ -39,13 +39,14 @@ pub(crate) struct Host {
     kinds: Vec<Kind>,
     /// The size of all awake children.
     bytes: usize,
-    /// The busy children that want a tick, by time.
+    /// The busy children, ordered by when they next need a tick.
     ticks: Queue<Time>,
     /// The idle children, by the time at which they sleep.
     idle: Queue<Time>,
-    /// The children that are due soon, awake or not, by the wall clock. Scans find the later ones.
+    /// The children, awake or not, whose alarms or other scheduled work are due soon, ordered by wall-clock time. Scans
+    /// of the store find work that is due later.
     timers: Queue<u64>,
-    /// How many children handle a timer.
+    /// How many children are currently handling a wake-up from `timers`.
     waking: usize,
 }
 
@@ -223,7 +224,7 @@ impl Host {
         }
     }
 
-    /// Passes an event to an awake child, and updates the host's indexes of it.
+    /// Passes an event to an awake child, and updates the host's counters and queues to match the child's new state.
     fn pass(&mut self, now: Now, address: &Address, event: Event, effects: &mut Vec<Effect>) {
         let Shard { instances, children } = &mut self.kinds[address.kind].shards[usize::from(address.shard)];
         let (is_hosted, Some(child)) = (*instances > 0, children.get_mut(&address.id)) else { return };
@@ -244,8 +245,8 @@ impl Host {
         }
     }
 
-    /// Lets idle children sleep: those whose time has come, and further ones until the budget has room for `newcomers`.
-    /// Returns whether it has. Sleep writes nothing.
+    /// Evicts the children that have been idle long enough, and further idle ones until the memory budget has room for
+    /// `newcomers` more. Returns whether there is room. Eviction writes nothing to the store.
     fn let_sleep(&mut self, now: Now, newcomers: usize) -> bool {
         loop {
             let (budget, awake) = (self.shared.config.budget, self.kinds.iter().map(|kind| kind.awake).sum::<usize>());
@@ -258,8 +259,8 @@ impl Host {
         }
     }
 
-    /// Whether another child may handle a timer now. Their number is limited, so that a backlog of alarms cannot starve
-    /// calls.
+    /// Whether one more child may be woken for a timer now. The number of concurrent wake-ups is limited, so that a
+    /// backlog of alarms cannot starve calls.
     fn may_wake(&self) -> bool {
         self.waking < self.shared.config.sizes.alarms
     }

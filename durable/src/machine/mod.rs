@@ -39,9 +39,11 @@ pub struct Budget {
     /// How many children may be awake. Idle ones sleep early to make room, the least recently used first. Default
     /// 100,000.
     pub children: usize,
-    /// The memory of the awake children in bytes, with the same effect: their records and 2.8 KB each. Default 256 MiB.
+    /// How many bytes the awake children may take, counting each as its record plus 2.8 KB. Idle ones sleep early to
+    /// stay below this. Default 256 MiB.
     pub bytes: usize,
-    /// The size of the calls that wait, in bytes. The callers of further ones try again. Default 64 MiB.
+    /// How many bytes of unanswered calls the node holds. Further calls are refused, and their callers retry. Default
+    /// 64 MiB.
     pub waiting_bytes: usize,
 }
 
@@ -58,12 +60,12 @@ pub(crate) struct Config {
     pub(crate) profile: Profile,
     pub(crate) sizes: Sizes,
     pub(crate) is_observed: bool,
-    /// The number of the rule that is broken on purpose, or 0.
+    /// The number of the rule in `docs/durable-protocol.md` that a test breaks on purpose, or 0 for none.
     pub(crate) broken_rule: u8,
 }
 
 impl Config {
-    /// Whether this rule is broken on purpose. Constant without the feature `sabotage`.
+    /// Whether a test breaks this rule of the protocol on purpose. Always false without the feature `sabotage`.
     pub(crate) fn breaks(&self, rule: u8) -> bool {
         cfg!(feature = "sabotage") && self.broken_rule == rule
     }
@@ -84,7 +86,7 @@ pub(crate) fn space(hub: &str, kind: &str) -> SmolStr {
     format_smolstr!("{hub}/{kind}")
 }
 
-/// Both clocks of the node.
+/// The current time on the node's monotonic clock and on its wall clock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Now {
     pub(crate) time: Time,
@@ -98,7 +100,7 @@ impl Now {
     }
 }
 
-/// A child on this node. The order keeps the children of a shard together.
+/// Identifies a durable child on this node. The field order makes the children of a shard sort together.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address {
     /// An index into [`Config::kinds`].
@@ -113,7 +115,7 @@ impl Address {
     }
 }
 
-/// Identifies an attempt on this node until it is answered.
+/// Identifies one attempt of a call or query on this node, until it is answered.
 pub(crate) type CallId = u64;
 
 /// A callback to run on a state.
@@ -137,7 +139,7 @@ pub(crate) enum Work {
 /// The result of a [`Job`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Ran {
-    /// A query returns no state, and an alarm an empty reply.
+    /// The callback has completed. For a query `state` is `None`, and for an alarm `reply` is empty.
     Done {
         state: Option<State>,
         orders: Vec<Order>,
@@ -148,7 +150,7 @@ pub(crate) enum Ran {
     Refused(Refusal),
 }
 
-/// A message from a child to send under a key, until it is answered.
+/// A message from one durable child to another. It is resent under the same key until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Delivery {
     pub(crate) to: Receiver,
@@ -167,7 +169,7 @@ pub(crate) enum Effect {
     Deliver(Address, Delivery),
     /// Publishes stored events. They follow the given position, and are the record's latest events.
     Publish(Address, Position, Vec<Bytes>),
-    /// For the observer of a simulation.
+    /// Reports to a simulation's observer which callback runs the write with this version contains.
     Writing(Version, Vec<Applied>),
     Note(Address, Note),
 }

@@ -1,4 +1,5 @@
-//! Decides when to look for the due records of one kind. A *pass* reads them page by page, from the oldest.
+//! Decides when to scan the store for records of one kind that have work due, such as an alarm. A *pass* reads them
+//! page by page, from the oldest.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use super::{Config, Now};
 use crate::record::millis;
 use crate::store::Due;
 
-/// The wait after a shard has started, so that shards which start together share a pass.
+/// The delay before a scan after a shard has started, so that shards which start together share one scan.
 const AFTER_START: Duration = Duration::from_millis(50);
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// The next page is requested this long before the last record of the previous page is due.
@@ -22,9 +23,10 @@ pub(super) struct Scanner {
     is_asking: bool,
     /// Whether a shard has started whose records the current pass does not cover.
     is_outdated: bool,
-    /// The oldest due time in the last pass, and when that was seen. The latter is `None` while scans fail.
+    /// The oldest due time that the last pass found, and the wall-clock time of that pass. The second value is `None`
+    /// while scans fail.
     oldest: Option<(u64, Option<u64>)>,
-    /// The last record of any pass. Only the deliberate defects use it.
+    /// The furthest record that any pass has reached. Used only when a test breaks rule 14 on purpose.
     high_water: Option<Due>,
 }
 
@@ -34,7 +36,7 @@ struct Pass {
     after: Option<Due>,
 }
 
-/// How far ahead a pass looks. It covers the time until the pass after the next.
+/// The wall-clock time up to which a pass looks for due records: two scan intervals from now.
 pub(super) fn horizon_ms(config: &Config, now: Now) -> u64 {
     now.wall_ms.saturating_add(2 * millis(config.profile.scan_every))
 }
@@ -63,7 +65,8 @@ impl Scanner {
     pub(super) fn ask(&mut self, now: Now, config: &Config) -> Option<(u64, Option<Due>)> {
         self.deadline(now).filter(|at| *at <= now.time)?;
         if std::mem::take(&mut self.is_outdated) || self.pass.is_none() {
-            // Rule 14: an instance on another node may have set any alarm since the last pass.
+            // Rule 14: each pass starts from the oldest record, because an instance on another node may have set an
+            // alarm for any time since the last pass.
             let after = self.high_water.clone().filter(|_| config.breaks(14));
             self.pass = Some(Pass { until_ms: horizon_ms(config, now), after });
             self.next = Some(now.time + config.profile.scan_every);
@@ -81,7 +84,8 @@ impl Scanner {
         if config.breaks(14) {
             self.high_water = self.high_water.take().max(page.last().cloned());
         }
-        // Rule 18: records that cannot be read stay due, and may fill any number of pages.
+        // Rule 18: after a full page, continue with the next. Records that cannot be read stay due, and may fill any
+        // number of pages.
         if page.len() >= config.sizes.page && !config.breaks(18) {
             self.pass = Some(Pass { after: page.last().cloned(), ..pass });
         }

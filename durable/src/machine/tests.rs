@@ -1,4 +1,5 @@
-//! The host, input by input. Simulations in `transport-madsim` test the rules under faults.
+//! Tests the `Host` state machine one input at a time. Simulations in `transport-madsim` test the protocol's rules
+//! under faults.
 
 use super::*;
 use crate::record::{Outcome, Record};

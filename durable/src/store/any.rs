@@ -8,7 +8,7 @@ use process_hub::ChildId;
 
 use super::{Due, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, Write, Written};
 
-/// Any store. Clones share it, so that several hubs can use one pool of connections.
+/// A store of any type. Clones share the underlying store, so that several hubs can use one pool of connections.
 #[derive(Clone)]
 pub struct AnyStore(Arc<dyn Erased>);
 

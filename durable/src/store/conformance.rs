@@ -80,7 +80,7 @@ fn found(write: &Write) -> Loaded {
     write.row.as_ref().map_or(Loaded::Absent, |row| Loaded::Found(write.version, row.body.clone()))
 }
 
-/// Ids that a store might escape, fold, cut or sort wrongly, in the order of their bytes.
+/// Ids that a store might wrongly escape, normalize, truncate or sort. They are returned sorted by their bytes.
 fn awkward_ids() -> Vec<String> {
     let mut ids = Vec::from(
         [" ", "%2F", "'; --", "..", "/", "A", "B", "a", "a ", "a/b", "a\\b", "e\u{301}", "é", "😀"].map(String::from),
@@ -90,7 +90,7 @@ fn awkward_ids() -> Vec<String> {
     ids
 }
 
-/// The records of one test.
+/// A randomly named key space that keeps one test's records apart from those of other tests.
 struct Space(SmolStr);
 
 impl Space {
@@ -232,7 +232,8 @@ impl Space {
         let mut writes: Vec<_> =
             awkward_ids().iter().zip(times).map(|(id, at_ms)| self.write(id, None, row("", Some(at_ms)))).collect();
         Self::fill(one, &writes).await?;
-        // Records that are due earlier, later, never, at the same time, at the end of time, and removed.
+        // Change six of the records, in this order: due earlier, due later, never due, due time unchanged, due at the
+        // largest possible time, and removed.
         let changes = [
             row("", Some(1)),
             row("", Some(50)),

@@ -1,10 +1,11 @@
-//! The description that every store keeps of itself, and the checks on it.
+//! The description that every store holds (its format, its identity and its cluster), and the checks on that
+//! description.
 
 use std::sync::OnceLock;
 
 use super::{StoreError, StoreId, StoreTrouble};
 
-/// The layout of tables and objects that this release reads and writes.
+/// The version of the storage layout (tables and objects) that this release reads and writes.
 pub(super) const FORMAT: i64 = 1;
 
 /// A store's description of itself.
@@ -19,12 +20,13 @@ pub(super) struct Description {
 pub(super) struct Known(OnceLock<(StoreId, String)>);
 
 impl Known {
-    /// Whether the store was opened. From then on, it must not be created again.
+    /// Whether this process has opened the store before. If so, a missing store must not be created again.
     pub(super) fn is_opened(&self) -> bool {
         self.0.get().is_some()
     }
 
-    /// Checks the description that `open` has found in the store called `name`.
+    /// Validates the description `found`, which was read from the store called `name`, and returns the store's
+    /// identity.
     pub(super) fn open(&self, name: &str, cluster: &str, found: Option<Description>) -> Result<StoreId, StoreError> {
         let error = |trouble, detail: String| Err(StoreError::new(trouble, format!("{name}: {detail}")));
         let Some(found) = found else {

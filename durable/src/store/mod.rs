@@ -38,33 +38,35 @@ pub use sqlite::Sqlite;
 
 /// A table of records with conditional writes, which all nodes of a cluster share.
 ///
-/// The hub calls [`StateStore::open`] with success before any other method. It may drop any future, and repeats
-/// requests that fail.
+/// The hub calls no other method until [`StateStore::open`] has succeeded. The hub may drop any returned future before
+/// it completes, and retries requests that fail.
 pub trait StateStore: Send + Sync + 'static {
     /// Returns the store's identity. The first call on an empty store gives it the identity `fresh`, and assigns it
     /// to `cluster`. The hub calls this again every few seconds, to see whether the store can be reached.
     ///
     /// # Errors
-    /// Also when the store belongs to another cluster, has a later format, or was emptied since the first call.
+    /// When the store fails, belongs to another cluster, has a newer format, or was emptied since the first call.
     fn open(&self, cluster: &str, fresh: StoreId) -> impl Future<Output = Result<StoreId, StoreError>> + Send;
 
     /// Reads records, with one result for each. It must see every write that was acknowledged before, so it must not
     /// ask a replica.
     ///
     /// # Errors
-    /// When any record cannot be read. A failure is never [`Loaded::Absent`].
+    /// When any record cannot be read. A failed read must never be reported as [`Loaded::Absent`].
     fn load(&self, reads: &[Read]) -> impl Future<Output = Result<Vec<Loaded>, StoreError>> + Send;
 
     /// Carries out writes to different keys, with one result for each. Each is atomic, and independent of the others.
     fn write(&self, writes: &[Write]) -> impl Future<Output = Vec<Written>> + Send;
 
-    /// The first records that match `scan`, in the order of [`Due`]. Fewer than its limit means that there are no more.
+    /// Returns the first records that match `scan`, in the order of [`Due`]. Returning fewer than `scan.limit` means
+    /// that there are no more.
     ///
     /// # Errors
     /// When the store fails.
     fn due(&self, scan: &Scan) -> impl Future<Output = Result<Vec<Due>, StoreError>> + Send;
 
-    /// The first ids that match `listing`, ordered by their bytes. Fewer than its limit means that there are no more.
+    /// Returns the first ids that match `listing`, ordered by their bytes. Returning fewer than `listing.limit` means
+    /// that there are no more.
     ///
     /// # Errors
     /// When the store fails.
@@ -80,13 +82,15 @@ pub trait StateStore: Send + Sync + 'static {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Profile {
-    /// How many batches of writes may be under way, and as many of reads. Default 2.
+    /// The maximum number of write batches in flight at once. The same limit applies separately to read batches.
+    /// Default 2.
     pub batches: usize,
     /// The most records in a batch. Default 256.
     pub batch_len: usize,
-    /// How often a node scans for due records. Default 10 s.
+    /// How often a node scans the store for records with due work, such as an alarm. Default 10 s.
     pub scan_every: Duration,
-    /// Whether only one machine can reach the store. A node that listens beyond loopback then refuses it. Default no.
+    /// Whether only one machine can reach the store. If so, a node that listens on a non-loopback address rejects the
+    /// store. Default `false`.
     pub is_local: bool,
 }
 
@@ -96,7 +100,7 @@ impl Default for Profile {
     }
 }
 
-/// The random identity of a store, by which nodes notice that they were given different ones.
+/// The random identity of a store. Nodes compare identities to detect that they were configured with different stores.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct StoreId(pub u64);
 
@@ -121,14 +125,15 @@ pub struct Key {
 }
 
 impl Key {
-    /// The shard of the child, by which [`Scan`] selects records.
+    /// The child's shard: one of 256 groups, chosen by a hash of the id. A [`Scan`] selects records by shard.
     #[must_use]
     pub fn shard(&self) -> u8 {
         shard_of(&self.id)
     }
 }
 
-/// The shard of a child. Stores keep the shard with each record, so this function must never change.
+/// Hashes a child's id to its shard, one of 256 groups of children. Stores save the shard with each record, so this
+/// function must never change.
 pub(crate) fn shard_of(id: &ChildId) -> u8 {
     stable_hash(id.as_str().as_bytes()).to_le_bytes()[0]
 }
@@ -139,7 +144,8 @@ pub(crate) fn shard_of(id: &ChildId) -> u8 {
 pub struct Read {
     /// The record.
     pub key: Key,
-    /// The version that the reader has already.
+    /// The version that the reader already has, if any. If the record still has this version, the store does not return
+    /// its content.
     pub known: Option<Version>,
 }
 
@@ -149,9 +155,9 @@ pub struct Read {
 pub enum Loaded {
     /// There is no such record.
     Absent,
-    /// The record has the known version.
+    /// The record still has the version given in `Read::known`.
     Unchanged,
-    /// The record has another version.
+    /// The record's version and content, because the reader does not have this version yet.
     Found(Version, Bytes),
 }
 
@@ -165,7 +171,7 @@ pub struct Write {
     pub expected: Option<Version>,
     /// The new version.
     pub version: Version,
-    /// The new content. `None` removes the record, and comes only with an expected version.
+    /// The new content. `None` removes the record, and occurs only if `expected` is set.
     pub row: Option<Row>,
 }
 
@@ -175,7 +181,8 @@ pub struct Write {
 pub struct Row {
     /// Bytes that the store does not interpret.
     pub body: Bytes,
-    /// When a [`Scan`] must find the record, in milliseconds since 1970. It fits an `i64`.
+    /// The time at which the record becomes due, so that a [`Scan`] must return it, in milliseconds since 1970. The
+    /// value fits in an `i64`.
     pub due_ms: Option<u64>,
     /// Whether the record is the tombstone of a deleted child.
     pub is_deleted: bool,
@@ -189,21 +196,21 @@ pub enum Written {
     Done,
     /// The record did not have the expected version. An earlier attempt of the same write may be the cause.
     Conflict,
-    /// The write may or may not land, also later.
+    /// The outcome is unknown: the write may have been applied, may be applied later, or may never be.
     Unknown(StoreError),
 }
 
-/// A request for records that are due.
+/// A request for records that are due, for example because an alarm must fire.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Scan {
-    /// As in [`Key`].
+    /// The hub and the kind whose records are scanned, written as in [`Key`].
     pub space: SmolStr,
     /// The shards whose records are wanted, sorted.
     pub shards: Vec<u8>,
-    /// The latest time that is wanted.
+    /// Only records that are due at or before this time match, in milliseconds since 1970.
     pub until_ms: u64,
-    /// The end of the previous page.
+    /// The last record of the previous page. Only records that sort after it match.
     pub after: Option<Due>,
     /// The size of a page.
     pub limit: usize,
@@ -217,17 +224,17 @@ pub struct Due(pub u64, pub ChildId);
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listing {
-    /// As in [`Key`].
+    /// The hub and the kind whose ids are listed, written as in [`Key`].
     pub space: SmolStr,
-    /// The end of the previous page.
+    /// The last id of the previous page. Only ids that sort after it match.
     pub after: Option<ChildId>,
     /// The size of a page.
     pub limit: usize,
-    /// Whether tombstones are wanted.
+    /// Whether to include tombstones (the records of deleted children).
     pub with_deleted: bool,
 }
 
-/// A store has failed. The text never has a password.
+/// A failure of a store. The error text never contains a password.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the store {} ({detail}): {}", .trouble.words().0, .trouble.words().1)]
 pub struct StoreError {
@@ -236,7 +243,7 @@ pub struct StoreError {
 }
 
 impl StoreError {
-    /// An error of this class. `detail` names the store and quotes its message.
+    /// Creates an error of the class `trouble`. `detail` should name the store and quote the store's own error message.
     pub fn new(trouble: StoreTrouble, detail: impl ToString) -> Self {
         Self { trouble, detail: detail.to_string() }
     }
@@ -248,26 +255,26 @@ impl StoreError {
     }
 }
 
-/// The class of a [`StoreError`]. A hub starts despite `Unreachable`, and keeps trying; any other class fails its
-/// start.
+/// The class of a [`StoreError`]. With `Unreachable` a hub still starts, and keeps trying to reach the store. Any other
+/// class makes the hub's start fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum StoreTrouble {
-    /// It is down, busy or too slow.
+    /// The store is down, busy or too slow.
     Unreachable,
-    /// It has no room.
+    /// The store has run out of space.
     Full,
-    /// It takes no writes.
+    /// The store rejects writes.
     ReadOnly,
-    /// It belongs to another cluster.
+    /// The store belongs to another cluster.
     OtherCluster,
-    /// It was emptied or replaced while this node used it.
+    /// The store was emptied or replaced while this node was using it.
     Replaced,
-    /// A later release has made it.
+    /// The store has the format of a later release.
     NewerFormat,
-    /// Its content is not that of a working store.
+    /// The store's content is corrupt or incomplete, or was not written by ProcessHub.
     Damaged,
-    /// Its address, credentials, permissions or settings are wrong.
+    /// The store's address, credentials, permissions or settings are wrong.
     Misconfigured,
 }
 

@@ -26,8 +26,8 @@ const TABLES: &str = "
 
 /// A store in one file on a local disk, with a write-ahead log that is synced at each commit.
 ///
-/// All nodes must run on one machine, and name the same file. A node that is stopped in the middle of a write blocks
-/// the writes of the others until it continues or ends.
+/// All nodes must run on one machine, and use the same file. A node whose process is suspended in the middle of a write
+/// blocks the other nodes' writes until it resumes or exits.
 pub struct Sqlite {
     file: Arc<File>,
     is_confirmed: bool,
@@ -39,13 +39,14 @@ pub struct Sqlite {
 struct File {
     path: PathBuf,
     known: Known,
-    /// The file's number on its disk when it was opened.
+    /// The file's inode number when it was opened, used to detect that the file was deleted or replaced.
     inode: OnceLock<u64>,
 }
 
 type Job = Box<dyn FnOnce(&mut Option<Connection>) + Send>;
 
-/// A thread with a connection. It starts with its first job, and ends when this is dropped.
+/// A thread that owns an SQLite connection. The thread starts with its first job, and ends when the `Worker` is
+/// dropped.
 #[derive(Default)]
 struct Worker(OnceLock<(mpsc::Sender<Job>, Option<thread::JoinHandle<()>>)>);
 
@@ -68,7 +69,8 @@ impl Sqlite {
         Self { file, is_confirmed: false, reader: Worker::default(), writer: Worker::default() }
     }
 
-    /// Confirms that all nodes run on this machine, although they listen beyond loopback.
+    /// Confirms that all nodes run on this machine. Without this, a node that listens on a non-loopback address rejects
+    /// the store.
     #[must_use]
     pub fn one_machine(self) -> Self {
         Self { is_confirmed: true, ..self }
@@ -94,7 +96,7 @@ impl Sqlite {
             let (jobs, queue) = mpsc::channel::<Job>();
             let serve =
                 move || queue.into_iter().fold(None, |mut connection, job| (job(&mut connection), connection).1);
-            // Without a thread the channel closes, and each request fails.
+            // If the thread cannot be spawned, the channel closes and each request fails.
             (jobs, thread::Builder::new().name("sqlite".to_owned()).spawn(move || drop(serve())).ok())
         });
         let _ = jobs.send(job);
@@ -109,7 +111,8 @@ impl File {
         let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
         let mut connection = Connection::open_with_flags(&self.path, flags)?;
-        // SQLite's own handler waits for up to 100 ms between attempts, so a busy process would starve the others.
+        // Retry every 0.5 ms. SQLite's default busy handler waits up to 100 ms between attempts, so one process that
+        // writes often would starve the others.
         connection.busy_handler(Some(|attempts: i32| {
             thread::sleep(Duration::from_micros(500));
             Duration::from_micros(500) * attempts.unsigned_abs() < BUSY
@@ -169,7 +172,8 @@ impl fmt::Debug for Sqlite {
 }
 
 fn has_tables(connection: &Connection) -> rusqlite::Result<bool> {
-    // `table_exists` would consult this connection's cached schema, which lacks what others have created since.
+    // Avoid `table_exists`: it consults this connection's cached schema, which may lack tables that other connections
+    // have created.
     connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_store'")?.exists([])
 }
 

@@ -1,7 +1,7 @@
-//! Chat rooms on three nodes, which keep them in `chat.db`.
+//! Chat rooms on three nodes, which store the rooms in `chat.db`.
 //!
-//! `cargo run -p chat` runs all three in one process, and `cargo run -p chat -- 2` only the second. Node 1 serves its
-//! page at the port `CHAT_PORT` + 1, by default 8001, and so on. Its cluster port is ten higher.
+//! `cargo run -p chat` runs all three nodes in one process, and `cargo run -p chat -- 2` only the second. Node N serves
+//! its page at port `CHAT_PORT` + N (by default 8001 for node 1), and listens for other nodes at that port + 10.
 
 mod room;
 
@@ -59,7 +59,8 @@ async fn connect(State(hub): State<Hub>, Path(room): Path<ChildId>, upgrade: Web
     upgrade.max_message_size(MAX_MESSAGE).on_upgrade(async move |socket| drop(talk(hub, room, socket).await))
 }
 
-/// Sends the room and then its events to the browser, and the browser's lines to the room.
+/// Sends the room's current state and then its events to the browser, and forwards the browser's chat lines to the
+/// room.
 async fn talk(hub: Hub, room: ChildId, mut socket: WebSocket) -> Result<()> {
     let room = hub.durable_ref::<Room>(room)?;
     let mut updates = room.subscribe().await?;
@@ -72,7 +73,8 @@ async fn talk(hub: Hub, room: ChildId, mut socket: WebSocket) -> Result<()> {
                 Update::Gap => shown = show(&room, &mut socket).await?,
             },
             message = socket.recv() => if let Message::Text(text) = message.context("the browser has left")?? {
-                // The page sends a line again until it is acknowledged. Its key makes it appear once.
+                // The page resends a line until it is acknowledged. `call_once` uses the line's key to add the line
+                // only once.
                 let (key, line): (String, Line) = serde_json::from_str(&text)?;
                 room.call_once(&key, line).await?;
                 send(&mut socket, json!({"stored": key})).await?;

@@ -14,7 +14,8 @@ const LAST_ORDERS: Duration = Duration::from_secs(5);
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Room {
     lines: VecDeque<Line>,
-    /// The number of the last event, from which a reader sees which events its copy of the room already has.
+    /// The number of the last published event. A subscriber uses it to skip the events that its copy of the room
+    /// already includes.
     pub(crate) last_event: u64,
     closed: bool,
 }
@@ -40,7 +41,8 @@ impl Durable for Room {
     const KIND: &'static str = "room";
     type Message = Line;
     type Query = ();
-    /// A query returns the room. A line returns `None`, because the replies to calls are stored and should be small.
+    /// A query returns the room. A call that posts a line returns `None`, because the replies to calls are stored and
+    /// should be small.
     type Reply = Option<Room>;
     const KEEP_KEYS: Duration = Duration::from_secs(600);
 

@@ -1,4 +1,5 @@
-//! Chat sessions as children, behind HTTP on every node. `rolling-restart` runs three such processes under load.
+//! Chat sessions as children, served over HTTP by every node. The script `rolling-restart` runs three of these nodes
+//! under load.
 
 mod session;
 mod store;
@@ -37,7 +38,7 @@ async fn main() -> anyhow::Result<()> {
         .route("/sessions/{id}/invitations", post(|hub, id, guest| ask(hub, id, Invite(guest))))
         .with_state(hub);
     let terminated = async move { _ = signals.next().await };
-    // Finish the open requests first: they need the node.
+    // Finish the open HTTP requests before the node leaves the cluster, because they need the node.
     axum::serve(bind(http).await?, app).with_graceful_shutdown(terminated).await?;
     Ok(leave.await?)
 }

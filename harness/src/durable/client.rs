@@ -18,16 +18,16 @@ use crate::log::Event;
 use crate::platform::name;
 use crate::world::{lock, stream};
 
-/// How long a caller first waits for one node. The time doubles with each further attempt.
+/// The timeout of a call's first attempt. It doubles with each further attempt.
 const FIRST_ATTEMPT: Duration = Duration::from_millis(500);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(64);
 
 impl Cluster {
-    /// Calls a durable child as a client would: under a key of its own, through a random node, and again through the
-    /// next one until the call has an outcome. Failure reports show the message and the reply.
+    /// Calls a durable child as a client would: with a new idempotency key, through a random node, and again through
+    /// the next node until the call has an outcome. Failure reports show the message and the reply.
     ///
     /// # Errors
-    /// When a repeat cannot help, as after a panic of the child.
+    /// When the call fails in a way that a retry cannot fix, for example because the child panicked.
     ///
     /// # Panics
     /// When there is no outcome two simulated minutes after the last fault.
@@ -47,10 +47,10 @@ impl Cluster {
     /// Like [`Cluster::call_durable`], for a query.
     ///
     /// # Errors
-    /// As that method.
+    /// In the same cases as `Cluster::call_durable`.
     ///
     /// # Panics
-    /// As that method.
+    /// When the query has no outcome two simulated minutes after the last fault.
     pub async fn query_durable<D: Durable<Query: Clone>>(
         &self,
         id: &str,

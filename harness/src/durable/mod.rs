@@ -19,8 +19,9 @@ use crate::machine::Running;
 use crate::process::Process;
 use crate::world::lock;
 
-/// Hosts each kind's 256 shards in only eight groups of 32, which keeps runs quick. The page size of scans and the
-/// limit on concurrent alarms are low, so that a few children are enough to reach them.
+/// Sizes reduced for simulation. Each kind's 256 shards (groups of durable children) are hosted by only eight ordinary
+/// children, which keeps runs quick. The page size of scans and the limit on concurrent alarms are low, so that a few
+/// children are enough to reach these limits.
 const SIZES: Sizes = Sizes { shards_together: 32, page: 4, alarms: 16 };
 
 /// Connects a hub to the run's store, if it has durable children.
@@ -33,7 +34,8 @@ impl Cluster {
         lock(&self.world.log).uses_store
     }
 
-    /// Checks the durable children of a cluster at rest.
+    /// Checks that the durable children of a settled cluster have no unanswered call, overdue alarm or undelivered
+    /// message.
     pub(crate) fn check_durable(&self, nodes: &[Running]) -> Verdict {
         for Running { hub, .. } in nodes {
             if let Some(calls @ 1..) = unanswered(hub) {
@@ -43,7 +45,7 @@ impl Cluster {
                 ));
             }
         }
-        // An alarm is overdue only if it is so by every node's clock.
+        // Use the earliest wall clock, so that an alarm counts as overdue only if it is overdue on every node.
         let wall_ms = nodes.iter().map(|node| node.process.wall_clock_ms()).min().unwrap_or(0);
         self.world.store.check_at_rest(wall_ms)
     }

@@ -1,5 +1,6 @@
-//! The checks on durable children. They follow the turns in each write that lands, and compare callers' results with
-//! them. They do not rely on the keys or the versions in records.
+//! The checks on durable children. They track the turns (runs of a child's callbacks) in each write that the store
+//! applies, and compare callers' results with those turns. They do not rely on the idempotency keys or the versions
+//! stored in records.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,15 +14,15 @@ use crate::invariants::Verdict;
 use crate::log::spell;
 
 /// A record counts as overdue only once it has been due for this long. Without this slack, a cluster with a recurring
-/// alarm would never count as at rest.
+/// alarm would never count as settled.
 const SLACK_MS: u64 = 1_000;
-/// The cluster is not at rest while a message will be sent again within this time.
+/// If a child will resend an undelivered message within this time, the cluster does not count as settled yet.
 const RESEND_MS: u64 = 90_000;
 
 #[derive(Default)]
 pub(super) struct Oracle {
     children: BTreeMap<Key, Child>,
-    /// The turns of each write that has been sent and has not landed.
+    /// The turns (callback runs) that each write sent to the store contains, by the write's version.
     turns: BTreeMap<Version, Vec<Applied>>,
     requests: Vec<Request>,
     /// The latest time that the wall clock of any writer has shown.
@@ -30,9 +31,9 @@ pub(super) struct Oracle {
 
 #[derive(Default)]
 struct Child {
-    /// The states that have landed, in order. Before them the child had none.
+    /// The child's successive stored states, oldest first. Before the first entry the child had no state.
     states: Vec<Option<Bytes>>,
-    /// The reply of each call that has taken effect, and until when its key is kept.
+    /// For each call that has taken effect: its reply, and the time until which its idempotency key is kept.
     calls: BTreeMap<CallName, (Option<Bytes>, u64)>,
     /// The calls that ended with an error which guarantees that they had no effect.
     denied: BTreeSet<CallName>,
@@ -47,7 +48,8 @@ struct Child {
 struct Request {
     key: Key,
     asked: Asked,
-    /// How many states the child had when the request began.
+    /// The length of the child's history of states when the request began. A query must not read a state that was
+    /// outdated by then.
     states: usize,
 }
 
@@ -72,7 +74,7 @@ impl Oracle {
         self.turns.insert(version, turns);
     }
 
-    /// The events of the turns in a write.
+    /// The events that the child published in the write with this version.
     pub(super) fn events(&self, version: Version) -> impl Iterator<Item = &Bytes> {
         let orders = self.turns.get(&version).into_iter().flatten().flat_map(|turn| &turn.orders);
         orders.filter_map(|order| if let Order::Publish { event, .. } = order { Some(event) } else { None })
@@ -97,7 +99,8 @@ impl Oracle {
         let alarms = stored.iter().flat_map(|(info, _)| &info.alarms);
         let state = stored.as_ref().and_then(|(_, state)| state.clone());
         let child = self.children.entry(key.clone()).or_default();
-        // An imported record has no turns, and a damaged record has no known state, so both begin a new history.
+        // The state cannot be derived from earlier turns (callback runs) if the record was imported or has been
+        // damaged. In both cases, reset the expected state and alarms.
         let turns = self.turns.get(&write.version).cloned();
         if std::mem::take(&mut child.is_damaged) || turns.is_none() {
             child.states.push(if turns.is_none() { state.clone() } else { None });
@@ -203,7 +206,8 @@ impl Oracle {
                     format!("{} has acknowledged {}, which is not in the store", who(), spelled(message)),
                 )),
             },
-            // Check only numbered calls: a key that the caller chose may be shared by another request.
+            // Check only calls with generated, numbered keys. A key that the caller chose may be shared by another
+            // request, which may take effect.
             (Asked::Call(name @ CallName::Numbered(..), message), Ended::Error(error, false)) => {
                 child.denied.insert(name.clone());
                 match child.calls.get(name) {

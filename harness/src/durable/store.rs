@@ -24,7 +24,7 @@ use crate::world::{World, lock, stream};
 /// How long a request takes to fail while its node is cut off from the store.
 const CUT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A linearizable store that keeps each write that lands. Its faults concern only requests and answers.
+/// A linearizable store that never loses a write that it has applied. Injected faults affect only requests and answers.
 pub(crate) struct Store {
     pub(crate) down: Gate,
     /// One gate for each machine, closed while that machine is cut off from the store.
@@ -37,7 +37,7 @@ pub(crate) struct Store {
 struct State {
     identity: Option<StoreId>,
     rows: BTreeMap<Key, (Version, Row)>,
-    /// The writes that are still on their way, with their times and senders. They outlast a crash of the sender.
+    /// Delayed writes, each with its arrival time and the machine that sent it. They arrive even if the sender crashes.
     late: Vec<(Duration, usize, Write)>,
     rng: ChaCha8Rng,
     oracle: Oracle,
@@ -115,7 +115,8 @@ impl State {
             self.late.push((world.now() + Duration::from_millis(delay), machine, write.clone()));
         }
         match (fate, now) {
-            // A real store's client may retry a write by itself, and then report a conflict with its own first attempt.
+            // Report a conflict whether or not the write was applied: a real store's client may retry a write by
+            // itself, and then conflict with its own first attempt.
             (0 | 3, _) => Written::Conflict,
             (4, _) | (_, None) => lost(),
             (_, Some(result)) => result,
@@ -133,11 +134,11 @@ fn failure(detail: &str) -> StoreError {
     StoreError::new(StoreTrouble::Unreachable, format!("simulated: {detail}"))
 }
 
-/// The connection of one incarnation of a node.
+/// A node's connection to the store. Each restart of the node gets a new connection.
 pub(super) struct Connection(pub(super) Process);
 
 impl Connection {
-    /// Waits for a request or an answer to travel.
+    /// Simulates the network delay of one request or answer. Fails if the store is down or the node is cut off from it.
     async fn travel(&self) -> Result<(), StoreError> {
         let (world, store) = (&self.0.world, &self.0.world.store);
         let millis = lock(&store.state).rng.random_range(if store.slow.is_closed() { 20..1_000 } else { 1..4 });

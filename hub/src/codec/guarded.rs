@@ -1,8 +1,8 @@
 //! Reads bincode with the checks that it lacks: limits on nesting and on elements, and a fingerprint of the type.
 //!
-//! Bincode has no names or types in its bytes, so another type often reads them without an error. The fingerprint is a
-//! hash of the requests that a type makes as it reads: types of scalars, names of fields and variants. Two types that
-//! have the same fingerprint for some bytes read the same value from them.
+//! Bincode's bytes contain no names or types, so they can often be decoded as the wrong type without an error. The
+//! fingerprint is a hash of the requests that a type makes to the deserializer: the types of scalars, and the names of
+//! fields and variants. Two types that have the same fingerprint for some bytes read the same value from them.
 
 use std::cell::Cell;
 use std::fmt;
@@ -17,11 +17,12 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::stack::Stack;
 
-/// The state of one reading.
+/// Tracks the nesting depth, the element count and the fingerprint while one value is decoded.
 pub(super) struct Guard {
     stack: Stack,
     depth: Cell<usize>,
-    /// How many more elements the value may have. An element such as `()` takes no bytes, so the input is no bound.
+    /// How many more elements the value may have. The input's length cannot limit them, because an element such as `()`
+    /// takes no bytes.
     elements: Cell<usize>,
     /// The fingerprint so far, or `None` if none is needed. It is stored with values, so its algorithm must never
     /// change.
@@ -63,7 +64,8 @@ impl Guard {
         }
     }
 
-    /// Runs `visit` one level deeper, for a value that announces `elements`.
+    /// Runs `visit` one nesting level deeper. `elements` is the value's declared number of elements, which counts
+    /// against the limit.
     #[inline]
     fn nested<T, E: Error>(&self, elements: Option<usize>, visit: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
         let depth = self.depth.get();
@@ -95,7 +97,7 @@ impl<'de, S: DeserializeSeed<'de>> DeserializeSeed<'de> for Guarded<'_, S> {
     }
 }
 
-/// Requests for values that contain no others.
+/// Implements the `deserialize_*` methods for scalars. Each method adds its request to the fingerprint.
 macro_rules! scalars {
     ($($method:ident => $request:literal,)*) => {$(
         #[inline]
@@ -106,7 +108,8 @@ macro_rules! scalars {
     )*};
 }
 
-/// Requests for values that contain others.
+/// Implements the `deserialize_*` methods for values that contain other values. Each method adds its request to the
+/// fingerprint, and wraps the visitor so that the inner values are checked too.
 macro_rules! compounds {
     ($($method:ident($($argument:ident: $type:ty),*) => $request:literal $names:expr,)*) => {$(
         #[inline]
@@ -148,7 +151,8 @@ impl<'de, D: Deserializer<'de>> Deserializer<'de> for Guarded<'_, D> {
         deserialize_ignored_any => "any",
     }
 
-    // The names of types are left out, since `OldArgs::read` takes a renamed copy of the old type.
+    // The fingerprint leaves out the names of types, because `OldArgs::read` may be called with a renamed copy of the
+    // old type.
     compounds! {
         deserialize_option() => "option" &[],
         deserialize_unit_struct(name: &'static str) => "unit" &[],

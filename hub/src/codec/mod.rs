@@ -1,7 +1,7 @@
 //! Encodes typed values to the bytes that the core carries, and decodes them. Both directions have size limits.
 //!
-//! Every reader takes all of these forms. [`Encoding::MessagePack`] writes the first of the three marked ones that
-//! fits.
+//! Decoding accepts all the forms below. [`Encoding::MessagePack`] writes the first form that fits the size limit, out
+//! of the three that begin with `MARK`.
 //!
 //! | form | is read by |
 //! |---|---|
@@ -29,27 +29,31 @@ use guarded::Guard;
 /// such a value would have to begin with all four bytes and continue as well-formed MessagePack to its end.
 const MARK: [u8; 4] = [0xff, 0xc1, 0xfe, 0xff];
 
-/// Follows [`MARK`] in sealed bincode: the header of a MessagePack extension of eight bytes, which are the fingerprint.
+/// The bytes that follow [`MARK`] in sealed bincode (bincode with a fingerprint of its type). They are the header of an
+/// eight-byte MessagePack extension, which holds the fingerprint.
 const SEAL: [u8; 2] = [0xd7, 0x10];
 
 /// Arguments of up to this many bytes always leave room in a spec for its metadata, id and kind.
 const ARGS_ROOM: usize = limits::SPEC - limits::METADATA - 1_024;
 
-/// Bincode's limits count numbers by their size in memory, which may be eight times their encoded size.
+/// The limit that bincode gets for decoding a payload. Bincode counts numbers by their size in memory, which may be
+/// eight times their encoded size.
 const PAYLOAD_IN_MEMORY: usize = limits::PAYLOAD * 8;
 const STATE_IN_MEMORY: usize = limits::STATE * 8;
 
-/// How a kind writes its values: see [`Child::ENCODING`]. Nodes read both encodings, whichever the kind writes.
+/// How a kind of child encodes its values: see [`Child::ENCODING`]. Nodes can decode both encodings, regardless of
+/// which one the kind writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
     /// MessagePack with the names of fields and variants. Types can change between releases, and serde's `default`,
     /// `alias`, `tag`, `untagged` and `flatten` work as with JSON. A value that is too large or too deeply nested for
-    /// it is written in a denser form, which another type reads correctly or not at all.
+    /// MessagePack is written in a denser form. A changed type either reads that form correctly or gets an error.
     #[default]
     MessagePack,
     /// Bincode 2 in its standard configuration. It is smaller and faster, but only the exact type that wrote a value
-    /// can read it, and another type may read a wrong value. Return to the default before you change such a type.
+    /// can read it, and another type may read a wrong value. Switch back to the default encoding before you change a
+    /// type that is written as bincode.
     Bincode,
 }
 
@@ -68,7 +72,7 @@ impl OldArgs<'_> {
     /// Reads the arguments as an earlier type.
     ///
     /// # Errors
-    /// When they are not of that type.
+    /// When the arguments are not of the type `T`.
     pub fn read<T: DeserializeOwned>(self) -> Result<T, CodecError> {
         decode(self.0)
     }
@@ -87,7 +91,7 @@ pub enum CodecError {
     /// The value is too large.
     #[error("the value has {len} bytes encoded, the limit is {limit}: make it smaller")]
     TooLarge {
-        /// Its size in bytes.
+        /// The value's encoded size in bytes.
         len: usize,
         /// The limit in bytes.
         limit: usize,
@@ -103,7 +107,8 @@ pub(crate) fn encode_args<C: Child>(args: &C::Args) -> Result<Bytes, CodecError>
 pub(crate) fn decode_args<C: Child>(bytes: &[u8]) -> Result<C::Args, CodecError> {
     let migrated = || C::migrate_args(OldArgs(bytes));
     if Encoding::of(bytes) == Encoding::Bincode && C::ENCODING != Encoding::Bincode {
-        // An earlier release wrote these, perhaps from another type, and the current type might misread them.
+        // An earlier release wrote these bytes as bincode, perhaps from another type. Try the migration first, because
+        // the current type might misread them.
         return migrated().map_or_else(|| decode(bytes), Ok);
     }
     // If migration fails too, report the error for the current type: it is the more useful one for an operator.
@@ -124,14 +129,15 @@ pub(crate) fn encode_reply<C: Child>(reply: &C::Reply, asked_in: Encoding) -> Re
     }
 }
 
-/// Decodes a value that must be all of `bytes`.
+/// Decodes one value, which must take up all of `bytes`.
 pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
     read::<T, PAYLOAD_IN_MEMORY>(bytes)
 }
 
 /// Encodes a child's state, of at most [`limits::STATE`] bytes.
 pub(crate) fn encode_state<T: Serialize + ?Sized>(value: &T, encoding: Encoding) -> Result<Bytes, CodecError> {
-    // No sealed bincode: its fingerprint needs a type that can read the value, and none is known here.
+    // Do not try sealed (fingerprinted) bincode: computing the fingerprint needs a type that can deserialize the value,
+    // and `T` can only serialize.
     let written = write(value, encoding, limits::STATE, || None).and_then(|bytes| within(bytes, limits::STATE));
     written.or_else(|error| {
         // Fall back to plain bincode, or the child could not move at all.
@@ -154,7 +160,7 @@ pub(crate) fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Codec
     read::<T, STATE_IN_MEMORY>(bytes)
 }
 
-/// Whether a state of this size can be handed over.
+/// Fails if a state of `len` bytes is too large to be handed over.
 pub(crate) fn check_state(len: usize) -> Result<(), CodecError> {
     check(len, limits::STATE)
 }
@@ -202,7 +208,8 @@ fn unwritable(error: impl ToString) -> CodecError {
     CodecError::Encode(error.to_string())
 }
 
-/// The value as sealed bincode, unless its own type cannot read that.
+/// Encodes the value as sealed bincode: bincode with a fingerprint of its type. `None` if `T` cannot read those bytes
+/// back.
 fn sealed<T: Serialize + DeserializeOwned>(value: &T) -> Option<Vec<u8>> {
     let config = bincode::config::standard().with_limit::<PAYLOAD_IN_MEMORY>();
     let body = bincode::serde::encode_to_vec(value, config).ok()?;
@@ -222,7 +229,7 @@ fn read<T: DeserializeOwned, const LIMIT: usize>(bytes: &[u8]) -> Result<T, Code
         match pack::read(body) {
             Ok(value) => return Ok(value),
             Err(error) if pack::read::<IgnoredAny>(body).is_ok() => return Err(CodecError::Decode(error.to_string())),
-            // Not MessagePack at all: bincode that happens to begin like the mark.
+            // The bytes are not MessagePack at all, so treat them as bincode that happens to begin with `MARK`.
             Err(_) => {}
         }
     }

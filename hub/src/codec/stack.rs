@@ -1,7 +1,8 @@
 //! Keeps a deeply nested value from overflowing the stack, which would abort the process.
 //!
-//! A level's cost depends on the type and on the build, by a factor of ten or more. A fixed number of levels would
-//! either reject values that a release build reads with ease, or not protect a debug build.
+//! The stack space that one level of nesting needs varies with the type and the build, by a factor of ten or more. So a
+//! fixed limit on levels would either reject values that a release build reads easily, or fail to protect a debug
+//! build.
 
 use std::hint::black_box;
 
@@ -27,7 +28,7 @@ impl Stack {
         Self(std::ptr::from_ref(black_box(&local)).addr())
     }
 
-    /// Whether a reader that is `depth` levels deep may enter another.
+    /// Whether a reader that is `depth` levels deep may go one level deeper.
     #[inline]
     pub(super) fn has_room(self, depth: usize) -> bool {
         depth < SHALLOW || depth < DEEPEST && Self::here().0.abs_diff(self.0) < BYTES
@@ -41,7 +42,8 @@ pub(super) fn bincode<T: Serialize + ?Sized>(value: &T, limit: usize) -> Option<
     Some(out.bytes)
 }
 
-/// Checks the stack at each write. Each level of a recursive type writes at least a tag or a length.
+/// A bincode writer that checks the stack at each write. That is often enough, because each level of a recursive type
+/// writes at least a tag or a length.
 struct Bounded {
     bytes: Vec<u8>,
     limit: usize,

@@ -11,10 +11,10 @@ use crate::view::{ChildList, ChildLookup};
 #[deprecated(note = "use `hub.children()`, with `.local()` for this node")]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum ListScope {
-    /// Those of every node of the view.
+    /// The children on all nodes that are currently members of the hub.
     #[default]
     Global,
-    /// Those of this node.
+    /// The children on this node.
     Local,
 }
 

@@ -1,5 +1,6 @@
-//! Methods of [`Hub`](crate::Hub) and of flight records that newer ones replace. They keep their signatures and
-//! behaviour, so that existing programs compile, and are hidden from the documentation. Add nothing here but adapters.
+//! Deprecated methods of [`Hub`](crate::Hub) and of flight records (recordings of a node's inputs, for replay). They
+//! keep their signatures and behaviour, so that existing programs compile, and are hidden from the documentation. Add
+//! nothing here but adapters.
 
 #![allow(deprecated, reason = "this module defines the deprecated items")]
 

@@ -1,5 +1,5 @@
-//! The deprecated API for flight records. It uses the types of the core's first driver interface, which are frozen so
-//! that old programs still compile.
+//! The deprecated API for flight records (recordings of a node's inputs, for replay). It uses the types of the core's
+//! first driver interface. Those types are frozen (they never change), so that old programs still compile.
 
 #![allow(deprecated, missing_docs, reason = "the successors of these items are documented")]
 
@@ -48,8 +48,8 @@ impl Replay {
 fn frozen(effects: &driver::Effects) -> Effects {
     let mut frozen = Effects::new();
     for effect in effects {
-        // Convert messages through their wire encoding, which may map a newer message to a frozen one, as it does for a
-        // relayed get-or-start.
+        // Convert each message to the old, frozen type by encoding and decoding it. The wire encoding may map a newer
+        // message to an old one, as it does for a relayed get-or-start.
         match effect {
             driver::Effect::Send { to, lane, message } if let Some(message) = through_wire(message) => {
                 frozen.push(Effect::Send { to: to.clone(), lane: *lane, message });
@@ -66,8 +66,8 @@ fn through_wire(packet: &driver::Packet) -> Option<Message> {
     wire::decode(&bytes).ok()
 }
 
-/// The hash of effects in records that were written with the frozen types. A replay drops it at the first mismatch, so
-/// it costs newer records nothing.
+/// The running hash of effects, computed as in old records that used the frozen (first) effect types. A replay stops
+/// computing it at the first mismatch, so it does not slow down the replay of newer records.
 #[derive(Debug)]
 pub(crate) struct FrozenHash(Option<Fingerprint>);
 

@@ -50,7 +50,7 @@ impl Hub {
         self.call_bytes(to, payload, timeout).await
     }
 
-    // Not an `async fn`, which would nest one more future on the direct path.
+    // This is not an `async fn`, because that would wrap one more future around each cast to a local child.
     #[doc(hidden)]
     #[deprecated(note = "use `hub.child(id).typed::<C>().cast(message)`")]
     pub fn cast<C: Child>(&self, id: &ChildId, message: C::Message) -> impl Future<Output = Result<(), CallError>> {

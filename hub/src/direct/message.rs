@@ -1,4 +1,4 @@
-//! Calls and casts that keep their type on the way to a mailbox.
+//! Calls and casts that reach a local mailbox as typed values, without being encoded.
 
 use std::any::Any;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -54,7 +54,7 @@ enum Stage<C: Child> {
 pub(crate) enum Answer<C: Child> {
     Reply(C::Reply),
     Failed(SmolStr),
-    /// The instance took the message and ended.
+    /// The instance took the message, but ended without replying.
     Gone,
     /// The instance has not seen the message and never will.
     Returned(C::Message),
@@ -98,7 +98,7 @@ impl<C: Child> Call<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        // No code that can panic runs under the lock.
+        // Ignoring lock poisoning is safe, because no code that can panic runs under the lock.
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,9 +1,9 @@
 //! The direct path: from a handle to the mailbox of a child on the same node, without the driver and without encoding.
 //!
-//! The core still decides which instance serves. The driver opens a route after the core has delivered a message to an
-//! active instance, and closes it before that instance is frozen, stopped or given another role. A caller pushes while
-//! it holds the route's lock, so no message arrives once [`Routes::close`] has returned. Without a route, a message
-//! goes through the driver.
+//! The core still decides which instance serves. The driver opens a route (a direct link to a mailbox) after the core
+//! has delivered a message to an active instance. It closes the route before that instance is frozen for a handover,
+//! stopped or given another role. A caller holds the route's lock while it pushes a message, so no message arrives once
+//! [`Routes::close`] has returned. Without a route, a message goes through the driver.
 
 pub(crate) mod message;
 #[cfg(test)]
@@ -24,12 +24,12 @@ use crate::instance::mailbox::Mailbox;
 
 const SHARDS: usize = 256;
 
-/// The open routes of one hub. Only the driver writes.
+/// The open routes from callers straight to the local mailboxes of one hub. Only the driver changes them.
 pub(crate) struct Routes {
     seed: u64,
     shards: Box<[Shard]>,
-    /// Until when the routes may be used: under a quorum with leases, the end of this node's lease. Callers check it
-    /// themselves, because a busy driver may close the routes too late.
+    /// The time until which the routes may be used. Under a quorum with leases, it is when this node's lease (its
+    /// permission to serve) expires. Callers check it themselves, because a busy driver may close the routes too late.
     until: AtomicU64,
 }
 
@@ -94,15 +94,15 @@ impl Routes {
         true
     }
 
-    /// Closes the route to a child, and returns the sequence of the instance that it led to.
+    /// Closes the route to a child, and returns the sequence number of the instance that the route led to.
     pub(crate) fn close(&self, id: &ChildId) -> Option<u64> {
         let (hash, shard) = self.shard(id);
         let mut routes = shard.routes.write().unwrap_or_else(PoisonError::into_inner);
         Some(routes.find_entry(hash, |route| route.id == *id).ok()?.remove().0.sequence)
     }
 
-    /// Runs `push` on the child's mailbox and the position of its kind, if a route leads there and the child is a `C`.
-    /// Otherwise hands the message back.
+    /// If a route to the child is open and the child is a `C`, calls `push` with the mailbox, the index of the child's
+    /// kind and the message. Otherwise returns the message.
     pub(crate) fn send<C: Child, T>(
         &self,
         id: &ChildId,

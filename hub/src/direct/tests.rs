@@ -5,7 +5,8 @@ use crate::Migration;
 use crate::testing::support::{Ask, Counter, id, moves};
 
 thread_local! {
-    /// A planted defect: the driver freezes an instance and leaves its route open, and drops the messages that arrive.
+    /// Turns on a deliberate bug, which the tests must catch: the driver freezes an instance for a handover but leaves
+    /// its route open, and drops the messages that arrive.
     pub(crate) static OPEN_WHILE_FROZEN: Cell<bool> = const { Cell::new(false) };
 }
 

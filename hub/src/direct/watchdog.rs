@@ -1,7 +1,7 @@
 //! One timer for all direct calls of a hub.
 //!
-//! A runtime's timer is expensive beside a direct call, and nearly all calls end long before their deadline. So a
-//! caller sets its timer only when the watchdog finds the call unanswered, at most [`PERIOD`] after it was sent.
+//! A runtime's timer is expensive compared with a direct call, and nearly all calls end long before their deadline. So
+//! a caller sets its timer only when the watchdog finds the call unanswered, at most [`PERIOD`] after it was sent.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;

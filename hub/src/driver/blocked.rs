@@ -8,11 +8,11 @@ use smol_str::format_smolstr;
 
 use crate::shared::{Hub, OnBlocked};
 
-/// The most blocked instances that are logged individually. More suggest an overloaded runtime, so the log then gets a
-/// line only when their number has doubled.
+/// The maximum number of blocked instances that are logged individually. A higher number suggests an overloaded
+/// runtime, so beyond this limit a line is logged only each time the number doubles.
 const LOGGED: usize = 64;
 
-/// The blocked instances of one hub, by sequence.
+/// The instances of one hub that block their threads, keyed by the instance's sequence number.
 #[derive(Debug, Default)]
 pub(super) struct Blocked(BTreeMap<u64, ChildId>);
 
@@ -37,7 +37,8 @@ impl Blocked {
         }
     }
 
-    /// Adds the blocked instances of a child to the core's explanation, also where the core has forgotten the child.
+    /// Adds a child's blocked instances to `core`, the core's answer to an operator's `explain`, even if the core has
+    /// forgotten the child.
     pub(super) fn explain(&self, hub: &Hub, core: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
         let mut why = match core {
             Err(SteerError::NotFound(id)) if self.0.values().any(|blocked| *blocked == id) => {

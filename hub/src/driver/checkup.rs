@@ -1,4 +1,4 @@
-//! Collects a node's report on itself.
+//! Collects the node's health report, which `process-hub doctor` reads.
 
 use std::time::{Duration, SystemTime};
 

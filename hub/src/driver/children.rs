@@ -23,7 +23,8 @@ use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
 use crate::shared::{Hub, OnBlocked};
 
-/// All instances that have not ended, by hub and sequence, and the deadlines of those that are stopping.
+/// All instances that have not ended, keyed by hub and sequence number, and the deadlines of the instances that are
+/// stopping.
 #[derive(Debug)]
 pub(crate) struct Children {
     hubs: BTreeMap<HubId, Local>,
@@ -49,9 +50,10 @@ struct Instance {
     /// `ChildDataAlter` hook handler may change the spec.
     kind: u32,
     started: bool,
-    /// The counter of its fencing token.
+    /// The `counter` field of the instance's fencing token.
     counter: u64,
-    /// The handover attempt for which the instance is frozen. Cleared when it serves again.
+    /// The number of the handover attempt for which the instance is frozen (handles no messages). Cleared when the
+    /// instance serves again.
     frozen: Option<u32>,
     /// Set once the instance was asked to stop.
     ending: Option<Ending>,
@@ -60,17 +62,18 @@ struct Instance {
 /// The deadlines of a stopping instance.
 #[derive(Clone, Copy, Debug)]
 struct Ending {
-    /// The next deadline: the instance is killed at the first one, and abandoned at the second.
+    /// The next deadline. It is first the time at which the instance is killed, and after that `last`.
     next: Time,
     /// When the instance is abandoned: it is reported as ended even if its task still runs.
     last: Time,
 }
 
-/// How long before its stop deadline an instance is killed, so that its task can drop resources that the successor may
-/// need. Only a callback that blocks its thread takes longer.
+/// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
+/// instance may need. Dropping takes longer than this only if a callback blocks its thread.
 const KILL_MARGIN: Duration = Duration::from_millis(50);
 
-/// The most delayed takeovers that start per hub in one turn of the driver.
+/// The maximum number of delayed takeovers (instances that have waited for a lost node to return) that start per hub in
+/// one pass of the driver's loop.
 const TAKEOVERS: usize = 1_024;
 
 /// Spawns the task of an instance whose kind the hub knows.
@@ -132,7 +135,7 @@ impl Children {
         }
     }
 
-    /// Passes a hub's new view to its delayed takeovers.
+    /// Records a hub's new list of members, from which delayed takeovers learn when a node was lost.
     pub(crate) fn install_view(&mut self, now: Time, id: &HubId, members: &[Member]) {
         if let Some(local) = self.hubs.get_mut(id)
             && let Some(longest) = local.hub.shared().takeover_delays.values().max()
@@ -141,7 +144,7 @@ impl Children {
         }
     }
 
-    /// Starts instances that have waited long enough for a lost node.
+    /// Starts the instances that have waited long enough for a lost node to return.
     pub(crate) fn take_over(&mut self, now: Time) {
         for Local { hub, takeovers, .. } in self.hubs.values_mut() {
             std::iter::from_fn(|| takeovers.next_due(now))
@@ -150,7 +153,8 @@ impl Children {
         }
     }
 
-    /// Queues a spec for the alter handlers. Returns false if the hub is unknown or the queue is full.
+    /// Queues a spec for the `ChildDataAlter` hook handlers, which may change it. Returns false if the hub is unknown
+    /// or the queue is full.
     pub(crate) fn alter(&mut self, id: &HubId, sequence: u64, spec: Arc<ChildSpec>, now: Time) -> bool {
         self.hubs.get_mut(id).is_some_and(|Local { hub, hooks, .. }| hooks.alter(hub, sequence, spec, now))
     }
@@ -215,7 +219,7 @@ impl Children {
         }
     }
 
-    /// The counter of an instance's token, if it has come up and was not asked to stop.
+    /// The counter of an instance's fencing token, if the instance has started and was not asked to stop.
     pub(crate) fn token_counter(&self, hub: &HubId, sequence: u64) -> Option<u64> {
         let instance = self.hubs.get(hub)?.instances.get(&sequence)?;
         (instance.started && instance.ending.is_none()).then_some(instance.counter)
@@ -230,7 +234,8 @@ impl Children {
         }
     }
 
-    /// Freezes an instance and asks it for its state by `until`.
+    /// Freezes an instance for a handover, so that it handles no more messages, and asks it to supply its state by
+    /// `until`.
     pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, attempt: u32, until: Time) {
         #[cfg(test)]
         let closes = !crate::direct::tests::OPEN_WHILE_FROZEN.get();
@@ -274,8 +279,8 @@ impl Children {
         Ok(())
     }
 
-    /// Opens a direct route to an instance if it has none and serves as the active copy. The driver must have carried
-    /// out all effects, so that the messages that waited in the core are in the mailbox.
+    /// Opens a direct route to an instance that has none and serves as the active copy. Call it only after the driver
+    /// has applied all effects, so that the messages that were queued in the core are already in the mailbox.
     pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
         let local = self.hubs.get_mut(&core.config().id)?;
         let shared = local.hub.shared();
@@ -309,7 +314,8 @@ impl Children {
         }
     }
 
-    /// Adds blocked instances and delayed takeovers, which only the driver knows, to the core's explanation.
+    /// Adds to the core's answer to an operator's `explain` the obstacles that only the driver knows: blocked instances
+    /// and delayed takeovers.
     pub(crate) fn explain(&self, hub: &HubId, why: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
         let Some(local) = self.hubs.get(hub) else { return why };
         let mut why = local.blocked.explain(&local.hub, why)?;
@@ -317,8 +323,8 @@ impl Children {
         Ok(why)
     }
 
-    /// Applies an instance's event to this table. Returns the messages that an ended instance has left, or `None` if
-    /// the core must not get the event.
+    /// Applies an instance's event to this table. Returns the unhandled messages if the instance has ended, or `None`
+    /// if the event must not be passed to the core.
     pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<QueuedMessage>> {
         let local = self.hubs.get_mut(hub)?;
         if matches!(event, ChildEvent::Altered { .. }) {
@@ -336,7 +342,8 @@ impl Children {
             // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
             // messages itself.
             ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return None,
-            // The mailbox holds all unhandled messages, and the core delivers no more after this event.
+            // Attach the mailbox's messages to the state. These are all the unhandled messages, because the core
+            // delivers no more after this event.
             ChildEvent::State { attempt, state, .. } => {
                 *event = ChildEvent::state(*attempt, state.clone(), instance.mailbox.drain());
             }

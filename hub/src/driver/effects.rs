@@ -124,8 +124,8 @@ impl Driver {
         }
     }
 
-    /// Before a large step's registry changes are applied, loads their rows of the read view into the processor's
-    /// cache.
+    /// If a step has many effects, loads the changed children's entries in the read view (the handles' copy of the
+    /// registry) into the CPU cache before they are updated.
     pub(super) fn prefetch(&self, effects: &Effects) {
         if effects.len() < MANY_EFFECTS {
             return;
@@ -140,7 +140,7 @@ impl Driver {
         }
     }
 
-    /// Copies a child's registry entry into the read view.
+    /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
     fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
         self.children.close_route_to(id, child);
         let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
@@ -208,7 +208,8 @@ impl Driver {
         self.emit(id, || HubEvent::View(members));
     }
 
-    /// Publishes each hub's readiness to waiting callers, and the end of its lease to the direct routes.
+    /// Publishes each hub's readiness to waiting callers, and sets the time until which its direct routes may be used:
+    /// the end of this node's lease.
     pub(super) fn publish_readiness(&self) {
         for core in self.node.hubs() {
             if let Some(hub) = self.children.hub(&core.config().id) {
@@ -251,7 +252,8 @@ impl Driver {
         }
     }
 
-    /// Registers or cancels handlers, and notifies the core when the first alter handler is added or the last removed.
+    /// Registers or cancels hook handlers. Notifies the core when the first `ChildDataAlter` handler is added or the
+    /// last is removed.
     pub(super) fn change_hooks(&mut self, now: Time, hub: HubId, change: Change) -> Result<(), HookError> {
         let Some(shared) = self.children.hub(&hub).map(|hub| hub.shared().clone()) else {
             discard(change);
@@ -282,7 +284,7 @@ impl Driver {
     }
 
     fn reply(&mut self, id: RequestId, reply: Reply) {
-        // Stop after a leave even if its caller no longer waits.
+        // Stop the driver once the node has left the cluster, even if the caller of the leave no longer waits.
         self.stopping |= matches!(reply, Reply::Left(_));
         match (self.callers.remove(&id), reply) {
             // It is no error if the caller has stopped waiting, so failed sends are ignored.
@@ -296,7 +298,8 @@ impl Driver {
                 drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
             }
             (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
-                // A hub that still needs its quorum is locked from its first step, and no view change reports that.
+                // Publish the lock state here: a hub that has no quorum yet is locked (runs no children) from its first
+                // step, and no change of members reports that.
                 hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
                 self.mirror_quorum(hub.id());
                 self.publish_readiness();
@@ -320,7 +323,7 @@ impl Driver {
     }
 }
 
-/// Mirrors the members' protocol versions, and logs when that of the hub changes.
+/// Copies the members' protocol versions into the read view, and logs when the version that the hub uses changes.
 fn show_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
     let (protocols, protocol) = (core.protocols(), core.protocol());
     if view.protocols().values().min() != Some(&protocol) {

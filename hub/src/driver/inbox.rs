@@ -26,7 +26,8 @@ pub(crate) struct Inbox {
     from_store: mpsc::UnboundedReceiver<WriteResult>,
     signals: Arc<Signals>,
     wakers: [Waker; 4],
-    /// The channels that do not hold their waker at present, and so must be polled without a signal.
+    /// A bit set of the channels that have no waker registered at present. They cannot wake the driver, so the next
+    /// wait must poll them anyway.
     unregistered: u8,
     pub(crate) written: Vec<WriteResult>,
     pub(crate) commands: Vec<Command>,
@@ -54,7 +55,7 @@ impl Alarm {
     }
 }
 
-/// One of the channels.
+/// Identifies one of the driver's input channels.
 #[derive(Clone, Copy)]
 enum Source {
     Handles,
@@ -145,7 +146,8 @@ impl Inbox {
                 let cx = &mut Context::from_waker(waker);
                 let received = match source {
                     Source::Handles => self.from_handles.poll_recv_many(cx, &mut self.commands, BATCH),
-                    // Take all reports. Their number is bounded by the messages delivered to children.
+                    // Take all reports, not just one batch. Their number is bounded by the number of messages delivered
+                    // to children.
                     Source::Children => {
                         let reports = self.from_children.len().max(1);
                         self.from_children.poll_recv_many(cx, &mut self.reports, reports)

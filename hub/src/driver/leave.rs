@@ -25,7 +25,8 @@ struct Ended {
 }
 
 impl Driver {
-    /// Passes a request to leave to the core. Warns of each quorum that a forced leave ends.
+    /// Passes a request to leave to the core. If the leave is forced, logs a warning for each hub that will lose its
+    /// quorum.
     pub(super) fn leave(&mut self, now: Time, request: Request, answer: oneshot::Sender<Reply>) {
         let hub = match &request {
             Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } => Some(hub.clone()),
@@ -71,8 +72,8 @@ impl Driver {
         ended.lost += u64::from(ended.others_stay.1);
     }
 
-    /// Warns of the children that end with the last node of `hub`, unless a leave has already counted them. They are
-    /// uncounted after a shutdown, and if they were declared but not running.
+    /// If this is the last node of `hub`, warns of the children that end with it, unless a leave has already counted
+    /// them. No leave has counted them if the node was simply shut down, or if they existed but were not running.
     pub(super) fn warn_if_last(&self, hub: &HubId) {
         let Some(handle) = self.children.hub(hub) else { return };
         let view = &handle.shared().view;
@@ -80,7 +81,7 @@ impl Driver {
             return;
         }
         let is_saved = self.saver.is_some();
-        // A saved child that does not run loses nothing.
+        // With a store, count only running children: a saved child that is not running loses nothing.
         let all = if is_saved { view.copies().values().sum() } else { view.len() };
         let has_stateless = !handle.shared().stateless.is_empty();
         let stateless =

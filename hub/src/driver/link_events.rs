@@ -61,7 +61,8 @@ impl Driver {
     pub(super) fn report_live_peers(&mut self) {
         for (from, activity) in self.links.heard() {
             if activity == Activity::Backlog {
-                // The peer may be waiting for the answer to a ping that has not arrived yet.
+                // Send a keep-alive too: the peer's ping may be stuck behind its other data, and the peer may be
+                // waiting for the answer.
                 self.links.send(&from, Lane::Probe, Packet::KEEPALIVE);
             }
             self.handle(self.now(), Input::Message { from, message: Packet::KEEPALIVE });
@@ -70,8 +71,9 @@ impl Driver {
 
     fn link_opened(&mut self, now: Time, opened: Opened) {
         let Opened { link, member, addr, known, version, dialled, outbox, urgent, keep } = opened;
-        // Drop a second link to a member that a name lookup has found again. The member will not keep it either,
-        // because the accepting end follows the decision of the dialling end (see the core's `Table::offer`).
+        // Drop the new link if a lookup of a host name led to a member that already has a link. The member will not
+        // keep it either, because the accepting end follows the decision of the dialling end (see the core's
+        // `Table::offer`).
         let superfluous = dialled.as_ref().is_some_and(Dialled::is_from_lookup) && self.links.has(&member)
             // Also drop the link if another process with the member's name has connected meanwhile. The rejected
             // process learns the reason in the handshake of its next dial.

@@ -91,7 +91,7 @@ impl Links {
         Some(pushed)
     }
 
-    /// Writes the new messages of all links, or wakes their writers if there are many.
+    /// Writes the newly queued messages of all links. If many links have some, wakes their writer tasks instead.
     pub(crate) fn flush(&mut self) {
         let here = self.unflushed.len() <= FEW_LINKS;
         for member in self.unflushed.drain(..) {

@@ -114,7 +114,7 @@ impl Driver {
         let counted = self.shared.stats.snapshot();
         for ((name, total), (metric, _)) in counted.iter().zip(METRICS) {
             match name {
-                // Reported per hub instead.
+                // Skip this counter here: it is reported per hub.
                 "children_started" => {}
                 // These are gauges, not counters.
                 "timeout_factor" => sheet.show("process_hub_timeout_factor", number(total)),
@@ -139,7 +139,7 @@ impl Driver {
         sheet.show_by("process_hub_build_info", Some(("version", env!("CARGO_PKG_VERSION"))), 1.0);
         sheet.count("process_hub_stalls_total", None, self.journal.stalls.count);
         sheet.count("process_hub_stalled_seconds_total", None, self.journal.stalls.total.as_secs());
-        // Comparisons with NaN are false, so a node without a certificate raises no alert.
+        // A node without a certificate reports NaN below. That raises no alert, because comparisons with NaN are false.
         let seconds = |at: SystemTime| at.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs_f64();
         let validity = self.dialler.certificate_validity();
         let [start, end] = validity.map_or([f64::NAN; 2], |valid| [valid.start, valid.end].map(seconds));
@@ -157,7 +157,8 @@ impl Driver {
         sheet.show("process_hub_protocol", f64::from(hub.protocol()));
         sheet.show_count("process_hub_down_children", None, self.journal.down(&hub.config().id).0);
         let margin = hub.margin();
-        // Without a quorum there is no margin. Zero would raise an alert, and comparisons with NaN raise none.
+        // The margin is how many more nodes may fail before the quorum is lost. A hub that uses no quorum reports NaN,
+        // because zero would raise an alert and NaN does not.
         let spare = margin.as_ref().and_then(|margin| i32::try_from(margin.spare()).ok());
         sheet.show("process_hub_quorum_margin", spare.map_or(f64::NAN, f64::from));
         sheet.show_count("process_hub_quorum_absent_nodes", None, margin.map_or(0, |margin| margin.absent.len()));

@@ -68,7 +68,7 @@ const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 /// burst of other work, peers would consider this node dead.
 const TURN: Duration = Duration::from_millis(5);
 
-/// How many times a reading of the clock is reused while the steps only forward calls.
+/// How many times the driver reuses one reading of the clock while the core does nothing but forward calls.
 const CLOCK_REUSES: u8 = 8;
 /// How often the driver does its periodic work while it only forwards calls.
 const CHORES_PERIOD: Duration = Duration::from_millis(20);
@@ -110,15 +110,17 @@ struct Driver {
     clock: (Time, u8),
     // When the periodic work is due. A step that does more than forward a call makes it due at once.
     chores_at: Time,
-    // The core's next timeout, or an earlier time. Cleared by each step that does more than forward a call.
+    // A cache of the core's next timeout; it may be too early, but never too late. It is cleared by each step of the
+    // core that does more than forward a call.
     timeout: Option<Option<Time>>,
     stopping: bool,
-    /// The flight recorder, if recording is on.
+    /// The flight recorder, which records the core's inputs for replay. `None` if recording is off.
     recorder: Option<Recorder>,
     restores: Restores,
     /// Saves the hubs, if the node has a store.
     saver: Option<Saver>,
-    /// Writes the hubs' durable states, if the store keeps them.
+    /// Writes the small state that the node keeps on disk for each hub, such as operators' decisions. `None` unless the
+    /// store supports such states.
     persister: Option<Persister>,
     /// Counts the children that ended because this node left.
     leave_losses: LeaveLosses,
@@ -285,14 +287,15 @@ impl Driver {
     }
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
-    /// thread, where no other thread can steal it. It would starve for as long as inputs keep coming.
+    /// thread, where no other thread can steal it. Without this yield, that task would starve for as long as inputs
+    /// keep coming.
     async fn yield_to_tasks(&mut self) {
         self.children.wakeups.release();
         yield_now().await;
         self.yielded_at = self.read_clock();
     }
 
-    /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time at which it was called.
+    /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time from before `maintain` ran.
     fn maintain_if_due(&mut self) -> Time {
         let now = self.recent_time();
         if now.since(self.maintained_at) >= TURN {
@@ -324,8 +327,8 @@ impl Driver {
             self.news(now, news);
         }
         for ChildReport { hub, sequence, report } in inbox.reports.drain(..) {
-            // Maintain first: handling the report may drain a frozen child's mailbox, and a due timer may resume that
-            // child.
+            // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
+            // for a handover, and a due timer may resume that child.
             let now = self.maintain_and_yield().await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
@@ -438,7 +441,8 @@ impl Driver {
             self.step(now, disk);
         }
         let request = Request::OpenHub(hub.config().clone().into(), self.hub_options.clone());
-        // Answer after the first part of the restore: until then a node without seeds looks ready.
+        // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
+        // addresses to join would wrongly appear ready.
         let (opened, mut outcome) = oneshot::channel();
         self.request(now, request, Caller::Open(hub.clone(), opened));
         if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
@@ -471,8 +475,8 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.effects(&effects);
         }
-        // The core raises this node's boot if it learns that peers know a later incarnation of its name. Publish the
-        // boot before applying the effects, because links that they open must use the new one.
+        // The core raises this node's boot (incarnation number) if it learns that peers know a later incarnation of its
+        // name. Publish the boot before applying the effects, because links that they open must use the new number.
         self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
         self.shared.stats.effects.add(effects.len() as u64);
         self.prefetch(&effects);
@@ -503,8 +507,8 @@ impl Driver {
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
         }
-        // The hubs stay listed while the node counts as alive, so that a caller can tell an ended hub from an unknown
-        // one.
+        // Kill the children, but keep the hubs listed for as long as the node counts as alive, so that a caller can
+        // distinguish an ended hub from an unknown one.
         self.children.kill_all();
         self.links.close_all();
         self.listening = None;

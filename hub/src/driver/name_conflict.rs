@@ -38,13 +38,14 @@ impl NameConflict {
 }
 
 impl Driver {
-    /// Handles a rejection by `by`, which knows `holder` at `addr` under this node's name. If that process has ended,
-    /// the rejections soon stop. If they outlast the grace period, this node shuts down.
+    /// Handles a rejection by the member `by`, which knows another process (`holder`, at `addr`) under this node's
+    /// name. If that process has ended, the rejections soon stop. If they outlast the grace period, this node shuts
+    /// down.
     pub(super) fn name_taken(&mut self, now: Time, holder: Member, addr: Addr, by: &Member) {
         let me = self.shared.current_member();
         if self.links.any() && (*by == holder || me.boot > holder.boot) {
-            // Both processes started at once, and some peers accepted this one. All peers will come to keep the process
-            // with the higher boot, so this rejection is no reason to shut down.
+            // Both processes started at once, and some peers accepted this process. All peers will eventually keep the
+            // process with the higher boot (incarnation number), so this rejection is no reason to shut down.
             tracing::debug!(%by, other = %addr, "one node knows another process under this node's name; others do not");
             return;
         }

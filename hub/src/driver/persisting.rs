@@ -1,4 +1,5 @@
-//! Passes each hub's durable state to the store, repeats failed writes, and confirms successful ones to the core.
+//! Passes each hub's durable state (a small record of operators' decisions and the like) to the store. Repeats failed
+//! writes, and confirms successful ones to the core.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,14 +19,14 @@ use crate::saved::{StateWrite, Store, WriteResult};
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// How long the store may leave a write unanswered before an error is logged.
 const HANG_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a node that ends waits for a write that has not failed.
+/// How long a node that is shutting down waits for a write that is still in progress and has not failed.
 const LAST_WRITE: Duration = Duration::from_secs(5);
 
-/// Writes the durable states of one node.
+/// Writes the small state that one node keeps on disk for each hub, such as operators' decisions.
 pub(super) struct Persister {
     store: Store,
     results: mpsc::UnboundedSender<WriteResult>,
-    /// The latest write of each hub, until it is durable. It outlasts a hub that closes.
+    /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
     unconfirmed: BTreeMap<HubId, Unconfirmed>,
     troubles: BTreeMap<HubId, Trouble>,
 }
@@ -39,7 +40,7 @@ struct Unconfirmed {
 }
 
 impl Persister {
-    /// `None` if the store keeps no states.
+    /// Creates a persister. Returns `None` if the store cannot keep the hubs' states.
     pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
         Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })

@@ -1,5 +1,5 @@
-//! Mirrors each hub's margin and lock for handles. Logs lasting locks, leaves that a quorum delays, and a history of
-//! nodes that grows too large.
+//! Publishes to handles how many more nodes each hub's quorum can lose, and why a hub is locked (has no quorum). Logs
+//! when a hub stays locked, when a leave must wait to preserve a quorum, and when a hub remembers too many nodes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,11 +10,13 @@ use process_hub_core::{Hub, Time};
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
 
-/// How often the driver polls the quorums. The core emits no effect when a joiner appears or a wish to leave changes.
+/// How often the driver polls the quorums. Polling is needed because the core emits no effect when a joining node
+/// appears, or when a node's intention to leave changes.
 const EVERY: Duration = Duration::from_millis(200);
-/// How often the driver checks the size of the hubs' histories, which takes a scan.
+/// How often the driver checks whether a hub remembers too many nodes. The check needs a scan.
 const HISTORY_EVERY: Duration = Duration::from_secs(10);
-/// A lock is logged again once it has lasted this long. Most locks end sooner, as does a new node's search for peers.
+/// A hub that stays locked (without a quorum) for this long is logged again. Most locks end sooner, and so does a new
+/// node's search for peers.
 const LASTING: Duration = Duration::from_secs(4);
 
 #[derive(Debug, Default)]
@@ -26,7 +28,8 @@ pub(super) struct QuorumMonitor {
 
 #[derive(Debug, Default)]
 struct Troubles {
-    /// The code of the lock's cause, and since when it has been the cause.
+    /// While the hub is locked: the code of the cause, the time since which that cause has applied, and the back-off
+    /// for logging it.
     lock: Option<(&'static str, Time, Trouble)>,
     leave: Option<Trouble>,
     history: Trouble,

@@ -1,5 +1,5 @@
-//! Restores newly opened hubs from the store, one part in each turn of the driver. The node serves its links and its
-//! other hubs in between. A hub is saved only once its restore is whole.
+//! Restores newly opened hubs from the store, one part of the saved data in each pass of the driver's loop. The node
+//! serves its links and its other hubs in between. A hub is saved again only once it is completely restored.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -19,7 +19,7 @@ pub(super) type Restores = BTreeMap<HubId, Restore>;
 pub(super) struct Restore {
     parts: VecDeque<SavedPart>,
     children: usize,
-    /// Callers that have asked for a save meanwhile.
+    /// Callers that have asked for a save during the restore.
     callers: Vec<Answer>,
 }
 
@@ -37,8 +37,8 @@ impl Driver {
         self.publish_readiness();
     }
 
-    /// Restores the next part of each hub. Call it before each tick: after a stall, a tick that came first would end
-    /// the hub's wait for that part.
+    /// Restores the next part of each hub. Call it before each tick of the core. Otherwise, after the node has stalled,
+    /// the tick would time out the hub's wait for that part.
     pub(super) fn continue_restores(&mut self, now: Time) {
         for (hub, restore) in std::mem::take(&mut self.restores) {
             self.restore_part(now, hub, restore);
@@ -46,7 +46,7 @@ impl Driver {
     }
 
     fn restore_part(&mut self, now: Time, hub: HubId, mut restore: Restore) {
-        // The node may have left the hub.
+        // Skip the restore if the node has left the hub meanwhile.
         if self.node.hub(&hub).is_some() {
             if let Some(part) = restore.parts.pop_front() {
                 let request = Request::Restore { hub: hub.clone(), part: Box::new(part) };
@@ -70,7 +70,8 @@ impl Driver {
         saver.mark_unrestored(hub);
     }
 
-    /// Handles a caller's request for a save, which waits for the hub's restore.
+    /// Handles a caller's request for a save. If the hub is still being restored, the request waits until the restore
+    /// ends.
     pub(super) fn save(&mut self, now: Time, hub: HubId, answer: Answer) {
         match (self.restores.get_mut(&hub), &mut self.saver) {
             (Some(restore), _) => restore.callers.push(answer),

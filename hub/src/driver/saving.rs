@@ -1,4 +1,4 @@
-//! Saves each hub's declared children to the store, part by part, between the driver's other work.
+//! Saves the list of children that each hub should run to the store, part by part, between the driver's other work.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -39,7 +39,8 @@ struct HubSaveState {
     under_way: Option<UnderWay>,
     /// When the saver next checks this hub.
     due: Time,
-    /// Since when the store has made no progress with this hub. The next field is true once that was logged.
+    /// The time since which the store has made no progress with this hub. `hang_logged` is true once the hang has been
+    /// logged.
     held_up: Option<Time>,
     hang_logged: bool,
     /// How long it took to pass the last save to the store. `None` once its outcome is known.
@@ -246,8 +247,8 @@ impl HubSaveState {
         if now.since(*self.held_up.get_or_insert(now)) < HANG_TIMEOUT {
             return;
         }
-        // Do not count the hang as part of this save: the pause after it is four times its duration, which could be
-        // hours.
+        // Do not count the hang as part of this save's duration. The pause after a save is four times that duration, so
+        // it could otherwise last for hours.
         if let Some(under_way) = &mut self.under_way {
             under_way.began = now;
         }

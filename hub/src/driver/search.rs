@@ -9,7 +9,7 @@ use process_hub_core::{NotReady, Time};
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
 
-/// A look-up is worth a warning once it has taken this long.
+/// How long the lookup of an address to join may take before a warning is logged.
 const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
 
 /// The last logged reason why the node cannot join, and the back-off for logging it again.
@@ -22,7 +22,8 @@ pub(super) struct SearchLog {
 }
 
 impl Driver {
-    /// Reports the seeds to the core as not yet resolved. Call it before any hub is opened.
+    /// Reports to the core that the seeds (the addresses to join) are not resolved yet. Call it before any hub is
+    /// opened.
     pub(super) fn begin_search(&mut self, seeds: &[Addr]) {
         self.search_log.has_seeds = !seeds.is_empty();
         for seed in seeds {

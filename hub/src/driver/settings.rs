@@ -1,5 +1,5 @@
-//! Mirrors each hub's shared settings for handles. Logs while a change that this node proposes is pending, and when
-//! operators' decisions override its configuration.
+//! Publishes to handles the settings that all members of a hub share. Logs while a change that this node proposes is
+//! pending, and when operators' decisions override this node's configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,12 +22,13 @@ pub(super) struct SettingsMonitor {
     next: Time,
     /// The weight and labels that this node is configured with.
     pub(super) configured: (u32, Labels),
-    /// The labels that layers have added. They are not logged as an operator's override.
+    /// The labels that crates built on the hub have added to this node through `Steer::Offer`. They are not logged as
+    /// an operator's override.
     offered: BTreeSet<SmolStr>,
     waiting: BTreeMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.
     overrides: BTreeMap<HubId, String>,
-    /// The hubs whose restored steering was logged.
+    /// The hubs for which the operators' decisions that were restored from disk have been logged.
     reported: BTreeSet<HubId>,
 }
 
@@ -38,14 +39,15 @@ impl SettingsMonitor {
         }
     }
 
-    /// Logs once which decisions of operators apply to a hub that may have restored them.
+    /// Logs, once per hub, the operators' decisions (such as a drain) that are in effect and may have been restored
+    /// from disk.
     fn log_restored_steering(&mut self, core: &Hub, node: &NodeId) {
         let hub = &core.config().id;
         if !core.has_disk() || self.reported.contains(hub) {
             return;
         }
         let steering = core.steering();
-        // A joining node may have no view yet.
+        // A node that is still joining may not be in the hub's list of members yet.
         let Some(me) = steering.nodes.get(node) else { return };
         self.reported.insert(hub.clone());
         let decisions = [

@@ -105,7 +105,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let period = options.membership.keepalive;
     let accepts = async move {
         let guard = links.node.stall_guard.run(&links.runtime, period, || links.node.stats.keepalives_late.one());
-        // The stall guard never returns by itself; it is dropped when the accept loop ends.
+        // The stall guard's future never completes; it is dropped when the accept loop ends.
         let _ = unless(session::accept(links.clone(), listener, stopped), guard).await;
     };
     runtime.spawn(accepts.instrument(span.clone()));
@@ -113,8 +113,8 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     Ok(shared)
 }
 
-/// Makes a boot number from the wall clock, so that it exceeds this node's earlier ones. The high bits are
-/// milliseconds; 20 random low bits separate two starts within one millisecond.
+/// Makes a boot (incarnation number) from the wall clock, so that it exceeds this node's earlier boots. The high bits
+/// are milliseconds; 20 random low bits separate two starts within one millisecond.
 fn boot(runtime: &impl Runtime) -> Boot {
     Boot(runtime.wall_clock_ms() << 20 | runtime.random_u64() >> 44)
 }

@@ -10,8 +10,9 @@ use crate::child::StartCause;
 use crate::driver::Driver;
 use crate::shared::Hub;
 
-/// Per hub, the children that were declared before this node joined and that it has never seen running. They start as
-/// [`StartCause::Recovered`]. For children that it has seen running, the read view knows the previous instance.
+/// Per hub, the children that existed before this node joined and that it has never seen running. They start as
+/// [`StartCause::Recovered`]. Other children need no entry, because the read view (the handles' copy of the registry)
+/// knows their previous instance.
 #[derive(Debug, Default)]
 pub(super) struct Unseen(BTreeMap<HubId, HashSet<ChildId>>);
 

@@ -1,7 +1,8 @@
 //! Takeovers that wait for a lost node to return.
 //!
-//! To the core, a waiting instance is merely slow to start. If the lost node returns, the core stops the instance like
-//! any misplaced one, and the child starts on that node. So the wait needs no agreement between nodes.
+//! To the core, a waiting instance is merely slow to start. If the lost node returns, the core stops the waiting
+//! instance, as it stops any instance on the wrong node, and the child starts on the returned node. So the wait needs
+//! no agreement between nodes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -46,7 +47,8 @@ impl Driver {
         let delay = *shared.takeover_delays.get(spec.kind.as_str())?;
         let core = self.node.hub(hub)?;
         // Do not wait if this instance is to become the active copy while other copies run. Under active-passive
-        // replication only the copy on the first owner is promoted, so the others would stay passive during the wait.
+        // replication only the copy on the child's first-ranked node is promoted, so the other copies would stay
+        // passive during the wait.
         let leads = core.config().redundancy.model() == Model::ActivePassive
             && core.owner(&spec.id) == Some(&self.shared.member.node)
             && shared.view.pid(&spec.id).is_some();
@@ -55,7 +57,8 @@ impl Driver {
 }
 
 impl Takeovers {
-    /// Records the members that a new view lacks, and forgets losses older than the `longest` delay.
+    /// Records as lost the previous members that are missing from `members`, and forgets losses older than the
+    /// `longest` delay.
     pub(super) fn install(&mut self, now: Time, members: &[Member], longest: Duration) {
         self.lost.retain(|_, loss| now.since(loss.at) < longest);
         let before = std::mem::replace(&mut self.members, members.to_vec());
@@ -64,8 +67,8 @@ impl Takeovers {
         }
     }
 
-    /// Ends the wait for a lost node that has rejoined. The core has already stopped the instances whose children
-    /// return to it, so the remaining ones can start.
+    /// Ends the wait for a lost node that has rejoined. The core has already stopped the waiting instances whose
+    /// children move back to that node, so the remaining instances can start.
     pub(super) fn joined(&mut self, member: &Member) {
         if !self.members.contains(member) || self.lost.remove(&member.node).is_none() {
             return;

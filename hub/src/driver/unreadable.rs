@@ -13,14 +13,15 @@ use smol_str::SmolStr;
 use crate::driver::Driver;
 use crate::shared::Hub;
 
-/// Returns why this node cannot read `spec`, if it cannot. Skips a spec that is already in the read view.
+/// Returns why this node cannot read `spec`, if it cannot. Skips a spec that is already in the read view (the handles'
+/// copy of the registry).
 pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<SmolStr> {
     let shared = hub.shared();
     if shared.view.declared(&spec.id).is_some_and(|(known, _)| Arc::ptr_eq(&known, spec)) {
         return None;
     }
     let reason = shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)).err()?;
-    // An alter handler may still fix the spec.
+    // Report nothing if there is a `ChildDataAlter` hook handler, because it may still fix the spec.
     (!shared.hooks.wants(HookKind::ChildDataAlter)).then_some(reason)
 }
 

@@ -1,8 +1,8 @@
 //! Tasks to start or to wake once the driver has handled its present inputs.
 //!
-//! A runtime with several threads wakes an idle thread for a ready task, and that costs more than a call. Woken one by
-//! one, each task would find that thread asleep again. Woken together, they share one wake-up, and their answers reach
-//! the driver as one batch.
+//! A multi-threaded runtime wakes an idle thread when a task becomes ready, and that costs more than a call to a child.
+//! If tasks were woken one by one, the thread would fall asleep again between them. Tasks that are woken together share
+//! one wake-up of the thread, and their answers reach the driver as one batch.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -33,11 +33,11 @@ impl Wakeup {
     }
 }
 
-/// The pending wake-ups, in the order of their effects.
+/// The pending wake-ups, in the order of the core's effects that caused them.
 pub(super) struct Wakeups {
     runtime: AnyRuntime,
     pending: Vec<Wakeup>,
-    /// How many messages were delivered since the last release.
+    /// How many messages were delivered since the pending wake-ups were last run.
     messages: usize,
 }
 
@@ -64,8 +64,8 @@ impl Wakeups {
         self.pending.extend(waker.map(Wakeup::Wake));
     }
 
-    /// Like `wake`, after a message was put into a mailbox of this capacity. Releases early, so that a burst cannot
-    /// fill the mailbox of a task that is still asleep.
+    /// Like `wake`, after a message was put into a mailbox of this capacity. Runs the pending wake-ups early once the
+    /// messages could fill half a mailbox, so that a burst cannot fill the mailbox of a task that is still asleep.
     pub(super) fn delivered(&mut self, waker: Option<Waker>, capacity: usize) {
         self.wake(waker);
         self.messages += 1;
@@ -84,8 +84,9 @@ impl Wakeups {
         self.pending.drain(..).for_each(|wakeup| wakeup.run(&self.runtime));
     }
 
-    /// Has the runtime run the wake-ups together, and continues behind their tasks. If the runtime has not got to them
-    /// by `until`, for example because a child blocks its thread, they are run here.
+    /// Asks the runtime to run the wake-ups together, and resumes after the woken tasks have had their turn. If the
+    /// runtime has not run the wake-ups by `until`, for example because a child blocks its thread, this function runs
+    /// them itself.
     pub(super) async fn release_together(&mut self, alarm: &mut Alarm, until: Time) {
         let batch = Arc::new(Batch { runtime: self.runtime.clone(), wakeups: Mutex::default() });
         self.messages = 0;
@@ -96,7 +97,8 @@ impl Wakeups {
                 batch.wake_by_ref();
                 return Poll::Ready(());
             }
-            // Second to last, because tokio runs the task that it has woken last ahead of the others.
+            // Insert the driver's own waker second to last, because tokio runs the most recently woken task ahead of
+            // the others.
             self.pending.insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
             *batch.wakeups() = mem::take(&mut self.pending);
             self.runtime.wake_together(batch.clone().into());
@@ -127,7 +129,8 @@ impl Wake for Batch {
 }
 
 impl Drop for Wakeups {
-    /// A task whose waker is here would otherwise sleep forever, even after a kill.
+    /// Runs the pending wake-ups, except spawns. A task whose waker is pending would otherwise sleep forever, even
+    /// after it was killed.
     fn drop(&mut self) {
         self.pending.retain(|wakeup| !matches!(wakeup, Wakeup::Spawn(_)));
         self.release();
@@ -148,7 +151,7 @@ mod tests {
     use crate::runtime::Runtime;
     use crate::testing::TestRuntime;
 
-    /// A runtime that never gets to a batch, as if a child blocked its thread.
+    /// A runtime that never runs a batch of wake-ups, as if a child blocked its thread.
     #[derive(Clone)]
     struct Blocked(TestRuntime);
 

@@ -12,11 +12,12 @@ use crate::error::CallError;
 #[must_use = "some children may have failed"]
 #[non_exhaustive]
 pub struct Gathered<T> {
-    /// Each child's reply, or why there is none. For a cast, `Ok` means that it was sent.
+    /// Each child's reply, or why there is none. For a cast, `Ok` means that the message was sent.
     pub results: BTreeMap<ChildId, Result<T, GroupError>>,
     /// The children that pass the group's filters but are of another kind, sorted by name. They were sent nothing.
     pub other_kinds: Vec<ChildId>,
-    /// Whether children may be missing from the results: this node was joining, locked, leaving or shut down.
+    /// Whether children may be missing from the results, because this node was joining, without a quorum, leaving or
+    /// shut down.
     pub stale: bool,
 }
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-/// Items that wait for one of a limited number of slots, in a queue for each lane. A free slot goes to the lane that
-/// holds the fewest, so a stalled lane gets more than its share only once the others are empty.
+/// Items that wait for one of a limited number of slots, in several queues called lanes. A free slot goes to the lane
+/// that holds the fewest slots, so a stalled lane gets more than its share only once the other lanes are empty.
 pub(super) struct Lanes<T> {
     lanes: Vec<Lane<T>>,
     free: usize,

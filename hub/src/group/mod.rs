@@ -27,9 +27,10 @@ const CONCURRENCY: usize = 256;
 
 /// Sends one message to all children of the kind `C` that pass some filters. Returned by [`ChildQuery::group`].
 ///
-/// Each send reads this node's registry again, so a group can be kept. It includes declared children that are starting
-/// or moving: their messages wait, as any call does. A child with several copies gets the message once. Dropping a send's
-/// future sends nothing more. A child that *calls its own group* gets no answer from itself.
+/// Each send reads this node's registry again, so a group can be kept and reused. The group includes children that are
+/// starting or moving: their messages wait, as any call does. A child with several copies gets the message once. If a
+/// send's future is dropped, no further messages are sent. A child that *calls its own group* gets no answer from
+/// itself.
 ///
 /// ```
 /// # use process_hub::prelude::*;
@@ -74,8 +75,8 @@ impl<C: Child> Group<C> {
         Self { timeout, ..self }
     }
 
-    /// Sets how many messages of one send may be open at a time; at least 1. Default 256. The children's nodes share
-    /// this number evenly, so one silent node does not hold up the others.
+    /// Sets how many messages of one send may be in flight at a time; at least 1. Default 256. The children's nodes
+    /// share this number evenly, so one unresponsive node does not hold up the others.
     #[must_use]
     pub fn with_concurrency(self, messages: usize) -> Self {
         Self { concurrency: messages.max(1), ..self }

@@ -83,9 +83,9 @@ impl HubBuilder {
         self
     }
 
-    /// Whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless the
-    /// node has a flight recorder. Turn it off in a test on one node to find the messages that could not travel to
-    /// another.
+    /// Sets whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless
+    /// the node has a flight recorder (which records its inputs for replay). Turn it off in a single-node test to find
+    /// messages that could not be sent to another node.
     pub fn direct_messages(mut self, direct: bool) -> Self {
         self.direct = direct;
         self
@@ -97,12 +97,12 @@ impl HubBuilder {
         self
     }
 
-    /// Lets children of the kind `C` wait for their lost node, up to `delay` after its loss, before this node starts
-    /// them. Use it for children whose data lie on their node. Default: they start at once.
+    /// Makes this node wait for a lost node to return, up to `delay` after the loss, before it starts that node's
+    /// children of the kind `C`. Use it for children whose data is stored on their node. Default: they start at once.
     ///
-    /// If a node of that name returns in time, the children start on their owner, which under consistent hashing is
-    /// that node. Meanwhile messages to them wait until their deadlines, and
-    /// [`Operator::explain`](crate::Operator::explain) on this node names the awaited node.
+    /// If a node with the lost node's name returns in time, the children start on the node that the hub assigns them
+    /// to. Under consistent hashing that is the returned node. Meanwhile messages to them wait until their deadlines,
+    /// and [`Operator::explain`](crate::Operator::explain) on this node names the awaited node.
     ///
     /// Children do not wait for a node that has left gracefully. A node that joins during the wait has not seen the
     /// loss, and starts its share at once. A replica that is to become the active copy while other copies run also
@@ -121,7 +121,7 @@ impl HubBuilder {
     /// Starts these children once this node has joined the hub and the hub has its quorum. Existing children are left
     /// alone, so every node can list the same ones. Failures are logged and reported as hook events.
     ///
-    /// A node without addresses to join assumes that it is the first and starts them at once, unless
+    /// A node without addresses to join assumes that it is the first node and starts these children at once, unless
     /// [`NodeOptions::awaits_others`](crate::NodeOptions::awaits_others) is set.
     pub fn static_children(mut self, children: impl IntoIterator<Item = ChildSpec>) -> Self {
         self.children.extend(children);
@@ -147,9 +147,9 @@ impl HubBuilder {
         self.extensions.has::<E>()
     }
 
-    /// Like [`HubBuilder::child`], for a kind whose children an extension declares and that keeps no state in memory.
-    /// The node does not warn when such children end with it. Their callbacks get no spans; the messages that they send
-    /// continue the trace of the message being handled.
+    /// Like [`HubBuilder::child`], for a kind whose children are started by an extension and keep no state in memory.
+    /// The node logs no warning when these children end with it. Their callbacks get no tracing spans; the messages
+    /// that they send continue the trace of the message being handled.
     pub fn stateless_child<C: Child>(mut self) -> Self {
         self.stateless.push(C::KIND);
         self.child::<C>()
@@ -249,7 +249,7 @@ async fn start_static(hub: Hub, children: Vec<ChildSpec>, min_nodes: usize) {
         Ok(result) => {
             for failure @ Failure { id, reason, .. } in &result.errors {
                 match reason {
-                    // Other nodes declare the same children.
+                    // These are not errors: other nodes start the same static children.
                     ChildFailure::AlreadyStarted | ChildFailure::Superseded => {}
                     ChildFailure::Timeout => super::start::log_failure(&hub, failure, false),
                     _ => {

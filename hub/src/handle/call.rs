@@ -32,7 +32,7 @@ impl Hub {
         self.call_kind(declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str()), to, payload, timeout).await
     }
 
-    /// [`Hub::call_bytes`] with the kind under which the metrics count the call.
+    /// Like [`Hub::call_bytes`], but takes the `kind` under which the metrics count the call.
     async fn call_kind(&self, kind: &str, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let now = self.runtime().now();
         let result = self.call_by_driver(to, payload, timeout, None).await;
@@ -118,7 +118,7 @@ impl Hub {
             }
             Ok(None) => {
                 self.0.node.stats.mailbox_full.one();
-                // A caller that retries at once must not starve the child.
+                // Yield, so that a caller that retries at once does not starve the child.
                 yield_now().await;
                 Err(Refusal::Overloaded(id.clone()).into())
             }

@@ -104,8 +104,9 @@ impl<C: Child> ChildRef<C> {
 
 #[cfg(feature = "streams")]
 impl<C: Child> ChildRef<C> {
-    /// Subscribes to the child's events. The subscription has each event that is published after this returns, or a gap
-    /// in its place. The child need not exist yet, and [`ChildRef::with_pid`] has no effect.
+    /// Subscribes to the child's events. The subscription receives each event that is published after this returns, or
+    /// a gap (a notice of missed events) in its place. The child need not exist yet, and [`ChildRef::with_pid`] has no
+    /// effect.
     ///
     /// # Errors
     /// When the child's node does not answer within the timeout, or this node has left the hub.

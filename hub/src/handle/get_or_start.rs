@@ -29,11 +29,12 @@ impl Drop for CancelOnDrop<'_> {
 }
 
 impl Hub {
-    /// Returns the child with this name once it runs, and starts it with [`Child::RESTART`] if it does not exist. Waits up
-    /// to 10 s.
+    /// Returns the child with this name once it runs. If the child does not exist, starts it with the restart rule
+    /// [`Child::RESTART`]. Waits up to 10 s.
     ///
-    /// One node decides for each name, so of many concurrent callers on any nodes one starts the child and all get that
-    /// instance. The arguments of the others are dropped. For a child that runs, this costs one local lookup.
+    /// A single node decides on the start of each name. So if many callers on any nodes ask at once, one caller starts
+    /// the child and all get that instance; the other callers' arguments are dropped. For a child that is already
+    /// running, this costs one local lookup.
     ///
     /// # Errors
     /// See [`GetOrStartError`]. It is safe to try again.
@@ -49,7 +50,8 @@ impl Hub {
         Box::pin(self.get_or_start_spec(ChildSpec::of::<C>(id, args)?, StartOptions::default().timeout)).await
     }
 
-    /// [`Hub::get_or_start`] with a restart rule, metadata or labels, and a timeout.
+    /// Like [`Hub::get_or_start`], but takes a timeout and a whole spec, which can set a restart rule, metadata or
+    /// labels.
     ///
     /// If a child that is not permanent is ending by itself, this waits and starts it again. The child can still end
     /// before a message reaches it. That message then fails with `NotFound`, and is safe to send again.
@@ -66,7 +68,8 @@ impl Hub {
         let deadline = runtime.now() + timeout;
         while !self.runs::<C>(&id)? {
             let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
-            // The guard is declared first, so it is dropped after the request's receiver.
+            // Declare the guard before the request, so that on cancellation it sets the flag only after the reply's
+            // receiver has been dropped.
             let mut guard = CancelOnDrop(Some(&self.0.node.has_cancelled));
             let reply = ask(self.commands(), Request::GetOrStart { hub, spec: spec.clone(), timeout }).await?;
             guard.0.take();

@@ -27,8 +27,8 @@ impl HookHandlers<'_> {
     /// run.
     ///
     /// # Errors
-    /// When an id is already registered for this kind, or a handler cannot handle this kind. None of the group is
-    /// registered then.
+    /// When an id is already registered for this kind of event, or a handler cannot handle this kind. None of the
+    /// `handlers` is registered then.
     pub async fn register(
         self,
         kind: HookKind,

@@ -16,7 +16,8 @@ impl Hub {
         self.0.kinds.names()
     }
 
-    /// Starts children on their owners. Configure the returned value, then await or initiate it.
+    /// Starts children on the nodes that the hub assigns them to. Configure the returned value, then await it, or call
+    /// `initiate` to return without waiting for the children to run.
     pub fn start_children(&self, children: impl IntoIterator<Item = ChildSpec>) -> StartChildren {
         StartChildren::new(self.clone(), children.into_iter().collect())
     }
@@ -24,8 +25,8 @@ impl Hub {
     /// Starts one child and waits until it runs. Under replication, waits until each copy runs or has failed.
     ///
     /// # Errors
-    /// The outer error when the start was rejected and nothing changed; the inner one when the child was declared but
-    /// could not be started.
+    /// Returns the outer error when the start was rejected and nothing changed. Returns the inner error when the hub
+    /// accepted the child but could not start it.
     pub async fn start_child(&self, child: ChildSpec) -> Result<Result<Pid, Failure>, StartError> {
         let id = child.id.clone();
         let mut result = self.start_children([child]).await?;
@@ -37,7 +38,8 @@ impl Hub {
         Ok(Err(result.errors.pop().unwrap_or_else(unknown)))
     }
 
-    /// Stops children wherever they run. Configure the returned value, then await or initiate it.
+    /// Stops children wherever they run. Configure the returned value, then await it, or call `initiate` to return
+    /// without waiting for the children to end.
     pub fn stop_children(&self, ids: impl IntoIterator<Item = ChildId>) -> StopChildren {
         StopChildren::new(self.clone(), ids.into_iter().collect())
     }
@@ -45,8 +47,8 @@ impl Hub {
     /// Stops one child and waits until it runs nowhere.
     ///
     /// # Errors
-    /// The outer error when the stop was refused and nothing changed; the inner one when the child could not be
-    /// stopped, or that could not be confirmed in time.
+    /// Returns the outer error when the stop was rejected and nothing changed. Returns the inner error when the child
+    /// could not be stopped, or its stop could not be confirmed in time.
     pub async fn stop_child(&self, id: ChildId) -> Result<Result<(), Failure>, StopError> {
         let mut result = self.stop_children([id]).await?;
         Ok(result.errors.pop().map_or(Ok(()), Err))
@@ -65,10 +67,11 @@ impl Hub {
         self.0.view.is_locked()
     }
 
-    /// Waits until this node has joined the hub: it knows the declared children, and can own some.
+    /// Waits until this node has joined the hub: it then knows which children should exist, and can be assigned some of
+    /// them.
     ///
     /// # Errors
-    /// When the node leaves or was shut down before that.
+    /// When the node leaves or is shut down before it has joined.
     pub async fn joined(&self) -> Result<(), Closed> {
         let mut phase = self.0.phase.subscribe();
         let known = phase.wait_for(|phase| *phase != Some(Phase::Joining)).await.map_err(|_| Closed)?;

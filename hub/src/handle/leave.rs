@@ -29,7 +29,8 @@ impl Hub {
     /// or lose children, as [`NodeHandle::try_leave`](crate::NodeHandle::try_leave) does.
     ///
     /// # Errors
-    /// [`LeaveHubError::Quorum`], [`LeaveHubError::LastCopies`], and as [`Hub::leave`]: nothing changed.
+    /// [`LeaveHubError::Quorum`], [`LeaveHubError::LastCopies`], or an error of [`Hub::leave`]. In each case nothing
+    /// has changed.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveHubError> {
         let (hub, guards_last_copies) = (Some(self.id().clone()), !self.shared().node.has_store);
         let refusal = match ask(self.commands(), Request::TryLeave { hub, deadline, guards_last_copies }).await? {

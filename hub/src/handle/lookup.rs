@@ -1,4 +1,4 @@
-//! Looking up children in the read view, without waiting for the driver.
+//! Looking up children in the read view (a local copy of the registry), without waiting for the driver.
 
 use std::collections::BTreeMap;
 
@@ -39,21 +39,22 @@ pub struct ChildEntry<'a> {
 }
 
 impl ChildEntry<'_> {
-    /// The serving instance; `None` if this node knows of none. Only [`ChildEntry::lookup`] reports stale results.
+    /// The serving instance; `None` if this node knows of none. To learn whether the result may be stale, use
+    /// [`ChildEntry::lookup`].
     #[must_use]
     #[inline]
     pub fn pid(self) -> Option<Pid> {
         self.hub.0.view.pid(self.id)
     }
 
-    /// All running copies, the active one first. Only [`ChildEntry::lookup`] reports stale results.
+    /// All running copies, the active one first. To learn whether the result may be stale, use [`ChildEntry::lookup`].
     #[must_use]
     pub fn pids(self) -> Vec<Pid> {
         self.hub.0.view.pids(self.id)
     }
 
-    /// The spec, and the copies with their roles and tokens; marked as stale while the hub is locked. `None` if the
-    /// child is neither declared nor running.
+    /// The child's spec, and its copies with their roles and fencing tokens. The result is marked as stale while the
+    /// hub is locked (has no quorum). `None` if the child is neither registered nor running.
     #[must_use]
     pub fn lookup(self) -> Option<ChildLookup> {
         self.hub.0.view.lookup(self.id)
@@ -99,13 +100,15 @@ impl<'a> ChildQuery<'a> {
         self
     }
 
-    /// The running children with their copies, sorted by name; marked as stale while the hub is locked.
+    /// The running children with their copies, sorted by name. The list is marked as stale while the hub is locked (has
+    /// no quorum).
     #[must_use]
     pub fn running(&self) -> ChildList {
         self.hub.0.view.list(self.local.then(|| self.hub.member()), |spec| self.matches(spec))
     }
 
-    /// The declared or running children with their specs and copies; each marked as stale while the hub is locked.
+    /// The children that should run or do run, with their specs and copies. Each is marked as stale while the hub is
+    /// locked (has no quorum).
     #[must_use]
     pub fn lookups(&self) -> BTreeMap<ChildId, ChildLookup> {
         let mut children = self.hub.0.view.dump();
@@ -122,13 +125,15 @@ impl<'a> ChildQuery<'a> {
         children
     }
 
-    /// How many children are declared or running. Cheap without filters; with one it reads the whole registry.
+    /// How many children should run or do run. This is cheap without filters; with a filter it reads the whole
+    /// registry.
     #[must_use]
     pub fn count(&self) -> usize {
         if self.is_filtered() { self.lookups().len() } else { self.hub.0.view.len() }
     }
 
-    /// How many copies run on each node that runs any. Cheap without filters; with one it reads the whole registry.
+    /// How many copies of children run on each node; nodes without any are left out. This is cheap without filters;
+    /// with a filter it reads the whole registry.
     #[must_use]
     pub fn copies_by_node(&self) -> BTreeMap<NodeId, usize> {
         if !self.is_filtered() {

@@ -25,8 +25,9 @@ impl NodeHandle {
         Self(shared)
     }
 
-    /// The node's name and incarnation, as in its pids. If the cluster knew a later incarnation of that name when it
-    /// joined, other nodes know it by a higher boot: see [`NodeHandle::members`].
+    /// The node's name and boot (incarnation number), as they appear in its children's pids. If the cluster already
+    /// knew a later incarnation of that name when this node joined, other nodes know this node by a higher boot: see
+    /// [`NodeHandle::members`].
     #[must_use]
     pub fn member(&self) -> &Member {
         &self.0.member
@@ -81,8 +82,9 @@ impl NodeHandle {
     }
 
     /// Moves this node's children to other nodes, leaves the cluster and shuts down. Returns how many children ended
-    /// with the node: those still running here at `deadline`, and those that no remaining node could take. Saved
-    /// children and those of a cluster's last node are not counted; the node logs their number as a warning.
+    /// with the node: those still running here at `deadline`, and those that no remaining node could take. Children
+    /// that are saved in a store, and the children of a cluster's last node, are not counted; the node logs their
+    /// number as a warning.
     ///
     /// This forces the leave, even if it ends a hub's quorum: prefer [`NodeHandle::try_leave`].
     ///
@@ -97,8 +99,8 @@ impl NodeHandle {
         }
     }
 
-    /// The children that would be lost if this node left now although other nodes stay, by hub, and why the others
-    /// cannot take them. Empty if a leave would lose none.
+    /// The children, by hub, that would be lost if this node left now while other nodes stay, with the reason why those
+    /// nodes cannot take them. Empty if a leave would lose none.
     ///
     /// # Errors
     /// When the node was shut down.
@@ -108,14 +110,15 @@ impl NodeHandle {
 
     /// Like [`NodeHandle::leave`], but the node keeps running rather than end a quorum or lose children.
     ///
-    /// While a hub needs this node for its quorum, the node waits and serves, for up to two thirds of `deadline`. Nodes
-    /// that try at the same time take turns. If all nodes of the hub try, they all leave. Dropping the future does not
-    /// cancel the leave.
+    /// While a hub needs this node for its quorum, the node waits and keeps serving, for up to two thirds of
+    /// `deadline`. Nodes that try to leave at the same time take turns. If all nodes of the hub try to leave, they all
+    /// do. Dropping the future does not cancel the leave.
     ///
     /// # Errors
-    /// [`LeaveError::Quorum`] after that wait. [`LeaveError::LastCopies`] if other nodes stay, but have incompatible
-    /// settings, do not run the hub, or accept no children. After both nothing has changed, and [`NodeHandle::leave`]
-    /// forces the leave. [`LeaveError::Closed`] when the node was shut down before or meanwhile.
+    /// [`LeaveError::Quorum`] if a hub still needs this node after the wait. [`LeaveError::LastCopies`] if other nodes
+    /// stay, but have incompatible settings, do not run the hub, or accept no children. After either error nothing has
+    /// changed, and [`NodeHandle::leave`] can force the leave. [`LeaveError::Closed`] when the node was shut down
+    /// before or during the call.
     pub async fn try_leave(&self, deadline: Duration) -> Result<u64, LeaveError> {
         let request = Request::TryLeave { hub: None, deadline, guards_last_copies: !self.0.has_store };
         match ask(&self.0.commands, request).await? {

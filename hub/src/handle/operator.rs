@@ -21,9 +21,10 @@ impl Hub {
 
 /// Controls and explains where the children of a hub run. Returned by [`Hub::operator`].
 ///
-/// Cordons, drains, weights and labels apply to this node, and last until they are undone or the node ends. The other
-/// methods apply to the whole hub and work on any of its nodes. Dropping a future after it was polled cancels the wait,
-/// never the operation. Each method documents the errors after which nothing has changed.
+/// The methods that cordon (close to new children), drain, or set a weight or labels apply to this node. Their effect
+/// lasts until it is undone or the node ends. The other methods apply to the whole hub and work on any of its nodes.
+/// Dropping a future after it was polled cancels the wait, never the operation. Each method documents the errors after
+/// which nothing has changed.
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct Operator<'a> {
@@ -38,7 +39,7 @@ impl Operator<'_> {
     }
 
     /// Moves a child to a node, waits up to `timeout` until a copy runs there, and returns that copy. The child stays
-    /// until that node drains, leaves or is lost; then the hub's distribution decides again.
+    /// there until that node drains, leaves or is lost; then the hub's distribution strategy places it again.
     ///
     /// # Errors
     /// [`NotFound`](process_hub_core::steering::SteerError::NotFound),
@@ -53,13 +54,15 @@ impl Operator<'_> {
         }
     }
 
-    /// Places no new children on this node; it keeps those it has. Repeating it has no effect.
+    /// Cordons this node: the hub places no new children on it, but it keeps the children it has. Repeating the command
+    /// has no effect.
     ///
-    /// With a data directory, cordons, drains, weights, labels and pauses last across restarts, and their methods
-    /// return once they are saved.
+    /// If the node has a data directory, then cordons, drains, weights, labels and pauses last across restarts, and the
+    /// methods that set them return once the change is saved.
     ///
     /// # Errors
-    /// When the node leaves or was shut down: nothing changed. `NotSaved`: it is in effect, but the disk has failed.
+    /// When the node is leaving or was shut down: nothing changed. `NotSaved`: the command is in effect, but could not
+    /// be saved to disk.
     pub async fn cordon(self) -> Result<(), SteerError> {
         self.steer(Steer::Cordon).await.map(drop)
     }
@@ -72,8 +75,8 @@ impl Operator<'_> {
         self.steer(Steer::Uncordon).await.map(drop)
     }
 
-    /// Moves all children of this node to others, and waits up to `deadline` until none runs here. Returns how many
-    /// still do; those keep moving. The node stays a member and serves requests, but gets no children until
+    /// Moves all children of this node to other nodes, and waits up to `deadline` until none runs here. Returns how
+    /// many still run here; those keep moving. The node stays a member and serves requests, but gets no children until
     /// [`Operator::undrain`].
     ///
     /// # Errors
@@ -120,7 +123,7 @@ impl Operator<'_> {
         self.steer(Steer::Pause).await.map(drop)
     }
 
-    /// Undoes a pause: children move to their owners.
+    /// Undoes a pause: rebalancing continues, and children move to the nodes that the hub assigns them to.
     ///
     /// # Errors
     /// As [`Operator::cordon`].
@@ -128,9 +131,9 @@ impl Operator<'_> {
         self.steer(Steer::Resume).await.map(drop)
     }
 
-    /// Removes a node that is down and gone for good, so that the hub drops the history it kept for that node. Once no
-    /// hub of a node knows the name, that node neither lists nor dials it. If the same incarnation returns, it is
-    /// ignored until it restarts.
+    /// Removes a node that is down and will not return, so that the hub drops the history it kept for that node. Each
+    /// remaining node stops listing and dialling the removed node once none of its hubs knows the name. If the removed
+    /// node returns without having restarted, it is ignored until it restarts.
     ///
     /// # Errors
     /// `StillHere`, `UnknownName`, `Leaving`: nothing changed.
@@ -146,8 +149,8 @@ impl Operator<'_> {
     }
 
     /// The effective values of the [settings that members must agree on](crate::HubConfig::shared_fields), and the
-    /// values that members want but that are not yet in effect. [`Hub::config`] has the values that this node wants.
-    /// Read from a copy that is at most a second old.
+    /// values that members propose but that are not yet in effect. [`Hub::config`] has the values that this node
+    /// proposes. The result comes from a copy that is at most a second old.
     #[must_use]
     pub fn settings(self) -> Arc<SharedSettings> {
         self.hub.shared().view.settings()
@@ -161,13 +164,14 @@ impl Operator<'_> {
     /// directories it is lost when all nodes are down at once.
     ///
     /// # Errors
-    /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed. `NotSaved`: the setting has changed.
+    /// `BadSetting`, `Hindered`, `Joining`, `Leaving`: nothing changed. `NotSaved`: the setting has changed, but could
+    /// not be saved to disk.
     pub async fn change_setting(self, name: &str, value: &str) -> Result<(), SteerError> {
         self.steer(Steer::Set { name: name.into(), value: value.into() }).await.map(drop)
     }
 
-    /// Removes the override of [`Operator::change_setting`], if there is one. The members' configured value takes
-    /// effect once all have the same.
+    /// Removes the override of [`Operator::change_setting`], if there is one. The configured value takes effect once
+    /// all members are configured with the same value.
     ///
     /// # Errors
     /// As [`Operator::change_setting`].
@@ -175,9 +179,10 @@ impl Operator<'_> {
         self.steer(Steer::Unset { name: name.into() }).await.map(drop)
     }
 
-    /// The members that cannot agree with this node on the hub's settings, and the differences: one side lacks the
-    /// other's custom strategy, or uses an older protocol version. Neither takes over the other's children. Each
-    /// mismatch is logged as an error and reported by a hook when it is detected. Never waits.
+    /// The members that cannot agree with this node on the hub's settings, with the differences. This happens when one
+    /// of the two nodes lacks the other's custom strategy, or uses an older protocol version. Neither node then takes
+    /// over the other's children. Each mismatch is logged as an error and reported by a hook when it is detected. Never
+    /// waits.
     #[must_use]
     pub fn mismatches(self) -> Arc<[Mismatch]> {
         self.hub.shared().view.mismatches()
@@ -190,13 +195,15 @@ impl Operator<'_> {
         self.hub.shared().view.margin()
     }
 
-    /// Why the hub is locked on this node, and how to end that. `None` if it is not locked. Never waits.
+    /// Why the hub is locked (has no quorum) on this node, and how to unlock it. `None` if it is not locked. Never
+    /// waits.
     #[must_use]
     pub fn lock_cause(self) -> Option<Lock> {
         self.hub.shared().view.lock_cause()
     }
 
-    /// The highest protocol version that each member of the view speaks. The hub uses the lowest of them.
+    /// The highest protocol version that each current member of the hub speaks. The hub uses the lowest of these
+    /// versions.
     #[must_use]
     pub fn protocols(self) -> Arc<std::collections::BTreeMap<NodeId, u16>> {
         self.hub.shared().view.protocols()
@@ -212,7 +219,7 @@ impl Operator<'_> {
     /// Why a child is where it is, as this node sees it. Changes nothing.
     ///
     /// # Errors
-    /// `NotFound` when the child is neither declared nor running.
+    /// `NotFound` when the child is neither registered in the hub nor running.
     pub async fn explain(self, id: &ChildId) -> Result<Explanation, SteerError> {
         match ask(self.hub.commands(), Request::Explain { hub: self.hub.id().clone(), id: id.clone() }).await? {
             Reply::Explained(why) => Ok(why?),
@@ -223,7 +230,8 @@ impl Operator<'_> {
     /// The moves that a change of the members would cause, as this node sees it. Changes nothing.
     ///
     /// # Errors
-    /// `NotAMember` when the change is about a node that is not in the view (or, for a join, is).
+    /// `NotAMember` when the change concerns a node that is not a member of the hub, or is the join of a node that is
+    /// already a member.
     pub async fn plan(self, change: Change) -> Result<Plan, SteerError> {
         match ask(self.hub.commands(), Request::Plan { hub: self.hub.id().clone(), change }).await? {
             Reply::Planned(plan) => Ok(plan?),
@@ -231,11 +239,12 @@ impl Operator<'_> {
         }
     }
 
-    /// Sets the cluster's size under a quorum, on all members of the view. Use it when the cluster has shrunk for good,
-    /// or all members have lost their state. If another part of the cluster still serves, both parts will serve.
+    /// Sets the cluster size from which the quorum is computed, on all current members of the hub. Use it when the
+    /// cluster has shrunk permanently, or all members have lost their state. If a separated part of the cluster still
+    /// serves, both parts will serve.
     ///
     /// # Errors
-    /// When the hub has no quorum of a known size, or the size is invalid: nothing changed.
+    /// When the hub's quorum is not based on a known cluster size, or `size` is invalid: nothing changed.
     pub async fn reset_cluster_size(self, size: u32) -> Result<(), ResetError> {
         match ask(self.hub.commands(), Request::ResetClusterSize { hub: self.hub.id().clone(), size }).await? {
             Reply::Reset(done) => Ok(done?),

@@ -58,7 +58,7 @@ impl RawChildRef {
     /// JSON value.
     ///
     /// # Errors
-    /// As that method.
+    /// As `ChildRef::subscribe`.
     #[cfg(feature = "streams")]
     pub async fn subscribe<E>(&self) -> Result<crate::Subscription<E>, CallError>
     where

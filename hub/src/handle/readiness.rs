@@ -20,16 +20,17 @@ impl Hub {
     /// Waits until this node is [ready](Hub::readiness).
     ///
     /// # Errors
-    /// When the node leaves or was shut down before that.
+    /// When the node leaves or is shut down before it is ready.
     pub async fn ready(&self) -> Result<(), Closed> {
         let known = self.readiness_when(|now| matches!(now, Ok(()) | Err(NotReady::Leaving))).await;
         known.map_err(|_| Closed)
     }
 
-    /// Waits until `wanted` accepts [`Hub::readiness`], or the node ends. Returns at once if it already does.
+    /// Waits until `wanted` returns true for the value of [`Hub::readiness`], or the node ends. Returns at once if
+    /// `wanted` accepts the current value.
     ///
     /// # Errors
-    /// The reason why the node is not ready by then.
+    /// The reason why the node is not ready when the wait ends.
     pub async fn readiness_when(&self, mut wanted: impl FnMut(Result<(), NotReady>) -> bool) -> Result<(), NotReady> {
         let mut readiness = self.shared().readiness.subscribe();
         // Any `Hub` handle keeps the sender alive, so the end of the node must be detected separately.

@@ -13,12 +13,12 @@ use crate::shared::{Command, Hub, answered, submit};
 use crate::wait::unless;
 
 impl Hub {
-    /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of at
-    /// the call. After that they survive a crash of all nodes. Each save writes the whole hub; concurrent callers share
-    /// one.
+    /// Saves the hub now, and waits until this node's store has written every start and stop that this node knew of
+    /// when `save` was called. After that they survive a crash of all nodes. Each save writes the whole hub, so
+    /// concurrent callers share a single save.
     ///
     /// # Errors
-    /// See [`SaveError`]. The starts and stops stay in effect.
+    /// See [`SaveError`]. The starts and stops stay in effect even if the save fails.
     pub async fn save(&self, timeout: Duration) -> Result<(), SaveError> {
         let (answer, saved) = oneshot::channel();
         // The mutex only makes this future `Sync`, as `Pending` requires.
@@ -36,7 +36,7 @@ impl Hub {
 pub(super) struct Durability(Option<Duration>);
 
 impl Durability {
-    /// Fails before anything changes if the node has no store.
+    /// Fails if `durable` is set but the node has no store, so that the request is rejected before it changes anything.
     pub(super) fn new(hub: &Hub, durable: bool, timeout: Duration) -> Result<Self, SaveError> {
         if durable && !hub.0.node.has_store {
             return Err(SaveError::NoStore(hub.id().clone()));

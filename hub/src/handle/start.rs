@@ -16,8 +16,9 @@ use crate::handle::save::{Durability, submit_durably};
 use crate::runtime::BoxFuture;
 use crate::shared::{Hub, ask};
 
-/// A start request: await it for the outcome, [`StartChildren::submit`] it to await the outcome later, or
-/// [`StartChildren::initiate`] it without one. Until then it does nothing.
+/// A request to start children. Await it to get the outcome, call [`StartChildren::submit`] to await the outcome later,
+/// or call [`StartChildren::initiate`] to return without waiting until the children run. The request does nothing until
+/// it is used in one of these ways.
 #[derive(Clone, Debug)]
 #[must_use = "nothing is started until this is awaited, submitted or initiated"]
 pub struct StartChildren {
@@ -59,18 +60,20 @@ impl StartChildren {
         self
     }
 
-    /// Whether to refuse the whole batch if any id is declared already. Default: yes.
+    /// Whether to refuse the whole batch if any of its ids is already declared (registered as a child that should run).
+    /// Default: yes.
     pub fn check_existing(mut self, check: bool) -> Self {
         self.options.check_existing = check;
         self
     }
 
-    /// Under [`Guided`](process_hub_core::config::Distribution::Guided): the nodes of each child, one for each copy,
-    /// first owner first. It must name every child of the batch; other entries are ignored. If a node is absent, its
-    /// children wait for it. Default: none, as all other distributions require.
+    /// Chooses the nodes of each child under [`Guided`](process_hub_core::config::Distribution::Guided) distribution:
+    /// one node for each copy, with the first owner listed first. The mapping must name every child of the batch;
+    /// entries for other children are ignored. If a node is absent, its children wait for it. Default: no mapping,
+    /// which is required under all other distributions.
     ///
-    /// A mapping that does not fit refuses the whole batch with `MissingChildMapping`, `InvalidChildMapping`,
-    /// `ChildMappingMismatch` or `ChildReplicationMismatch`, in [`StartError::Refused`].
+    /// If the mapping is missing or invalid, the whole batch is refused with `MissingChildMapping`,
+    /// `InvalidChildMapping`, `ChildMappingMismatch` or `ChildReplicationMismatch`, wrapped in [`StartError::Refused`].
     pub fn child_mapping<N>(mut self, mapping: impl IntoIterator<Item = (ChildId, N)>) -> Self
     where
         N: IntoIterator<Item = NodeId>,
@@ -86,9 +89,9 @@ impl StartChildren {
         self
     }
 
-    /// Answers only once this node's store has written the start, so that it survives a crash of all nodes: see
-    /// [`Hub::save`]. The save has a separate timeout, as long as the start's; after it the error is
-    /// [`StartError::NotSaved`]. A node without a store refuses the start. Default: no.
+    /// If `true`, answers only after this node's store has saved the start, so that the start survives a crash of all
+    /// nodes: see [`Hub::save`]. Saving has its own timeout, of the same length as the start's. If that expires, the
+    /// error is [`StartError::NotSaved`]. A node without a store refuses a durable start. Default: `false`.
     pub fn durable(mut self, durable: bool) -> Self {
         self.durable = durable;
         self
@@ -108,7 +111,7 @@ impl StartChildren {
         self
     }
 
-    /// Declares the children and returns without waiting until they run.
+    /// Declares the children (registers that they should run), and returns without waiting until they run.
     ///
     /// # Errors
     /// When the whole batch is rejected and nothing is started, or the deadline passed before all children were
@@ -146,7 +149,8 @@ impl StartChildren {
         (hub, Request::Start { hub: id, children, options })
     }
 
-    /// Sends the start to the driver. With `wait_for_quorum`, retries while the hub is locked or overloaded.
+    /// Sends the start to the driver (the node's event loop). With `wait_for_quorum`, retries while the hub has no
+    /// quorum or is overloaded.
     async fn ask(self) -> Result<Reply, Closed> {
         let hub = self.hub.clone();
         loop {

@@ -13,8 +13,9 @@ use crate::handle::save::{Durability, submit_durably};
 use crate::runtime::BoxFuture;
 use crate::shared::{Hub, ask};
 
-/// A stop request: await it for the outcome, [`StopChildren::submit`] it to await the outcome later, or
-/// [`StopChildren::initiate`] it without one. Until then it does nothing.
+/// A request to stop children. Await it to get the outcome, call [`StopChildren::submit`] to await the outcome later,
+/// or call [`StopChildren::initiate`] to return without waiting until the children have ended. The request does nothing
+/// until it is used in one of these ways.
 #[derive(Debug)]
 #[must_use = "nothing is stopped until this is awaited, submitted or initiated"]
 pub struct StopChildren {
@@ -43,7 +44,8 @@ impl StopChildren {
         self
     }
 
-    /// Removes the children from the declared set and returns without waiting until they have ended.
+    /// Removes the children from the set of children that should run, and returns without waiting until they have
+    /// ended.
     ///
     /// # Errors
     /// When the whole stop is rejected and nothing is stopped, or the deadline passed before all children were removed.

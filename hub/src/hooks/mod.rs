@@ -69,12 +69,12 @@ impl HookHandler {
         Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, act }
     }
 
-    /// A handler for [`HookKind::ChildDataAlter`]: it receives the spec of each child that is about to start on this
-    /// node, and returns the spec for this instance. It cannot change the child's name or the declared spec, from which
-    /// every later instance starts.
+    /// Creates a handler for [`HookKind::ChildDataAlter`]. It receives the spec (kind, arguments and so on) of each
+    /// child that is about to start on this node, and returns the spec to use for that one instance. It cannot change
+    /// the child's name, or the spec stored in the registry, from which every later instance starts.
     ///
-    /// Several such handlers form a chain. If the chain takes over 5 s, queueing included, the instance starts from the
-    /// declared spec.
+    /// Several alter handlers run in sequence, each on the result of the previous one. If they take over 5 s in total,
+    /// queueing included, the instance starts from the unaltered spec.
     pub fn alter<F, Fut>(id: impl AsRef<str>, handler: F) -> Self
     where
         F: Fn(Hub, ChildSpec) -> Fut + Send + Sync + 'static,
@@ -107,13 +107,13 @@ impl fmt::Debug for HookHandler {
     }
 }
 
-/// A registered handler, as it is listed.
+/// The description of a registered handler, as returned when a hub's handlers are listed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HandlerInfo {
     /// The kind of event that it handles.
     pub kind: HookKind,
-    /// Its id, unique among those of its kind.
+    /// The handler's id, unique among the handlers for the same kind of event.
     pub id: SmolStr,
     /// Its priority. Handlers with a higher one run first.
     pub priority: i32,
@@ -123,7 +123,8 @@ pub struct HandlerInfo {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum HookError {
-    /// A handler's id is already in use for this kind of event. None of the group was registered.
+    /// A handler's id is already in use for this kind of event. None of the handlers passed in the same call was
+    /// registered.
     #[error("{kind} has a handler `{}` already: cancel it first, or choose another id; none of the group was registered", .ids.join("`, `"))]
     AlreadyRegistered {
         /// The kind of event.
@@ -131,8 +132,8 @@ pub enum HookError {
         /// The duplicate ids.
         ids: Vec<SmolStr>,
     },
-    /// An alter handler was given for a kind other than [`HookKind::ChildDataAlter`], or a plain handler for that kind.
-    /// None of the group was registered.
+    /// An alter handler was given for a kind other than [`HookKind::ChildDataAlter`], or an ordinary handler was given
+    /// for `ChildDataAlter`. None of the handlers passed in the same call was registered.
     #[error("handler `{id}` cannot handle {kind}: alter handlers are for child_data_alter, and only they are")]
     WrongKind {
         /// The kind of event.

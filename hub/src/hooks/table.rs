@@ -67,7 +67,7 @@ impl Hooks {
             return Err(HookError::AlreadyRegistered { kind, ids: ids.into_iter().cloned().collect() });
         }
         all.extend_from_slice(group);
-        // Stable: ties stay in the order of their registration.
+        // The sort is stable, so handlers of equal priority stay in the order of their registration.
         all.sort_by_key(|handler| std::cmp::Reverse(handler.priority));
         self.put(kind, all);
         Ok(())

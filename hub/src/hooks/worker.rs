@@ -1,4 +1,4 @@
-//! The task that runs a hub's handlers, apart from the driver.
+//! The task that runs a hub's hook handlers. It is separate from the driver (the node's event loop).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -22,7 +22,8 @@ use crate::shared::Hub;
 
 /// The most events queued for slow handlers. Further ones are dropped and counted.
 const ROOM: usize = 65_536;
-/// The total time for the alter handlers of one spec, queueing included. The core waits no longer.
+/// The time limit for running all alter handlers on one spec, queueing included. After that, the core stops waiting for
+/// the altered spec.
 const ALTER_LIMIT: Duration = Duration::from_secs(5);
 
 /// An event or a spec to run handlers for.
@@ -58,8 +59,8 @@ impl Queue {
         self.note(hub, is_sent);
     }
 
-    /// Counts a dropped job, and logs once per overflow. An overflow lasts until the queue is half empty, because even
-    /// a full queue accepts a job now and then.
+    /// Counts the job as dropped unless `is_sent`, and logs once per overflow of the queue. An overflow lasts until the
+    /// queue is half empty, because even an overloaded queue accepts a job now and then.
     fn note(&mut self, hub: &Hub, is_sent: bool) {
         if is_sent {
             self.is_full &= self.jobs.capacity() <= ROOM / 2;

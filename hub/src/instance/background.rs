@@ -57,7 +57,7 @@ impl<C: Child> Default for Background<C> {
 }
 
 impl<C: Child> Background<C> {
-    /// The next event. Timers and tasks take turns.
+    /// Polls for the next event from a timer or a spawned task. When both have events ready, they alternate.
     pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
         for timers in [self.timers_next, !self.timers_next] {
@@ -110,8 +110,8 @@ impl<C: Child> Tasks<C> {
                 Ok(event) => sender.send(event).await.err(),
                 Err(()) => None,
             };
-            // `work` or its result is left over only if the instance has ended, so a panic while dropping them is
-            // ignored.
+            // Ignore panics while dropping `work` and its unsent result: either one is left over only if the instance
+            // has already ended.
             let _ = caught(|| work.set(None));
             let _ = caught(|| drop(unsent));
             drop(running);

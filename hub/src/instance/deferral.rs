@@ -3,8 +3,8 @@
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-/// The deferral limit that the driver has not read yet. A newer limit replaces it, so an instance has at most one such
-/// report in flight.
+/// The latest time limit from `Child::defer_move`, until the driver reads it. A newer limit overwrites an unread one,
+/// so an instance has at most one report of a limit in flight.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct PendingLimit(Arc<Mutex<Option<Duration>>>);
 
@@ -22,7 +22,8 @@ pub(crate) struct Deferral {
 }
 
 impl Deferral {
-    /// Returns the report to send, if the limit has changed and no report is under way.
+    /// Sets the time limit. Returns a report to send to the driver if the limit has changed and no earlier report is
+    /// still unread.
     pub(crate) fn set(&mut self, limit: Duration) -> Option<PendingLimit> {
         if std::mem::replace(&mut self.limit, limit) == limit {
             return None;

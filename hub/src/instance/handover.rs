@@ -25,8 +25,8 @@ pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -
     None
 }
 
-/// Calls [`Child::prepare_handover`] and reports the state. The driver then adds the queued messages, and delivers no
-/// further ones.
+/// Calls [`Child::prepare_handover`] and reports the resulting state to the driver. The driver then attaches the
+/// messages left in the mailbox to that report, and delivers no more messages to this instance.
 pub(super) async fn prepare<C: Child>(
     child: &mut C,
     ctx: &mut Context<C>,
@@ -39,7 +39,7 @@ pub(super) async fn prepare<C: Child>(
     if matches!(cut, Some(Cut::Killed { .. })) {
         return outcome(ctx, cut);
     }
-    // A child without a state is reported as an empty state.
+    // If the child has no state to hand over, report an empty state.
     let state = state.map(|state| state.flatten().map_or_else(Bytes::new, State::into_bytes));
     report(ctx, ChildEvent::State { attempt: freeze.attempt, state, queued: Vec::new() });
     outcome(ctx, cut)

@@ -14,7 +14,8 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::instance::caught;
 
-/// After this many direct casts to one mailbox the sender yields, so that the child can run on the same thread.
+/// After this many direct casts (one-way messages from the same node) to one mailbox, the sender yields, so that the
+/// child gets a chance to run even if both share a thread.
 const CASTS_IN_A_ROW: u8 = 32;
 
 /// An entry of the queue: an encoded message from the driver, or a [direct](crate::direct) call or cast.
@@ -38,13 +39,13 @@ pub(crate) struct Envelope {
 pub(crate) enum Next {
     /// Stop, without handling queued messages.
     Stop(StopReason),
-    /// Start or resume handling messages, with this token.
+    /// Start or resume handling messages, with this fencing token.
     Serve(Token),
-    /// Notify the child of its new role, and use this token from now on.
+    /// Notify the child of its new role, and use this fencing token from now on.
     Role(Role, Token),
     /// Prepare the child's state for a successor, and handle no more messages.
     Freeze(Freeze),
-    /// Take the state of another copy.
+    /// Adopt or merge the state of another copy of the child.
     Take(Take),
     /// Handle a message.
     Message(Letter),
@@ -87,12 +88,13 @@ struct State {
     waits_for: WaitsFor,
     /// The direct call that the task is handling.
     current_call: Option<Arc<dyn AnyCall>>,
-    /// Whether the watchdog has this mailbox on its list.
+    /// Whether this mailbox is on the list of the watchdog, which periodically looks for unanswered direct calls.
     watched: bool,
     casts: u8,
 }
 
-/// The events that wake the task. Each variant also wakes it on the events of the later variants.
+/// Selects the events that wake the task. Each variant includes the events of the variants below it: a task that waits
+/// for a message is also woken by a command or a kill.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 enum WaitsFor {
     /// A message.
@@ -125,8 +127,9 @@ impl Mailbox {
         Ok(state.take_waker(WaitsFor::Message))
     }
 
-    /// Appends a direct call. Returns whether the caller must add this mailbox to the watchdog; `None` if the mailbox
-    /// is full.
+    /// Appends a direct call (a call from the same node that bypasses the driver). Returns `None` if the mailbox is
+    /// full, and otherwise whether the caller must register this mailbox with the watchdog, which looks for unanswered
+    /// calls.
     pub(crate) fn push_call(&self, call: Arc<dyn AnyCall>, trace: Option<Trace>, capacity: usize) -> Option<bool> {
         let mut state = self.state();
         if state.queue.len() >= capacity {
@@ -169,7 +172,8 @@ impl Mailbox {
         }
     }
 
-    /// Aborts the direct calls and drops the other messages. Called once the instance has ended and has no route.
+    /// Aborts the direct calls and drops the other messages. Called once the instance has ended and local callers can
+    /// no longer reach this mailbox.
     pub(crate) fn close(&self) {
         let mut state = self.state();
         let (current_call, queue) = (state.current_call.take(), std::mem::take(&mut state.queue));
@@ -205,7 +209,8 @@ impl Mailbox {
         self.command(|commands| commands.take = Some(take));
     }
 
-    /// Makes a standby or frozen instance handle messages. Cancels a pending freeze.
+    /// Makes the instance handle messages, if it was a standby or was frozen for a handover. Cancels a freeze command
+    /// that the task has not read yet.
     pub(crate) fn serve(&self, token: Token) {
         self.command(|commands| {
             commands.freeze = None;
@@ -234,13 +239,15 @@ impl Mailbox {
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.
     pub(crate) fn drain(&self) -> Vec<QueuedMessage> {
         let queue = std::mem::take(&mut self.state().queue);
-        // This runs in the driver, which must survive a user's `Serialize` and `Drop`.
+        // Catch panics: forwarding a message runs the user's `Serialize` and `Drop` code, which must not crash the
+        // driver.
         queue.into_iter().filter_map(|letter| caught(|| letter.forward()).ok()?).collect()
     }
 
     /// Polls for the task's next action. Messages stay queued unless `serving` is set.
     pub(crate) fn poll_next(&self, serving: bool, cx: &mut Context<'_>) -> Poll<Next> {
-        // Declared first so that it is dropped after the lock is released: it may hold a user's reply.
+        // Declared before the lock guard so that it is dropped after the lock is released: the finished call may hold a
+        // reply, whose `drop` is user code.
         let _handled;
         let mut state = self.state();
         _handled = state.current_call.take();
@@ -292,7 +299,7 @@ impl Mailbox {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code that can panic runs under the lock.
+        // Poisoning can be ignored: no code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -337,7 +344,8 @@ impl PendingCommands {
         if let Some((role, token)) = self.role.take() {
             return Some(Next::Role(role, token));
         }
-        // Take before freezing, so that the state handed to a successor includes the state taken here.
+        // Run a pending `Take` before a pending `Freeze`, so that the state handed to a successor includes the state
+        // just received from another copy.
         if let Some(take) = self.take.take() {
             return Some(Next::Take(take));
         }

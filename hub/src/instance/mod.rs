@@ -77,8 +77,8 @@ pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
             yield_now().await;
         }
         let reason = {
-            // User code also runs between callbacks and may panic there: decoding messages, and creating timer
-            // messages.
+            // Catch panics around the whole loop, because user code also runs between callbacks: it decodes messages
+            // and creates timer messages.
             let mut serving = pin!(here.serve());
             poll_fn(|cx| {
                 caught(|| serving.as_mut().poll(cx)).map_or_else(|text| Poll::Ready(Err(text)), |polled| polled.map(Ok))
@@ -98,7 +98,7 @@ struct Alive<C: Child> {
     child: C,
     ctx: Context<C>,
     mailbox: Arc<Mailbox>,
-    // Whether the instance handles messages and timers: false while it is a standby or frozen.
+    // Whether the instance handles messages and timers: false while it is a standby, or is frozen for a handover.
     serving: bool,
     // Whether the last action was a message. If so, a due timer or a task's result goes next.
     last_was_message: bool,
@@ -107,7 +107,7 @@ struct Alive<C: Child> {
     should_park: bool,
 }
 
-/// Starts an instance; reports if that fails.
+/// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
 async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
     let args = caught(|| codec::decode_args::<C>(&spec.args));
@@ -190,9 +190,10 @@ fn note_panic<C: Child>(ctx: &Context<C>) {
 
 /// How a callback ended.
 enum Outcome {
-    /// Continue.
+    /// The instance continues with its next action.
     Done,
-    /// Continue after yielding to the driver, which a reply has woken and which may run on this thread.
+    /// The callback has sent a reply through the driver, and so has woken it. The instance yields before it continues,
+    /// because the driver may need to run on this thread.
     Reported,
     /// The instance has ended for this reason.
     Ended(ExitReason),
@@ -227,9 +228,9 @@ impl<C: Child> Alive<C> {
         }
     }
 
-    /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping; then messages and
-    /// the child's own events alternate. While the instance is not serving, both wait, except that events still run
-    /// while a handover waits for deferred replies.
+    /// Polls for the next action. Commands come first, so that nothing keeps a child from stopping. After that,
+    /// messages alternate with the child's own events (timers and task results). While `serving` is false, neither
+    /// messages nor events are handled, except that events still run while a handover waits for deferred replies.
     fn poll_todo(&mut self, cx: &mut task::Context<'_>) -> Poll<Todo<C>> {
         let Self { ctx, mailbox, serving, last_was_message, turn, should_park, .. } = self;
         if std::mem::take(should_park) {
@@ -352,9 +353,9 @@ enum Todo<C: Child> {
     Prepare(Freeze),
 }
 
-/// The message in a letter, and its caller; `None` if there is nothing to handle.
+/// Extracts the message and its caller, if any, from a mailbox entry. Returns `None` if there is nothing to handle.
 fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Option<Caller<C>>)> {
-    // A route checks the child's type, so the downcasts succeed.
+    // The downcasts cannot fail: the child's type was checked when the sender looked up this mailbox.
     match letter {
         Letter::Call(call, _) => {
             let call = (call as Arc<dyn Any + Send + Sync>).downcast::<Call<C>>().ok()?;
@@ -390,8 +391,8 @@ async fn answer<C: Child>(
     let mut reply = None;
     let handle = async {
         reply = Some(child.handle(message, ctx).await);
-        // Report the move deferral before replying, so that a caller that receives "the job has begun" can rely on the
-        // move being deferred.
+        // Report the result of `Child::defer_move` to the driver before replying. A caller that receives a reply such
+        // as "the job has begun" can then be sure that the child's move to another node is already deferred.
         ctx.note_deferral(child);
     };
     let outcome = match guarded(mailbox, handle).await {
@@ -424,7 +425,7 @@ async fn answer<C: Child>(
     outcome
 }
 
-/// Answers a call whose message the kind cannot decode with an error.
+/// Replies with an error to a call whose message cannot be decoded as `C::Message`.
 fn refuse<C: Child>(ctx: &Context<C>, envelope: Envelope, error: &CodecError) {
     if let Some(call) = envelope.call {
         let reply = Err(shortened(&format!("the message does not fit kind `{}`: {error}", C::KIND)));
@@ -492,8 +493,9 @@ fn panic_text(panic: &(dyn Any + Send)) -> SmolStr {
     shortened(&format!("panicked: {}", text.unwrap_or("(no text)")))
 }
 
-/// Lets other tasks of the runtime run. A driver woken by a report may be scheduled next on this thread, where no other
-/// thread can steal it. Without a yield it would stall for as long as the child keeps running.
+/// Lets other tasks of the runtime run. When a child's report wakes the driver, the runtime may schedule the driver
+/// next on this thread, where no other thread can steal it. Without a yield, the driver would stall for as long as the
+/// child keeps running.
 pub(crate) async fn yield_now() {
     let mut yielded = false;
     poll_fn(|cx: &mut task::Context<'_>| {

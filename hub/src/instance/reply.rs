@@ -35,7 +35,8 @@ impl<R> Responder<R> {
         self.finish(Err(error.into().into_text()));
     }
 
-    /// A responder for a narrower type, such as the content of one variant of the reply.
+    /// Converts this responder into one that takes a `T` and turns it into the reply with `wrap`. For example, `T` can
+    /// be the content of one variant of a reply enum.
     pub fn map<T>(mut self, wrap: impl FnOnce(T) -> R + Send + Sync + 'static) -> Responder<T>
     where
         R: 'static,
@@ -64,7 +65,7 @@ impl<R> fmt::Debug for Responder<R> {
 
 /// The recipient of a reply.
 pub(crate) enum Caller<C: Child> {
-    /// Through the driver, to a caller that used this encoding.
+    /// A caller that is answered through the driver, in the encoding that it used for its message.
     Encoded(CallKey, Encoding),
     Direct(Arc<Call<C>>),
 }
@@ -97,11 +98,11 @@ pub(crate) struct Deferred<C: Child> {
 struct State<C: Child> {
     /// The number of the newest responder.
     last: u64,
-    /// Set while the newest responder has no caller; it gets the caller when `handle` returns. Holds the reply if that
-    /// was sent before then.
+    /// `Some` while the newest responder is not yet bound to its caller, which happens when `handle` returns. The inner
+    /// value is the reply, if the responder has already sent one.
     unbound: Option<Option<Outcome<C::Reply>>>,
     callers: BTreeMap<u64, Caller<C>>,
-    /// Woken when no caller is left.
+    /// The waker to wake when all callers have been answered.
     waker: Option<Waker>,
 }
 
@@ -124,7 +125,7 @@ impl<C: Child> Deferred<C> {
         })))
     }
 
-    /// Forgets a responder that was made outside a call.
+    /// Forgets a responder that is not bound to any caller, because it was created while no call was being handled.
     pub(crate) fn discard_unbound(&self) {
         let unbound = self.state().unbound.take();
         drop(unbound);
@@ -177,7 +178,7 @@ impl<C: Child> Deferred<C> {
     }
 
     fn state(&self) -> MutexGuard<'_, State<C>> {
-        // No code that can panic runs under the lock.
+        // Poisoning can be ignored: no code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -1,4 +1,5 @@
-//! Runs an instance's callbacks in spans. The instance's task uses this module only while [`spans::are_on`].
+//! Runs an instance's callbacks in tracing spans. The instance's task uses this module only while [`spans::are_on`]
+//! returns true.
 
 use std::pin::Pin;
 
@@ -15,7 +16,8 @@ use crate::spans::{self, Callback, Scope};
 
 pub(super) type Boxed<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
-/// The scope of a callback that has no sender; `None` while spans are off.
+/// Creates the tracing scope for a callback that no message has caused, such as `start`. Returns `None` while spans are
+/// off.
 pub(super) fn root<C: Child>(hub: &Hub, id: &ChildId, callback: Callback) -> Option<Scope> {
     spans::are_on().then(|| scope::<C>(hub, id, callback, None))
 }
@@ -29,7 +31,8 @@ pub(super) fn within<'a, T: 'a>(scope: Option<Scope>, future: Boxed<'a, T>) -> B
 }
 
 fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<Trace>) -> Scope {
-    // An extension's children only carry messages. The extension opens the spans of the callbacks that users write.
+    // Open no span for a child that belongs to an extension: such a child only forwards messages, and the extension
+    // itself opens the spans for the user's callbacks.
     if hub.shared().stateless.contains(&C::KIND) {
         return Scope::forwarding(sender);
     }
@@ -37,14 +40,15 @@ fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<T
 }
 
 impl<C: Child> Alive<C> {
-    /// [`Alive::callback`] in its span.
+    /// Like [`Alive::callback`], but runs the callback inside its tracing span.
     pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
         let (callback, sender) = match &mut todo {
             Todo::Inbox(Next::Message(letter)) => (Callback::Handle, letter.take_trace()),
             Todo::Own(Event::Message(_)) => (Callback::Handle, None),
             Todo::Own(Event::Run(_)) => (Callback::Run, None),
             Todo::Inbox(Next::Role(..)) => (Callback::RoleChanged, None),
-            // With deferred replies, a freeze first waits for them, and `Todo::Prepare` follows.
+            // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
+            // waits for them, and the callback runs later, as `Todo::Prepare`.
             Todo::Inbox(Next::Freeze(_)) if self.ctx.deferred().is_none() => (Callback::PrepareHandover, None),
             Todo::Prepare(_) => (Callback::PrepareHandover, None),
             Todo::Inbox(Next::Take(Take { state, why, .. })) if !state.is_empty() => {

@@ -172,7 +172,7 @@ async fn kills_drop_hanging_callbacks() {
     let early = StartFailed { reason: "was stopped while it started".into() };
     assert_eq!([alone.event().await, alone.event().await, alone.event().await], [killed(), early, killed()]);
     tokio::time::sleep(Duration::from_millis(1)).await;
-    // Their tasks are gone, and their mailboxes with them.
+    // The tasks of the three instances have ended, so only this test still holds their mailboxes.
     assert_eq!([&hanging, &starting, &stopping].map(std::sync::Arc::strong_count), [1, 1, 1]);
 }
 
@@ -215,7 +215,8 @@ async fn timers_fire_in_order() {
     assert_eq!(reply(alone.event().await), (6, Ok(vec![1, 2, 0, 0, 0])));
 }
 
-/// Regression: timers fired only when the mailbox was empty, so a child that always had messages starved its timers.
+/// Regression test: timers must fire even if the mailbox is never empty. Otherwise a child that always has messages
+/// would starve its timers.
 #[tokio::test(start_paused = true)]
 async fn due_timers_alternate_with_queued_messages() {
     let mut alone = Alone::new();
@@ -232,8 +233,8 @@ async fn due_timers_alternate_with_queued_messages() {
     assert_eq!(reply(alone.event().await), (4, Ok(vec![7, 8, 1, 2])));
 }
 
-/// The awaited event may arrive together with the kill. If the callback continued, an instance that counts as ended
-/// could write concurrently with its successor.
+/// The event that a callback awaits may arrive at the same time as a kill. If the callback then continued, an instance
+/// that counts as ended could write concurrently with its successor.
 #[tokio::test]
 async fn killed_callbacks_are_not_polled_again() {
     let mailbox = super::Mailbox::default();
@@ -248,7 +249,8 @@ async fn killed_callbacks_are_not_polled_again() {
     assert_eq!(steps, 1);
 }
 
-/// Regression: a child that panicked while it was killed for a move counted as failed, and was no longer declared.
+/// Regression test: a child that panics while it is being killed for a move must count as killed. If it counted as
+/// failed, it could be removed from the set of children that should run.
 #[tokio::test]
 async fn a_drop_panic_still_counts_as_killed() {
     struct MustEnd;

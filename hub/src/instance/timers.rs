@@ -85,7 +85,8 @@ impl<M> Timers<M> {
             Due::Once(message) => message,
             Due::Every(period, mut make) => {
                 let message = make();
-                // The next multiple of the period that lies ahead: missed ones are skipped.
+                // Schedule the timer for the next multiple of its period that lies in the future. Missed ticks are
+                // skipped.
                 let missed = now.since(at).as_micros() / period.as_micros();
                 let ahead = u32::try_from(missed + 1).unwrap_or(u32::MAX);
                 self.due.insert((at + period.saturating_mul(ahead), number), Due::Every(period, make));

@@ -1,4 +1,5 @@
-//! A kind's types to and from JSON, for interfaces that people and scripts use.
+//! Converts the arguments, messages and replies of a kind of child to and from JSON, for interfaces that people and
+//! scripts use.
 
 use bytes::Bytes;
 use process_hub_core::id::Kind;
@@ -11,7 +12,7 @@ use crate::codec;
 use crate::error::JsonError;
 use crate::kinds::{AnyKind, Kinds, Typed};
 
-/// The conversions of one kind.
+/// The JSON conversions for one kind of child.
 pub(crate) trait AnyJson: Send + Sync {
     fn args_from(&self, json: &Value) -> Result<Bytes, Problem>;
     fn args_to(&self, args: &[u8]) -> Result<Value, Problem>;
@@ -48,7 +49,7 @@ fn to_json(decoded: Result<impl Serialize, codec::CodecError>) -> Result<Value, 
     serde_json::to_value(decoded.map_err(Problem::Codec)?).map_err(Problem::Json)
 }
 
-/// The conversions of one kind, with its name for the errors.
+/// The JSON conversions for one kind of child, together with the kind's name for error messages.
 pub(crate) struct KindJson<'a> {
     kind: &'a Kind,
     typed: &'a dyn AnyKind,

@@ -27,7 +27,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Checks that this kind can decode `args`. The error explains why no instance could start with them.
     fn check_args(&self, args: &[u8]) -> Result<(), SmolStr>;
 
-    /// [`Child::RESTART`].
+    /// Returns the kind's restart rule, [`Child::RESTART`].
     fn restart(&self) -> Restart;
 
     /// The type that implements [`Child`].

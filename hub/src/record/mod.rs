@@ -1,8 +1,9 @@
 //! The flight recorder: records a node's inputs, so that its run can be replayed exactly.
 //!
-//! A node's core is a function of its initial state and of each `(now, Input)`. The driver encodes these in blocks and
-//! passes them to a [`RecordSink`], which must accept or reject them at once: the driver never waits for a disk. Each
-//! step carries a rolling hash of the effects so far, which a replay compares.
+//! A node's core is deterministic: it depends only on its initial state and on each step, a `(now, Input)` pair. The
+//! driver (the node's event loop) encodes the steps in blocks and passes them to a [`RecordSink`], which must accept or
+//! reject them at once: the driver never waits for a disk. Each step carries a rolling hash of the core's effects
+//! (outputs) so far, which a replay compares with its own hash.
 //!
 //! # What can be replayed
 //! A record has no snapshots of the node's state, so it can be replayed only from its beginning up to the first gap. A

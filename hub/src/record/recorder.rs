@@ -35,8 +35,9 @@ pub enum Piece {
 
 /// The destination of a flight record.
 pub trait RecordSink: Send + Sync + 'static {
-    /// Accepts a piece, or returns it if there is no room; its steps are then lost, and a gap follows. The driver calls
-    /// this between two steps, so it must not block.
+    /// Accepts a piece, or returns it if there is no room. The steps of a returned piece are lost, and the sink later
+    /// receives a `Piece::Gap` for them. The driver calls this method between two steps of the node, so it must not
+    /// block.
     ///
     /// # Errors
     /// Returns the piece if there is no room.
@@ -91,8 +92,8 @@ impl Recorder {
     pub(crate) fn input(&mut self, now: Time, input: &Input) {
         let start = self.bytes.len();
         self.open = (RecordedStep::open(now, input, &mut self.bytes).is_ok()).then_some(start);
-        // A caller's request may exceed the decoder's limits, and is then left out. That is harmless if the core
-        // rejects it, because nothing changes. Otherwise the record gets a gap.
+        // Leave out a request that exceeds the decoder's limits, because a replay could not read it. If the core
+        // rejects the request, nothing changes and the omission is harmless. Otherwise the record gets a gap.
         if let (Input::Request { .. }, Some(start)) = (input, self.open)
             && !RecordedStep::reads_back(&self.bytes[start..])
         {

@@ -61,7 +61,8 @@ pub struct Replayed {
     pub to: Time,
 }
 
-/// A callback for each step: its number, the step, and, if it was replayed, its effects and the node after it.
+/// A callback for each recorded step. It receives the step's number and the step. If the step was replayed, it also
+/// receives the step's effects and the node in its resulting state.
 pub type Observer<'a> = dyn FnMut(u64, RecordedStep, Option<(&Effects, &Node)>) + 'a;
 
 /// A node that replays a record.
@@ -99,7 +100,7 @@ impl Replay {
         })
     }
 
-    /// Continues with the next file. Steps between it and the previous one count as a gap.
+    /// Continues with the next file. Any steps missing between the previous file and this file count as a gap.
     ///
     /// # Errors
     /// When the file belongs to another node or incarnation.

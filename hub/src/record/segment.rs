@@ -14,7 +14,8 @@ use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHRECORD";
 const VERSION: u16 = 1;
-/// The length of the magic bytes, the file format's version and the step encoding's version.
+/// The length in bytes of the file's preamble: the magic bytes, the file format's version and the step encoding's
+/// version.
 const PREAMBLE: usize = 12;
 
 const HEAD: u8 = 0;
@@ -24,7 +25,7 @@ const GAP: u8 = 2;
 /// The file's header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// The program that wrote it: the version of this crate.
+    /// The version of this crate in the program that wrote the file.
     pub program: String,
     /// The file's index in the record, from 0.
     pub segment: u32,
@@ -53,10 +54,10 @@ pub enum Recorded {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum RecordError {
-    /// It is another type of file.
+    /// The file is not a flight record: it does not begin with the magic bytes.
     #[error("this is no flight record: it does not begin with PHRECORD")]
     Mark,
-    /// It was written by another version.
+    /// The file was written in a format version that this program cannot read.
     #[error("the record has format {file}.{entries}, this program reads {known}: replay it with the version that wrote it",
         known = Known)]
     Version {
@@ -65,7 +66,7 @@ pub enum RecordError {
         /// The version of the encoding of its steps.
         entries: u16,
     },
-    /// It ends within a block: its writer was killed, or the disk was full.
+    /// The file ends in the middle of a block: its writer was killed, or the disk was full.
     #[error("the record ends in the middle of a block at byte {at}; the part before that is intact")]
     Torn {
         /// Where the block begins.
@@ -120,7 +121,7 @@ impl Head {
         Ok(Self { program, segment, first, beginning })
     }
 
-    /// The incarnation that the file records.
+    /// Identifies the run (incarnation) of the node that this file records.
     #[must_use]
     pub fn boot(&self) -> Boot {
         self.beginning.boot
@@ -215,7 +216,8 @@ impl<'a> Segment<'a> {
     /// # Errors
     /// When the file is not a record in a readable version, or its header is damaged.
     pub fn open(bytes: &'a [u8]) -> Result<Self, RecordError> {
-        // A writer that was killed early may have left only a prefix of the magic bytes. Such a file counts as torn.
+        // Accept a prefix of the magic bytes here: a writer that was killed early may have written no more than that.
+        // Such a file is reported as `Torn` below.
         if !bytes.starts_with(&MARK[..MARK.len().min(bytes.len())]) {
             return Err(RecordError::Mark);
         }
@@ -239,7 +241,7 @@ impl<'a> Segment<'a> {
         &self.head
     }
 
-    /// The steps and gaps in order. The first error is the last item.
+    /// Iterates over the steps and gaps in order. The iterator ends after it has returned an error.
     pub fn items(mut self) -> impl Iterator<Item = Result<Recorded, RecordError>> {
         std::iter::from_fn(move || self.next_item())
     }

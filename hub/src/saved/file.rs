@@ -1,6 +1,6 @@
-//! The format of the file that holds one node's declared children of one hub.
+//! The format of the file in which a node saves one hub's declared children (the children that should run).
 //!
-//! A file starts with magic bytes and versions, followed by blocks: a header, then one block for each part.
+//! A file starts with magic bytes and versions, followed by blocks: a header, then one block for each `SavedPart`.
 
 use std::io::{self, Write};
 
@@ -14,7 +14,8 @@ const VERSION: u8 = 1;
 /// The version of the layout of a [`SavedPart`], independent of the wire protocol's. A new layout gets a new number and
 /// a new test fixture, and this module must still read the old ones.
 const PARTS: u8 = 4;
-/// The length of the magic bytes, the file format's version and the part encoding's version.
+/// The length in bytes of the file's preamble: the magic bytes, the file format's version and the part encoding's
+/// version.
 const PREAMBLE: usize = 10;
 
 /// The content of a hub's file.
@@ -30,10 +31,10 @@ pub struct SavedFile {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum SavedFileError {
-    /// It is another type of file.
+    /// The file is not a hub's data file: it does not begin with the magic bytes.
     #[error("it is not a hub's data file: it does not begin with PHSAVED")]
     Mark,
-    /// It was written by another version.
+    /// The file was written in a format version that this program cannot read.
     #[error("it has format {file}.{encoding}, and this program reads {VERSION}.{PARTS}")]
     Version {
         /// The version of the file's format.
@@ -41,7 +42,7 @@ pub enum SavedFileError {
         /// The version of the encoding of its parts.
         encoding: u8,
     },
-    /// It ends within a block, or before the last part.
+    /// The file is truncated: it ends in the middle of a block, or before the last part.
     #[error("it ends at byte {at}, before all of it is there")]
     Torn {
         /// The offset at which data is missing.

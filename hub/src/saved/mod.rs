@@ -1,9 +1,9 @@
-//! Saves the declared children of hubs, so that they survive the loss of all nodes.
+//! Saves each hub's declared children (the children that should run), so that they survive the loss of all nodes.
 //!
-//! After a change, and at most once a second, the driver passes a hub's declared children to a [`SavedStore`], in
-//! parts. When a restarted node opens the hub, the store returns the last save. The hub merges it like the registry of
-//! an outdated member: children that any node knows to be stopped stay stopped, and children that no other node knows
-//! start after `recovery_grace` at the latest.
+//! After a change, and at most once a second, the driver (the node's event loop) passes a hub's declared children to a
+//! [`SavedStore`], in parts. When a restarted node opens the hub, the store returns the last save. The hub merges that
+//! save as it would merge the registry of an outdated member: children that any node knows to be stopped stay stopped,
+//! and children that no other node knows about start after `recovery_grace` at the latest.
 //!
 //! If all nodes end at once, starts and stops since the last save are lost. A store has one file per hub
 //! ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a directory.
@@ -23,7 +23,7 @@ pub use process_hub_core::saved::{DurableState, SavedPart};
 pub(crate) use state::WriteResult;
 pub use state::{StateFile, StateFileError, StateStore, StateWrite};
 
-/// Storage for the declared children of hubs.
+/// Storage for each hub's declared children (the children that should run).
 pub trait SavedStore: Send + Sync + 'static {
     /// All parts of the hub's last save, in order; empty if there is none. The driver calls this once, when the hub is
     /// opened. It must not block, so read the disk beforehand.
@@ -37,11 +37,12 @@ pub trait SavedStore: Send + Sync + 'static {
     /// Returns the part if there is no room.
     fn save(&self, part: Box<SavedPart>) -> Result<(), Box<SavedPart>>;
 
-    /// Whether the accepted parts of that hub are written. The driver repeats a lost save, such as after a full disk.
+    /// Whether the parts accepted for `hub` have been written. If a save is lost, for example because the disk is full,
+    /// the driver repeats it.
     fn outcome(&self, hub: &HubId) -> Outcome;
 
-    /// The storage for the hubs' durable states; the same on every call. With `None`, the default, a restarted node
-    /// remembers only the declared children.
+    /// Returns the storage for each hub's `DurableState`, which must be the same on every call. With `None`, the
+    /// default, a restarted node remembers only which children should run.
     fn states(&self) -> Option<&dyn StateStore> {
         None
     }

@@ -13,22 +13,23 @@ use tokio::sync::mpsc;
 use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHSTATE\0";
-/// The version of the file's layout. Adding to the state itself needs no new version.
+/// The version of the file's layout. It need not change when data is added to `DurableState` itself.
 const VERSION: u8 = 1;
 
 /// Storage for each hub's [`DurableState`]. [`SavedStore::states`](super::SavedStore::states) provides it.
 ///
-/// The state belongs to one node. Never share it between nodes, and never return one that is older than a write that
-/// was reported as successful.
+/// The state belongs to one node, so never share it between nodes. Once a write has been reported as successful, never
+/// return an older state.
 pub trait StateStore: Send + Sync {
     /// The hub's last state, if there is one. The driver calls this when the hub is opened. It must not block, so read
     /// the disk beforehand.
     fn load_state(&self, hub: &HubId) -> Option<DurableState>;
 
-    /// Begins to replace the hub's state atomically, and calls [`StateWrite::finish`] afterwards. It must not block.
-    /// The hub waits for the result, so write at once, and not behind a save of the declared children.
+    /// Starts replacing the hub's state atomically, and calls [`StateWrite::finish`] when done. It must not block. The
+    /// hub waits for the result, so write at once: do not queue the write behind a save of the hub's children.
     ///
-    /// The writes of a hub must take effect in order. The store may drop a write when it gets the hub's next one.
+    /// The writes for one hub must take effect in order. The store may drop a pending write when it receives a newer
+    /// write for the same hub.
     fn save_state(&self, write: StateWrite);
 }
 
@@ -54,10 +55,10 @@ impl StateWrite {
         &self.state
     }
 
-    /// Reports the result, from any thread. `Ok` means that the state survives a crash of the machine. The driver logs
-    /// an error, and repeats the write.
+    /// Reports the result of the write; can be called from any thread. `Ok` means that the state survives a crash of
+    /// the machine. On `Err`, the driver logs the error and repeats the write.
     pub fn finish(self, result: io::Result<()>) {
-        // The node may have ended meanwhile.
+        // Ignore a failure to send: the node may have ended meanwhile.
         let _ = self.results.send(WriteResult { hub: self.state.hub().clone(), number: self.number, result });
     }
 }
@@ -82,13 +83,13 @@ pub struct StateFile {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StateFileError {
-    /// It is another type of file.
+    /// The file is not a hub's state file: it does not begin with the magic bytes.
     #[error("it is not a hub's state file: it does not begin with PHSTATE")]
     Mark,
-    /// It has this version of the format, which this release does not read.
+    /// The file has the given format version, which this release cannot read.
     #[error("it has format {0}, and this program reads {VERSION}")]
     Version(u8),
-    /// It is incomplete or damaged.
+    /// The file is incomplete or damaged.
     #[error("it is damaged at byte {at}: {what}")]
     Damaged {
         /// Where the damaged block begins.
@@ -96,7 +97,7 @@ pub enum StateFileError {
         /// A description of the damage.
         what: &'static str,
     },
-    /// It is intact, but cannot be decoded.
+    /// The file is intact, but the state in it cannot be decoded.
     #[error("its state cannot be read: {0}")]
     Unreadable(DecodeError),
 }

@@ -1,4 +1,4 @@
-//! Accepting links.
+//! Accepts connections from other nodes, and turns them into authenticated links.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -28,7 +28,8 @@ use crate::shared::NodeShared;
 use crate::transport::{Listener, Peer, Transport};
 use crate::wait::{unless, within};
 
-/// The pause after a failed accept. Its cause, such as a lack of descriptors or memory, needs time to pass.
+/// The pause after a failed accept. The cause of the failure, such as a lack of file descriptors or memory, takes time
+/// to clear.
 const RETRY: Duration = Duration::from_millis(100);
 
 /// The most pairs of address and failure reason that are tracked for logging.
@@ -44,7 +45,8 @@ pub(crate) struct Links<R, T> {
     pub(crate) news: SessionEventSender,
     pub(crate) addresses: Addresses,
     next: AtomicU64,
-    // Log back-off per address and reason: dials repeat forever, and must not flood the log.
+    // Limits the log rate for each pair of address and failure reason: connection attempts repeat forever, and must not
+    // flood the log.
     complaints: Mutex<BTreeMap<(Addr, String), Trouble>>,
 }
 
@@ -78,7 +80,8 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.runtime.now()
     }
 
-    /// Logs why a link with `addr` failed. Repeats of the same reason are warned about at growing intervals.
+    /// Logs why a link with `addr` failed. If the same reason repeats, it is logged as a warning only at growing
+    /// intervals.
     pub(crate) fn log_link_failure(&self, addr: &Addr, what: &str, why: &str) {
         match self.news(addr, why) {
             Some(times) => tracing::warn!(%addr, why, times, "{what}"),
@@ -203,8 +206,8 @@ fn source(peer: &Peer) -> Addr {
     peer.ip.map_or_else(|| peer.addr.clone(), |ip| Addr::new(ip.to_string()))
 }
 
-/// Handles a connection that closed without sending anything. Its address gets no penalty, because a health check may
-/// share that address with real nodes.
+/// Handles a connection that closed without sending anything. Its address is not blocked as it would be after a failed
+/// handshake, because the connection may be a health check that shares its address with real nodes.
 fn hung_up(peer: &Peer, ticket: &Ticket) {
     ticket.hung_up();
     tracing::debug!(%peer, "an unauthenticated connection closed without sending anything");
@@ -244,7 +247,8 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
         }
         Some(Err(Refusal::NotKept)) => tracing::debug!(%peer, "a member keeps another link"),
         Some(Err(Refusal::Silent)) => hung_up(&peer, &ticket),
-        // In the next two cases the peer has authenticated. A penalty would only delay other processes on its machine.
+        // In the next two cases the peer has authenticated, so its address is not blocked for a back-off period. That
+        // would only delay other processes on the peer's machine.
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
             let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
         }
@@ -263,8 +267,8 @@ async fn authenticate_inbound<R: Runtime, T: Transport>(
                     links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                     links.log_incompatible(&source(&peer), &why);
                 }
-                // The two nodes' settings differ. Warn here, because the peer is not told why it was rejected: its log
-                // only refers the operator to this node's log.
+                // The two nodes' settings differ. Warn here, because the peer does not receive the reason for the
+                // rejection: its log only refers the operator to this node's log.
                 Some(Err(Refusal::Open(OpenError::Handshake(why)))) if why.is_setting() => {
                     links.report(SearchEvent::RejectedIncoming { from: source(&peer) }).await;
                     links.log_rejected(peer, &why.to_string())

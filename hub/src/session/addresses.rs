@@ -1,5 +1,5 @@
-//! Tracks which member listens at which address, so that a repeated look-up of a name dials only the nodes that have no
-//! link yet.
+//! Tracks which member listens at which address, so that when a host name is resolved again, this node dials only the
+//! nodes to which it has no link yet.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -71,8 +71,8 @@ impl Addresses {
         !self.state().links.is_empty()
     }
 
-    /// Reserves the look-up of `addr`; `None` if one is already running. A look-up may take long, and cannot always be
-    /// cancelled.
+    /// Marks a DNS look-up of `addr` as running, or returns `None` if one already is. This keeps look-ups from piling
+    /// up: they may take a long time, and cannot always be cancelled.
     pub(crate) fn look_up(&self, addr: &Addr) -> Option<LookUp<'_>> {
         self.state().looked_up.insert(addr.clone()).then(|| LookUp { addresses: self, addr: addr.clone() })
     }
@@ -82,7 +82,7 @@ impl Addresses {
     }
 }
 
-/// Marks a look-up as running until it is dropped.
+/// A guard that marks a DNS look-up as running until the guard is dropped.
 #[derive(Debug)]
 pub(crate) struct LookUp<'a> {
     addresses: &'a Addresses,

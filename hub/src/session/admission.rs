@@ -38,8 +38,9 @@ struct State {
     accepted: u32,
 }
 
-/// One network's use of the limits. A network may use only half of each limit, because one IPv6 host can use countless
-/// addresses. A network still gets more than a single address, because it may contain a whole cluster.
+/// How much of the connection limits one network (an IPv6 /64, or an IPv4 address) is using. A network may use only
+/// half of each limit, because one IPv6 host can use countless addresses. That is still more than a single address may
+/// use, because a network may contain a whole cluster.
 #[derive(Clone, Copy, Debug, Default)]
 struct Share {
     strangers: usize,
@@ -246,7 +247,8 @@ mod tests {
         assert!(admission.admit(at(301), &peer(1)).is_some());
     }
 
-    /// Addresses that repeatedly connect and hang up must not use up the rate of all others.
+    /// Addresses that repeatedly connect and hang up must not use up the limit on accepts per second, which all
+    /// addresses share.
     #[test]
     fn silent_connections_use_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 4, ..LinkLimits::default() });
@@ -264,7 +266,8 @@ mod tests {
         );
     }
 
-    /// An address that keeps connecting during its back-off must not use up the rate of others.
+    /// An address that keeps connecting during its back-off must not use up the limit on accepts per second, which all
+    /// addresses share.
     #[test]
     fn penalised_addresses_use_no_rate() {
         let admission = Admission::new(LinkLimits { accepts_per_second: 5, ..LinkLimits::default() });

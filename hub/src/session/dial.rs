@@ -23,9 +23,10 @@ use crate::wait::{unless, within};
 
 const NOT_JOINED: &str = "the node there cannot be joined";
 
-/// How often a seed's name is resolved again. Its DNS records may appear late, and may change.
+/// How often the host name of a seed (an address to join) is resolved again. Its DNS records may appear late, and may
+/// change.
 const RESOLVE_PERIOD: Duration = Duration::from_secs(30);
-/// The shorter period that applies while this node has no links, or is not ready.
+/// Replaces `RESOLVE_PERIOD` while this node has no links, or is not ready.
 const RESOLVE_PERIOD_ALONE: Duration = Duration::from_secs(5);
 /// The most addresses dialled per look-up. The rest are dialled after a later look-up, or learned from peers.
 const MAX_DIALS: usize = 32;
@@ -61,9 +62,9 @@ pub(crate) async fn dial<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, addr
 
 const NOT_FOUND: &str = "no connection can be opened to this address";
 
-/// Resolves a seed's name periodically, and dials the nodes that have no link yet: nodes that share a seed name may
-/// have formed separate clusters, or found only themselves. Returns when the node ends, or if `name` resolves to
-/// itself.
+/// Periodically resolves the host name of a seed (an address to join), and dials the nodes to which there is no link
+/// yet. This is needed because nodes that share the name may have formed separate clusters, or found only themselves.
+/// Returns when the node ends, or if resolving `name` yields just `name` again.
 pub(crate) async fn resolve_periodically<R: Runtime, T: Transport>(links: Arc<Links<R, T>>, name: Addr) {
     loop {
         let wait = if links.addresses.has_link() && links.is_ready() { RESOLVE_PERIOD } else { RESOLVE_PERIOD_ALONE };
@@ -129,8 +130,8 @@ async fn reach<R: Runtime, T: Transport>(
                     own.keep(stream, proved, Some(Dialled { asked: addr, at })).await;
                 }
                 Err(reason) => {
-                    // Report the rejection separately: the result of the whole dial hides it if another address has a
-                    // link.
+                    // Report the rejection in a separate event: the dial has only one overall result, which would hide
+                    // the rejection if another of the name's addresses has a link.
                     if reason == DialFailure::Rejected {
                         own.report(SearchEvent::Rejected { seed: addr, at }).await;
                     }
@@ -154,8 +155,9 @@ async fn reach<R: Runtime, T: Transport>(
 
 const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
-/// Ranks the failures of a name's addresses; the highest is reported. An existing link ranks first, then the failures
-/// that suggest that a node may be there.
+/// Ranks the reasons for a failed dial. When a name resolves to several addresses, the reason with the highest rank is
+/// reported. An existing link (`Duplicate`) ranks highest, followed by the failures that suggest that a node may be
+/// there.
 fn weight(reason: DialFailure) -> u8 {
     match reason {
         DialFailure::Myself => 0,
@@ -218,7 +220,7 @@ async fn open<R: Runtime, T: Transport>(
 fn is_rejection(error: &io::Error) -> bool {
     use io::ErrorKind::{ConnectionReset, InvalidData, PermissionDenied, UnexpectedEof};
     match error.kind() {
-        // The operating system reports a local firewall in this way.
+        // With an OS error code, `PermissionDenied` comes from a local firewall, and is not a rejection by the peer.
         PermissionDenied => error.raw_os_error().is_none(),
         kind => matches!(kind, InvalidData | UnexpectedEof | ConnectionReset),
     }

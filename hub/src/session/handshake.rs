@@ -27,7 +27,7 @@ pub(crate) struct Credentials {
 }
 
 impl Credentials {
-    /// Takes the first cookie in `options` as the current one, and the second as the previous one.
+    /// Uses the first cookie (shared secret) in `options` as the current one, and the second as the previous one.
     pub(crate) fn new(options: &NodeOptions, member: &Member, advertises: &Addr) -> Result<Self, StartNodeError> {
         complaints(&options.cookies).for_each(|complaint| tracing::warn!("{complaint}"));
         let mut cookies = options.cookies.iter().cloned();
@@ -43,7 +43,7 @@ impl Credentials {
         self.previous.is_some()
     }
 
-    /// The configuration for one handshake. `member` must have the node's current boot.
+    /// The configuration for one handshake. `member` must carry the node's current incarnation number (`boot`).
     fn config(&self, member: &Member, channel: Channel) -> Result<HandshakeConfig, ConfigError> {
         let mut config = HandshakeConfig::new(member.clone(), &self.addr, &self.cluster, &self.current)?;
         config = config.exporter(channel.exporter).versions(self.versions.clone());
@@ -57,7 +57,7 @@ impl Credentials {
     }
 }
 
-/// Warnings about weak or unused cookies.
+/// Returns warnings about cookies (shared secrets) that are weak or will not be used.
 fn complaints(cookies: &[wire::Cookie]) -> impl Iterator<Item = &'static str> {
     let weak = cookies.iter().any(wire::Cookie::is_weak);
     let weak = weak.then_some("a cookie of fewer than 32 bytes can be guessed: use 32 random ones beyond loopback");
@@ -98,7 +98,8 @@ pub(crate) async fn initiate<R: Runtime, S: AsyncRead + AsyncWrite + Unpin>(
     let mut hello = Vec::new();
     let mut opening = Opening::dialled(config, nonce(runtime), &mut hello)?;
     if let Err(unsent) = send(stream, &hello).await {
-        // The peer may have sent a reason, such as a TLS alert, before it closed the stream.
+        // Read even though the write failed: the peer may have sent a reason, such as a TLS alert, before it closed the
+        // stream.
         return match receive(stream).await {
             Err(Refusal::Stream(why)) => Err(why.into()),
             _ => Err(unsent.into()),

@@ -1,4 +1,5 @@
-//! Keep-alives that are sent in the driver's place while it is too busy to send them, or to answer pings.
+//! Sends keep-alives on behalf of the driver (the node's event loop) while the driver is too busy to send them or to
+//! answer pings.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,14 +13,15 @@ use crate::runtime::Runtime;
 use crate::session::LinkId;
 use crate::session::outbox::Outbox;
 
-/// For how long keep-alives are sent in the driver's place. One step of the driver may take this long; after that the
-/// driver counts as stuck.
+/// For how long keep-alives are sent on behalf of a busy driver. One step of the driver may take this long; after that
+/// the driver counts as stuck, and the keep-alives stop.
 const MAX_DRIVER_STALL: Duration = Duration::from_secs(10);
 
-/// Watches the driver for stalls. A driver with links has a turn at least twice in each keep-alive period.
+/// Detects stalls of the driver (the node's event loop). A healthy driver with links runs its loop at least twice in
+/// each keep-alive period.
 #[derive(Debug, Default)]
 pub(crate) struct StallGuard {
-    /// When the driver last had a turn.
+    /// When the driver last ran an iteration of its loop.
     turned: AtomicU64,
     outboxes: Mutex<BTreeMap<LinkId, Arc<Outbox>>>,
 }
@@ -37,7 +39,8 @@ impl StallGuard {
         self.outboxes().remove(&link);
     }
 
-    /// Sends a keep-alive on every link for each `period` without a turn, and calls `sent` for each. Never returns.
+    /// Sends a keep-alive on every link for each `period` in which the driver's loop has not run, and calls `sent` for
+    /// each keep-alive. Never returns.
     pub(crate) async fn run(&self, runtime: &impl Runtime, period: Duration, sent: impl Fn()) {
         loop {
             let (now, turned) = (runtime.now(), Time(self.turned.load(Ordering::Relaxed)));
@@ -67,7 +70,7 @@ mod tests {
 
     const PERIOD: Duration = Duration::from_millis(500);
 
-    /// The times in milliseconds at which keep-alives were queued during one minute, if the driver has a turn at
+    /// The times in milliseconds at which keep-alives are queued during one minute, if the driver's loop runs at
     /// intervals of `turns`.
     async fn keepalives(turns: Duration) -> Vec<u64> {
         let (runtime, guard, outbox) = (TestRuntime::current(), StallGuard::default(), Arc::new(Outbox::new(1_024)));

@@ -22,8 +22,8 @@ use crate::session::{LinkId, SessionEvent, SessionEventSender};
 use crate::shared::NodeShared;
 use crate::wait::{unless, within, write_all};
 
-/// The bytes read or written at a time, and so the most that a probe waits behind. Only a single larger message makes a
-/// write exceed this.
+/// The most bytes read or written at a time. This also limits how much data is written ahead of a newly queued
+/// failure-detection probe. A write is larger only if a single message exceeds this size.
 pub(crate) const CHUNK: usize = 64 << 10;
 /// A write buffer that has grown beyond this size is shrunk again.
 const BUFFER: usize = 256 << 10;
@@ -95,7 +95,8 @@ impl<R: Runtime> Link<R> {
                     self.node.stats.bytes_received.add(count as u64);
                     frames.push(&chunk[..count]);
                 }
-                // A killed peer leaves its TLS stream without a proper close.
+                // Treat this error as an ordinary close: a peer that is killed does not shut down its TLS stream
+                // properly.
                 Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => {
                     return SmolStr::new_static("closed there");
                 }
@@ -132,8 +133,8 @@ impl<R: Runtime> Link<R> {
         Ok(messages)
     }
 
-    /// Writes the outbox's messages until it is closed, the stream fails, or the reader ends. Completing `ended` stops
-    /// the reader, and carries the reason if the write failed.
+    /// Writes the outbox's messages until the outbox is closed, the stream fails, or the reader ends. Sending on
+    /// `ended` stops the reader; the value sent is the failure reason, if a write failed.
     async fn write<S: AsyncWrite>(
         self: Arc<Self>,
         mut stream: WriteHalf<S>,

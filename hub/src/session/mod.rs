@@ -1,4 +1,5 @@
-//! Links to other nodes: opened or accepted, authenticated, then framed messages both ways.
+//! Links to other nodes. A link is a connection that is dialled or accepted, is authenticated, and then carries framed
+//! messages in both directions.
 //!
 //! A link has a reader task and a writer task. Only the driver decides which links are kept. It receives each link's
 //! [`SessionEvent`]s in order.
@@ -46,9 +47,9 @@ pub(crate) enum SessionEvent {
     Lost { link: LinkId, member: Member, why: SmolStr },
     /// A dial failed.
     Failed { addr: Addr, reason: DialFailure },
-    /// A look-up has ended, or a handshake has failed.
+    /// Progress in the search for other nodes: a DNS look-up has ended, or a handshake has failed.
     Search(SearchEvent),
-    /// `by` rejects this node, because `holder` at `addr` already has its name.
+    /// The member `by` rejects this node, because the member `holder` at `addr` already uses this node's name.
     NameTaken { holder: Member, addr: Addr, by: Member },
     /// No more connections are accepted.
     NotListening,
@@ -61,7 +62,7 @@ pub(crate) struct Opened {
     pub(crate) member: Member,
     /// Where the member can be reached.
     pub(crate) addr: Addr,
-    /// The highest boot of this node that the member knows.
+    /// The highest incarnation number that the peer has seen for this node's name.
     pub(crate) known: Option<Boot>,
     /// The protocol version of the link.
     pub(crate) version: u16,
@@ -82,7 +83,8 @@ pub(crate) struct Dialled {
 }
 
 impl Dialled {
-    /// Whether the member was found by resolving a name, not dialled directly. An existing link to it then suffices.
+    /// Whether the member was found by resolving a host name rather than dialled directly. If so, the new link is
+    /// dropped when a link to that member already exists.
     pub(crate) fn is_from_lookup(&self) -> bool {
         self.asked != self.at
     }

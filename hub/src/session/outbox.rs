@@ -12,7 +12,8 @@ use crate::session::writer::Writer;
 /// Up to this many queued bytes, the driver writes to the link itself instead of waking the writer's task.
 const FEW_BYTES: usize = 48 << 10;
 
-/// Filled by the driver, emptied by the link's writer. The driver wakes the writer once for many messages.
+/// A link's send queue. The driver fills it and the link's writer empties it. The driver wakes the writer once per
+/// batch of messages, not once per message.
 #[derive(Debug)]
 pub(crate) struct Outbox {
     state: Mutex<State>,
@@ -42,13 +43,14 @@ impl Outbox {
         Self { state: Mutex::new(state), writer: OnceLock::new() }
     }
 
-    /// Appends a message to its lane. The writer is woken only by the next [`Outbox::flush`].
+    /// Appends a message to the queue that `lane` selects (probes or other traffic). The writer is not woken until the
+    /// next [`Outbox::flush`].
     pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
         if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
     }
 
-    /// See [`SendQueue::allow_parts`].
+    /// Turns the splitting of large messages into parts on or off: see [`SendQueue::allow_parts`].
     pub(super) fn allow_parts(&self, version: Option<u16>) {
         self.state().queue.allow_parts(version);
     }
@@ -99,7 +101,8 @@ impl Outbox {
         self.flush();
     }
 
-    /// Moves messages of about `room` bytes to `into`, probes first; pending while there are none.
+    /// Moves messages that total about `room` bytes to `into`, failure-detection probes first. Returns `Pending` while
+    /// there is nothing to do.
     pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<Work> {
         let mut state = self.state();
         let drained = state.queue.dequeue(room, into);
@@ -117,7 +120,7 @@ impl Outbox {
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // No code that can panic runs under the lock.
+        // Poisoning can be ignored: no code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -10,18 +10,20 @@ use process_hub_core::id::Member;
 /// The most urgent messages queued per link. Further ones go through the normal queue.
 const MAX_QUEUED: usize = 256;
 
-/// From this many bytes between two checks on, more may be on their way.
+/// If at least this many bytes arrive from a peer between two checks by the driver, the peer counts as having a
+/// backlog: more data may be on its way.
 const BACKLOG: usize = 1_024;
 
 /// How much a peer has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Activity {
     Light,
-    /// So much that its pings may be waiting behind other data.
+    /// The peer has sent so much that its pings may be waiting behind other data.
     Backlog,
 }
 
-/// The urgent messages of one link. The link's reader adds them, and the driver takes them in each turn.
+/// The urgent messages of one link. The link's reader adds them, and the driver takes them in each iteration of its
+/// loop.
 #[derive(Debug, Default)]
 pub(crate) struct Urgent {
     messages: Mutex<Vec<Packet>>,
@@ -63,7 +65,8 @@ impl Urgent {
         std::mem::take(&mut *self.messages.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// The peer's activity since the last call, if it has sent bytes or the reader is waiting for the driver.
+    /// The peer's activity since the last call. `None` if no bytes have arrived and the reader is not waiting for room
+    /// in the driver's queue.
     pub(crate) fn take_activity(&self) -> Option<Activity> {
         let bytes = self.heard.swap(0, Ordering::AcqRel);
         let is_backlog = bytes >= BACKLOG || self.held_up.load(Ordering::Acquire);
@@ -71,7 +74,8 @@ impl Urgent {
     }
 }
 
-/// The members whose links have urgent messages, so that the driver need not look at every link in every turn.
+/// The members whose links have urgent messages, so that the driver need not check every link in every iteration of its
+/// loop.
 #[derive(Debug, Default)]
 pub(crate) struct UrgentMembers(Mutex<BTreeSet<Member>>);
 

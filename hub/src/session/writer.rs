@@ -1,7 +1,8 @@
-//! The future that writes to a link. Its own task polls it, and the driver may do so in that task's place.
+//! The future that writes to a link. Normally the link's writer task polls it, but the driver (the node's event loop)
+//! may also poll it directly.
 //!
-//! Polling by the driver saves a lone call one task switch in each direction. On tokio the switch would also wake an
-//! idle thread, which costs more than the write.
+//! When the driver polls it directly, a call on an otherwise idle link needs one task switch fewer in each direction.
+//! On tokio that switch would also wake an idle thread, which costs more than the write.
 
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -23,8 +24,8 @@ impl Writer {
         poll_fn(|cx| poll(&mut self.0.lock().unwrap_or_else(PoisonError::into_inner), cx)).await;
     }
 
-    /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it wakes
-    /// that task later through `waker`.
+    /// Polls the future on the calling task instead of waking the writer's task. If the future has to wait, it later
+    /// wakes the writer's task through `waker`.
     pub(crate) fn poll_for(&self, waker: Waker) {
         let polled = self.0.try_lock().map(|mut future| poll(&mut future, &mut Context::from_waker(&waker)));
         if !matches!(polled, Ok(Poll::Pending)) {

@@ -16,7 +16,7 @@ use crate::wait::unless;
 pub(crate) enum Command {
     /// A request for the core.
     Request { request: Request, answer: oneshot::Sender<Reply> },
-    /// A call or a cast.
+    /// A message to a child: a call, or a cast (which gets no reply).
     Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
@@ -43,8 +43,8 @@ pub(crate) async fn ask(commands: &mpsc::Sender<Command>, request: Request) -> R
     answered(commands, submit(commands, request).await?).await
 }
 
-/// Waits for a command's answer, or for the node to end. A command that is sent just as the node ends stays in the
-/// channel, and is never answered.
+/// Waits for a command's answer, or for the node to end. Waiting only for the answer could hang: a command that is sent
+/// just as the node ends stays in the channel, and is never answered.
 pub(crate) async fn answered<T>(
     commands: &mpsc::Sender<Command>,
     mut answer: oneshot::Receiver<T>,

@@ -45,10 +45,11 @@ pub(crate) struct HubShared {
     pub(crate) view: ReadView,
     pub(crate) routes: Routes,
     pub(crate) watchdog: Watchdog,
-    /// Each [`Report::Ending`] that the driver has not applied holds a clone, so the reference count shows whether any
-    /// exists.
+    /// Tracks the [`Report::Ending`] reports that the driver has not applied yet. Each holds a clone of this `Arc`, so
+    /// the reference count shows whether any is outstanding.
     pub(crate) endings: Arc<()>,
-    /// Whether the driver opens direct routes to local children.
+    /// Whether local callers may put messages straight into the mailboxes of children on this node, bypassing the
+    /// driver.
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
@@ -56,13 +57,13 @@ pub(crate) struct HubShared {
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,
-    /// This node's phase in the hub; `None` once the node has left it or ended.
+    /// This node's phase in the hub, such as ready or leaving; `None` once the node has left the hub or ended.
     pub(crate) phase: watch::Sender<Option<Phase>>,
     /// Whether this node is ready in the hub.
     pub(crate) readiness: watch::Sender<Result<(), NotReady>>,
     pub(crate) obstacles: Mutex<Obstacles>,
     pub(crate) extensions: Vec<Arc<dyn Any + Send + Sync>>,
-    /// The kinds whose children an extension declares, and which have no state to lose.
+    /// The kinds of children that an extension starts. These children have no state to lose.
     pub(crate) stateless: Vec<&'static str>,
     #[cfg(feature = "streams")]
     pub(crate) streams: crate::streams::Streams,
@@ -81,7 +82,8 @@ impl HubShared {
         let _ = self.node.reports.send(ChildReport { hub: self.config.id.clone(), sequence, report: report.into() });
     }
 
-    /// Whether an instance has begun to end by itself while the read view may still show it as running.
+    /// Whether any instance has begun to exit by itself but may still be shown as running in the read view (the copy of
+    /// the registry that handles read).
     pub(crate) fn has_unapplied_endings(&self) -> bool {
         let any = Arc::strong_count(&self.endings) > 1;
         // Pairs with the driver's drop of the last clone of `endings`, which happens after it has updated the view.
@@ -129,7 +131,8 @@ pub enum OnBlocked {
     /// Treats the instance as ended. Its successor starts on time, and may run beside the blocked callback.
     #[default]
     Abandon,
-    /// Waits until the instance really ends. The stop request, and any successor that needs this end, may wait forever.
+    /// Waits until the instance really ends. The stop request, and any successor that must wait for the instance to
+    /// end, may wait forever.
     Wait,
 }
 
@@ -163,7 +166,7 @@ impl Hub {
         &self.0.node.member
     }
 
-    /// The members of the view, this node included, sorted by name.
+    /// The hub's current members as this node sees them, this node included, sorted by name.
     #[must_use]
     pub fn members(&self) -> Arc<[Member]> {
         self.0.view.members()

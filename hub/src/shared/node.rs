@@ -19,10 +19,11 @@ use crate::watch;
 
 /// The state of a node that its handles, hubs, links and driver share.
 pub(crate) struct NodeShared {
-    /// The node's name and the boot that it started with, as they appear in its pids.
+    /// The node's name and the incarnation number (boot) that it started with, as they appear in the `Pid`s of its
+    /// instances.
     pub(crate) member: Member,
-    /// The node's current boot. It is higher than the one in `member` if peers knew a later incarnation of this name,
-    /// which makes the core raise the boot above that one.
+    /// The node's current incarnation number. It starts as the number in `member`. If peers know a higher number for
+    /// this node's name, the core raises the current number above theirs.
     pub(crate) boot: AtomicU64,
     pub(crate) cluster: SmolStr,
     pub(crate) listens_at: Addr,
@@ -47,12 +48,13 @@ pub(crate) struct NodeShared {
 }
 
 impl NodeShared {
-    /// This node's name and current boot, as its peers know it.
+    /// This node's name and current incarnation number, as its peers know them.
     pub(crate) fn current_member(&self) -> Member {
         Member { node: self.member.node.clone(), boot: Boot(self.boot.load(Ordering::Acquire)) }
     }
 
-    /// Whether another live process has the name of `member`, which listens at `addr`.
+    /// Whether a live process other than `member` already uses the same node name. `addr` is the address at which
+    /// `member` listens.
     pub(crate) fn is_taken(&self, member: &Member, addr: &Addr) -> bool {
         links::holder(&self.members.borrow(), member, addr).is_some()
     }

@@ -20,8 +20,8 @@ pub(crate) struct ChildReport {
 pub(crate) enum Report {
     Event(ChildEvent),
     Deferral(PendingLimit),
-    /// The instance will exit by itself. The driver drops the `Arc`, a clone of `HubShared::endings`, once the read
-    /// view shows that.
+    /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::endings`; the driver drops it once
+    /// the read view (the copy of the registry that handles read) reflects the exit.
     Ending(ExitReason, Arc<()>),
 }
 

@@ -1,6 +1,8 @@
-//! The spans of callbacks, and the traces that put them under their callers' spans.
+//! Tracing spans for the callbacks of children, and the trace data that messages carry so that a callback's span is
+//! nested under its caller's span.
 //!
-//! Every entry point asks [`are_on`] first, so that a message costs one atomic load while no subscriber listens.
+//! Every entry point checks [`are_on`] first, so that tracing costs only one atomic load per message while no `tracing`
+//! subscriber is listening.
 
 #[cfg(feature = "opentelemetry")]
 mod telemetry;
@@ -18,8 +20,8 @@ use crate::shared::Hub;
 
 const TARGET: &str = "process_hub::callback";
 
-/// How many callbacks nest on one node before a new trace begins. A span keeps its parent open, so children that cast
-/// in a circle would otherwise use ever more memory.
+/// How deeply the spans of callbacks may nest on one node before a new trace begins. A span keeps its parent open, so
+/// children that send messages to each other in a cycle would otherwise use ever more memory.
 const MAX_DEPTH: u8 = 16;
 
 /// A call site that represents all callback spans, used to check whether any subscriber may want them.
@@ -42,7 +44,8 @@ thread_local! {
 /// The callback that a thread is running.
 #[derive(Debug)]
 enum Running {
-    /// The number of callbacks on this node that led here, this one included; 0 outside callbacks.
+    /// The length of the chain of callbacks on this node that led to the running callback, counting that callback too;
+    /// 0 outside callbacks.
     AtDepth(u8),
     /// A callback without a span. The messages that it sends continue this trace.
     Forwarding(Option<Trace>),
@@ -86,8 +89,8 @@ fn capture() -> Option<Trace> {
     (!span.is_none() || context.is_some()).then(|| Trace::new(context, Caller { span, depth }))
 }
 
-/// Puts a span that has not been entered under a span of another process. Does nothing without the feature
-/// `opentelemetry`.
+/// Makes `parent`, a span of another process, the parent of `span`, which must not have been entered yet. Does nothing
+/// without the feature `opentelemetry`.
 pub fn set_remote_parent(span: &Span, parent: &TraceContext) {
     set_parent(span, parent, true);
 }
@@ -101,7 +104,7 @@ fn set_parent(_: &Span, _: &TraceContext, _: bool) {}
 /// Defines [`Callback`]. The name of a span is static, so each callback needs its own call site.
 macro_rules! callbacks {
     ($($variant:ident $name:literal,)*) => {
-        /// A callback of a child, which names its span.
+        /// Identifies one of a child's callbacks, and so determines the name of the callback's span.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         #[non_exhaustive]
         pub enum Callback {
@@ -179,7 +182,7 @@ impl Scope {
         self.span.in_scope(code)
     }
 
-    /// Polls `future` in the span, which closes with the returned future.
+    /// Returns a future that polls `future` inside the span. The span closes when the returned future is dropped.
     pub fn around<F: Future + Unpin>(mut self, mut future: F) -> impl Future<Output = F::Output> {
         poll_fn(move |cx| self.run(|| std::pin::Pin::new(&mut future).poll(cx)))
     }

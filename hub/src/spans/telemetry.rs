@@ -6,8 +6,8 @@ use process_hub_core::driver::TraceContext;
 use tracing::Span;
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-/// The context of `span`. Falls back on OpenTelemetry's current context, since the layer may not see that span, or the
-/// program may use OpenTelemetry's own interface.
+/// The trace context of `span`. Falls back on OpenTelemetry's current context, because the `tracing-opentelemetry`
+/// layer may not see `span`, or the program may use the OpenTelemetry API directly.
 pub(super) fn context_of(span: &Span) -> Option<TraceContext> {
     convert(&span.context()).or_else(|| convert(&Context::current()))
 }
@@ -23,6 +23,6 @@ pub(super) fn set_parent(span: &Span, parent: &TraceContext, is_remote: bool) {
     let (trace, id) = (TraceId::from_bytes(parent.trace_id()), SpanId::from_bytes(parent.span_id()));
     let state = parent.state().parse().unwrap_or_default();
     let parent = SpanContext::new(trace, id, TraceFlags::new(parent.flags()), is_remote, state);
-    // Fails only if the program has no such layer, or filters the span out.
+    // Ignore the error: this fails only if the program has no `tracing-opentelemetry` layer, or filters the span out.
     let _ = span.set_parent(Context::new().with_remote_span_context(parent));
 }

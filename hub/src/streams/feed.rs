@@ -1,4 +1,5 @@
-//! A feed: the task that drives the follower of one child, and fills the ring of its subscribers on this node.
+//! A feed is the task that gets one child's events to the subscribers on this node. It drives a follower (the state
+//! machine that fetches the events), and fills the ring buffer from which the subscribers read.
 
 use std::collections::btree_map::Entry;
 use std::future::poll_fn;
@@ -15,10 +16,11 @@ use super::wire::{Address, Body, LOGS, Position, Topic};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
-/// Reads a child's position from its store; `None` if that fails.
+/// Reads from a child's store how far the child's events have advanced (its position); `None` if the read fails.
 pub(super) type Check = Box<dyn Fn() -> BoxFuture<Option<Position>> + Send>;
 
-/// Identifies a feed: the hub child whose instance has the events, and the stored child that it hosts, if any.
+/// Identifies a feed by the child whose instance has the events. If that child is only the host of a stored (durable)
+/// child, the topic names the stored child.
 pub(super) type Key = (ChildId, Option<Topic>);
 
 #[derive(Debug)]
@@ -27,7 +29,8 @@ pub(super) struct Listed {
     ring: Arc<Ring>,
 }
 
-/// Returns a reader of a child's feed, and starts the feed if this node has none. A stored child needs a `check`.
+/// Returns a reader of a child's feed of events, and starts the feed if this node has none. For a stored (durable)
+/// child, `check` is required: it reads the child's event position from the store.
 pub(super) fn join(hub: &Hub, key: Key, check: Option<Check>) -> Reader {
     let mut feeds = lock(&hub.0.streams.feeds);
     let vacant = match feeds.entry(key.clone()) {
@@ -69,7 +72,7 @@ impl Feed {
                     Output::Gap => self.ring.push(Chunk::default()),
                 }
             }
-            // The feed also wakes without a deadline, to see whether it still has readers.
+            // If the follower has no deadline, wake after `REPEAT` anyway, to check whether the feed still has readers.
             let mut timer = self.hub.runtime().sleep_until(follower.deadline().unwrap_or(now + REPEAT));
             next = poll_fn(|cx| {
                 if let Some(Poll::Ready(stored)) = checking.as_mut().map(|check| check.as_mut().poll(cx)) {
@@ -97,7 +100,8 @@ impl Feed {
         Input::Located(self.hub.0.view.pid(&self.key.0))
     }
 
-    /// Whether the feed has readers. If not, it is unlisted under the lock that [`join`] takes, so it gets no new one.
+    /// Whether the feed has readers. If it has none, this also removes it from `feeds`, under the lock that [`join`]
+    /// takes, so that no new reader can join it.
     fn is_needed(&self) -> bool {
         self.ring.has_readers() || {
             let mut feeds = lock(&self.hub.0.streams.feeds);

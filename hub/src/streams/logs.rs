@@ -9,9 +9,11 @@ use process_hub_core::Time;
 
 use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
 
-/// How long a log keeps an event, or a fetch that is not repeated.
+/// How long a log keeps an event. A waiting fetch also expires after this time, unless the subscriber's node repeats
+/// it.
 pub(super) const RETENTION: Duration = Duration::from_secs(10);
-/// The most events that a log or a feed holds. `CAPACITY_BYTES` limits their total size.
+/// The most events that are buffered for one child, in the publisher's log or on a subscriber's node. `CAPACITY_BYTES`
+/// limits their total size.
 pub(super) const CAPACITY: usize = 4_096;
 pub(super) const CAPACITY_BYTES: usize = 4 << 20;
 /// Once all logs together exceed this many bytes, a log keeps only the events that were just added to it.
@@ -26,7 +28,8 @@ pub(super) type Answers = Vec<(Address, Batch)>;
 #[derive(Debug, Default)]
 pub(super) struct Logs {
     logs: BTreeMap<Topic, Log>,
-    /// The number of the last event of each running instance that has published, by epoch.
+    /// The number of the last event of each running instance that has published. The key is the instance's epoch (the
+    /// id of its event numbering).
     instances: BTreeMap<u64, u64>,
     bytes: usize,
 }
@@ -63,7 +66,8 @@ impl Logs {
         self.append(now, Topic::Instance(epoch), Position { epoch, number }, None, answers);
     }
 
-    /// Adds the events that follow `before`. If that is not the log's head, the log starts again from there.
+    /// Adds events that follow the position `before`. If `before` is not the log's latest position, the log drops its
+    /// older events and restarts from `before`.
     pub(super) fn append(
         &mut self,
         now: Time,

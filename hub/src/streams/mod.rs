@@ -1,4 +1,5 @@
-//! Subscriptions to children's events, and streamed replies. A layer on the core's datagrams.
+//! Subscriptions to children's events, and streamed replies. Both are built on the datagrams that the core sends
+//! between nodes.
 //!
 //! An event takes this path:
 //!
@@ -43,13 +44,14 @@ use crate::resources::Resources;
 use crate::shared::Hub;
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // The only user code that runs under these locks is the `drop` of an event, and the state is consistent by then.
+    // Poisoning can be ignored: the only user code that runs under these locks is the `drop` of an event, and the state
+    // is consistent by then.
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The streams of one hub on this node. `feeds` is locked before `ports`.
 pub(crate) struct Streams {
-    /// The logs, and whether a task sweeps them.
+    /// The logs of recent events, and whether the task that removes old events from them is running.
     logs: Mutex<(Logs, bool)>,
     feeds: Mutex<BTreeMap<feed::Key, feed::Listed>>,
     ports: Mutex<Ports>,
@@ -62,7 +64,8 @@ impl Streams {
         Self { logs: Mutex::default(), feeds: Mutex::default(), ports: Mutex::default(), observer }
     }
 
-    /// Wakes the feeds that follow this child, or all feeds. Call it after the read view has changed.
+    /// Wakes the feeds (the tasks that fetch events for subscribers) that follow `child`, or all feeds if `child` is
+    /// `None`. Call it after the registry change has become visible to readers.
     pub(crate) fn registry_changed(&self, child: Option<&ChildId>) {
         let feeds = lock(&self.feeds);
         if feeds.is_empty() {
@@ -80,7 +83,7 @@ impl Streams {
     }
 }
 
-/// Changes the logs, and sends the answers to the fetches that this satisfies.
+/// Applies `change` to the event logs, then answers the waiting fetches that the change has satisfied.
 fn with_logs<T>(hub: &Hub, change: impl FnOnce(&mut Logs, Time, &mut Answers) -> T) -> T {
     let (mut answers, mut logs) = (Answers::new(), lock(&hub.0.streams.logs));
     let result = change(&mut logs.0, hub.runtime().now(), &mut answers);

@@ -8,9 +8,10 @@ use super::Position;
 /// Sees the events of instances, and everything that subscribers get. A hub finds it among its resources, as an
 /// `Arc<dyn Observer>`.
 pub trait Observer: Send + Sync {
-    /// An instance has published the event that ends at this position.
+    /// An instance has published `event`. `position` is the position right after that event.
     fn published(&self, child: &ChildId, position: Position, event: &Bytes);
-    /// A subscription has begun. `kind` is set for a stored child. Returns a number for [`Observer::polled`].
+    /// A subscription has begun. `kind` is set for a stored (durable) child. Returns a number that identifies the
+    /// subscription in calls to [`Observer::polled`].
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64;
     /// A subscriber has asked for its next update, or has gone.
     fn polled(&self, subscription: u64, seen: Seen<'_>);
@@ -19,9 +20,9 @@ pub trait Observer: Send + Sync {
 /// The result of a subscriber's poll.
 #[derive(Clone, Copy, Debug)]
 pub enum Seen<'a> {
-    /// The event that ends at this position.
+    /// An event, with the position right after it.
     Event(Position, &'a Bytes),
-    /// A gap.
+    /// A gap: the subscriber may have missed events.
     Gap,
     /// No update yet: the subscriber waits.
     Waiting,

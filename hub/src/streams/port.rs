@@ -76,7 +76,8 @@ impl Drop for Port {
     }
 }
 
-/// Sends a datagram without waiting. The caller must hold no lock of the streams: a local datagram is handled at once.
+/// Sends a datagram without waiting. The caller must not hold any of the locks in `Streams`, because a datagram to this
+/// node is handled at once, inside this call.
 pub(super) fn send(hub: &Hub, from: u64, to: &Address, body: Body) {
     let datagram = Datagram { from, to: to.port, body };
     if to.node == hub.member().node {

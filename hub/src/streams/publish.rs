@@ -1,4 +1,4 @@
-//! The interface of publishers.
+//! The API through which children publish events.
 
 use bytes::Bytes;
 use process_hub_core::id::ChildId;
@@ -88,7 +88,8 @@ impl<C: Child> Context<C> {
         Ok(number)
     }
 
-    /// Gives the subscribers a gap, because the child's state has changed without events that they could see.
+    /// Notifies the subscribers of a gap in the events. Used when the child's state has changed without any event that
+    /// they could see.
     pub(crate) fn publish_gap(&mut self) {
         let epoch = self.epoch();
         with_logs(self.hub(), |logs, now, answers| logs.publish(now, epoch, None, answers));
@@ -105,9 +106,9 @@ impl<C: Child> Context<C> {
 }
 
 impl Layer {
-    /// Publishes the events of a stored child that follow `before`. The store must already hold the position after
-    /// these events, and must keep each epoch for at least a minute. Without events, this only reports the stored
-    /// position.
+    /// Publishes `events` for a child whose events are numbered in a store; they follow the position `before`. The
+    /// store must already hold the position after these events, and must keep each epoch (numbering of events) for at
+    /// least a minute. If `events` is empty, this only reports the stored position.
     pub fn publish(&self, kind: &str, id: ChildId, before: Position, events: Vec<Bytes>) {
         let topic = Topic::Stored { kind: kind.into(), id };
         with_logs(self.hub(), |logs, now, answers| logs.append(now, topic, before, events, answers));

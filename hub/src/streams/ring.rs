@@ -1,5 +1,5 @@
-//! The buffer from which all subscribers of one child on this node read. It never waits for a reader: one that falls
-//! behind by more than the capacity gets a gap.
+//! The buffer from which all of this node's subscribers to one child read. It never waits for a reader. A reader that
+//! falls behind by more than the capacity gets a gap (a notice that it has missed events).
 
 use std::any::Any;
 use std::collections::{BTreeMap, VecDeque};
@@ -12,7 +12,7 @@ use super::lock;
 use super::logs::{CAPACITY, CAPACITY_BYTES};
 use super::wire::Position;
 
-/// A batch of events, or a gap if it has none.
+/// A batch of events. A chunk without events stands for a gap: subscribers may have missed some events.
 #[derive(Debug, Default)]
 pub(super) struct Chunk {
     pub(super) before: Position,
@@ -81,7 +81,8 @@ impl Ring {
         lock(&self.0).readers > 0
     }
 
-    /// Adds a chunk. The first one is a gap that only marks the beginning, so no reader gets it.
+    /// Adds a chunk. The very first chunk has no events and only signals that the subscription has begun, so it is not
+    /// passed to readers.
     pub(super) fn push(&self, chunk: Chunk) {
         self.change(|state| {
             if std::mem::replace(&mut state.has_begun, true) {
@@ -124,7 +125,7 @@ impl Reader {
         Poll::Pending
     }
 
-    /// The next chunk; `None` once the ring is closed and read.
+    /// The next chunk; `None` once the ring is closed and this reader has read all of its chunks.
     pub(super) fn poll_next(&mut self, cx: &Context<'_>) -> Poll<Option<Arc<Chunk>>> {
         let mut state = lock(&self.ring.0);
         let Some(index) = self.next.checked_sub(state.first) else {

@@ -1,4 +1,4 @@
-//! The interface of subscribers.
+//! The API through which subscribers receive a child's events.
 
 use std::any::type_name;
 use std::fmt;
@@ -26,10 +26,10 @@ use crate::shared::Hub;
 /// An item of a [`Subscription`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum Update<E> {
-    /// An event with its number. Unless a gap lies between them, it is the successor of the one before.
+    /// An event with its number. It directly follows the previous event, unless a `Gap` was delivered between the two.
     Event(u64, Arc<E>),
-    /// Events may be missing, or the child has a new instance or none. Read its state again: later events follow
-    /// without a loss, though the state may already include some of them.
+    /// Events may have been missed, or the child's instance was replaced or has ended. The subscriber should read the
+    /// child's state again. Later events follow without loss, though that state may already include some of them.
     Gap,
 }
 
@@ -45,8 +45,8 @@ impl<E> Clone for Update<E> {
 /// The events of one child, as a [`Stream`]: see [`Publisher`](crate::Publisher). It follows the child through moves,
 /// restarts and sleep, and ends when this node leaves the hub.
 ///
-/// A subscriber that falls behind by more than 4,096 events or 4 MiB gets a gap, and delays no one else. An event that
-/// does not fit the type `E` also causes a gap, and a warning in the log.
+/// A subscriber that falls behind by more than 4,096 events or 4 MiB gets an `Update::Gap`, and delays no one else. An
+/// event that cannot be decoded as `E` also causes a gap, and a warning in the log.
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E> {
     child: ChildId,
@@ -59,7 +59,8 @@ pub struct Subscription<E> {
 }
 
 impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
-    /// Subscribes to an ordinary child, or to the stored child that `route` hosts.
+    /// Subscribes to the ordinary child `route`. If `stored` is given, subscribes instead to that stored (durable)
+    /// child, which runs inside the child `route`.
     pub(crate) async fn begin(
         hub: &Hub,
         route: &ChildId,
@@ -148,11 +149,12 @@ impl<E> fmt::Debug for Subscription<E> {
 }
 
 impl Layer {
-    /// Subscribes to a stored child whose events the instance of `host` passes to [`Layer::publish`]. `check` reads the
-    /// child's position from the store; it must end in time, with `None` if it fails.
+    /// Subscribes to a stored (durable) child that runs inside the child `host`, which passes the events to
+    /// [`Layer::publish`]. `check` reads the position of the stored child's last event from the store. It must not
+    /// hang, and returns `None` if the read fails.
     ///
     /// # Errors
-    /// When no check succeeds within the timeout, or this node has left the hub.
+    /// When no call of `check` succeeds within the timeout, or this node has left the hub.
     pub async fn subscribe<E: DeserializeOwned + Send + Sync + 'static>(
         &self,
         host: &ChildId,

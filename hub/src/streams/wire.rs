@@ -7,13 +7,14 @@ use process_hub_core::id::{ChildId, NodeId, Pid};
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-/// The largest encoded event or item, and the size at which a batch of them is full.
+/// The maximum size in bytes of one encoded event or stream item. It also limits the total size of a batch of events.
 pub const MAX_EVENT: usize = 256 << 10;
 
 /// A place among a child's events: right after the event `number`, or before the first if that is 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
-    /// Identifies one numbering: an instance, or a stored record. 0 for a record that has no events.
+    /// Identifies the sequence that `number` counts in: each instance, and each stored record of a durable child,
+    /// numbers its events separately. 0 for a record that has no events.
     pub epoch: u64,
     /// The number of the last event.
     pub number: u64,
@@ -27,30 +28,30 @@ impl Position {
         Self { epoch: stable_hash(&name), number: 0 }
     }
 
-    /// The position that many events later.
+    /// The position that lies `events` events after this one.
     #[must_use]
     pub fn plus(self, events: usize) -> Self {
         Self { number: self.number.saturating_add(events as u64), ..self }
     }
 }
 
-/// The publisher of events on one node.
+/// Identifies a publisher of events among those on one node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum Topic {
-    /// An instance, by its epoch.
+    /// An instance of an ordinary child, identified by the `epoch` of its event positions.
     Instance(u64),
     /// A child whose events are numbered in a store.
     Stored { kind: SmolStr, id: ChildId },
 }
 
-/// A task that receives datagrams.
+/// The address of a task that receives datagrams: its node, and its port number on that node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Address {
     pub(super) node: NodeId,
     pub(super) port: u64,
 }
 
-/// The port of a node's logs.
+/// The port at which a node answers fetches from its event logs, which hold the recent events of its children.
 pub(super) const LOGS: u64 = 0;
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -95,6 +96,6 @@ pub(super) struct Batch {
 pub(super) struct Part {
     pub(super) number: u64,
     pub(super) items: Vec<Bytes>,
-    /// Set in the last part. An error says why the reply is incomplete.
+    /// Set only in the last part of a reply. An `Err` holds the reason why the reply is incomplete.
     pub(super) end: Option<Result<(), String>>,
 }

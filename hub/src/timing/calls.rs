@@ -12,18 +12,20 @@ use super::label;
 use crate::error::CallError;
 use crate::kinds::Kinds;
 
-/// The values of the label `error`, in the order of [`position`].
+/// The values of the metric label `error`. [`position`] gives an error's index in this list.
 const ERRORS: [&str; 9] =
     ["not_found", "overloaded", "too_large", "timeout", "gone", "failed", "locked", "codec", "closed"];
 
-/// The most unregistered kinds that get their own series. Further ones share a series with an empty kind name.
+/// How many kinds that are not registered on this node get their own metric series. Any further kinds share one series
+/// with an empty kind name.
 const MAX_OTHERS: usize = 64;
 
 pub(super) struct Calls {
     labels: [Label; 2],
     /// The series of the kinds registered on this node, sorted by name like the hub's kinds.
     registered: Box<[(SmolStr, Series)]>,
-    /// The kinds that this node only calls, added at their first call.
+    /// The series of the kinds that this node calls but has not registered. Each is added at the first call of its
+    /// kind.
     others: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
 }
 

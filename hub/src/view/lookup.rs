@@ -11,11 +11,12 @@ use process_hub_core::spec::ChildSpec;
 /// One child, as this node's registry shows it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct ChildLookup {
-    /// Its spec, with metadata. `None` if the child was stopped and a copy is still ending.
+    /// The child's spec, with its metadata. `None` if the child was stopped and one of its instances is still shutting
+    /// down.
     pub spec: Option<Arc<ChildSpec>>,
-    /// Its running copies on members of the view, the active one first.
+    /// The child's running copies on the hub's current members, the active copy first.
     pub placements: Vec<Placement>,
-    /// Whether the hub was locked at the lookup, so that the result may be out of date.
+    /// Whether the hub was locked (had no quorum) during the lookup, so that the result may be out of date.
     pub stale: bool,
 }
 
@@ -24,7 +25,7 @@ pub struct ChildLookup {
 pub struct ChildList {
     /// Each child, and its copies, the active one first.
     pub children: Vec<(ChildId, Vec<Pid>)>,
-    /// Whether the hub was locked at the lookup, so that the result may be out of date.
+    /// Whether the hub was locked (had no quorum) during the lookup, so that the result may be out of date.
     pub stale: bool,
 }
 

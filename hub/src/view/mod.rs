@@ -1,8 +1,8 @@
 //! The read view: a mirror of the registry that any thread reads without asking the driver.
 //!
-//! Only the driver writes. Rows are sharded, so readers rarely contend. Each row refers to its member through a shared
-//! cell, which the driver marks dead when the member leaves the view. That hides all of the member's instances at once,
-//! however many rows it has.
+//! Only the driver writes. The rows (one per child) are sharded, so readers rarely contend. A row refers to each member
+//! that runs the child through a shared `MemberCell`, which the driver marks dead when the member is no longer in the
+//! hub. That hides all of the member's instances at once, however many rows refer to it.
 
 mod lookup;
 mod page;
@@ -42,9 +42,10 @@ pub(crate) struct ReadView {
     /// How many copies of each child are to run.
     wanted: AtomicUsize,
     cells: Mutex<BTreeMap<Member, Arc<MemberCell>>>,
-    /// Counts the hub's locks and unlocks. Odd while the hub has no quorum, and the view may be out of date.
+    /// Counts how often the hub was locked or unlocked. The count is odd while the hub is locked for lack of a quorum;
+    /// the mirror may then be out of date.
     locks: AtomicU64,
-    /// The margin of the quorum, and the cause of a lock.
+    /// The nodes that the quorum depends on and how many it needs, and the reason why the hub is locked, if it is.
     quorum: RwLock<(Option<Margin>, Option<Lock>)>,
     steering: RwLock<Arc<Steering>>,
     settings: RwLock<Arc<SharedSettings>>,
@@ -64,19 +65,22 @@ struct Placed {
     member: Arc<MemberCell>,
     sequence: u64,
     counter: u64,
-    // The token's issuer. `None` in the usual case that it is `member` itself.
+    // The member that issued the copy's fencing token. `None` in the usual case that the issuer is `member` itself.
     issuer: Option<Box<Member>>,
     lineage: u32,
     role: Role,
     /// The copy has ended, and no other has replaced it yet. Hidden from readers.
     gone: bool,
-    /// The copy belongs to an earlier start of this child id, so it does not count as a predecessor.
+    /// The copy belongs to an earlier start of this child id, so `predecessor` must not report it as the copy that a
+    /// new instance replaces.
     former: bool,
-    /// Whether a get-or-start finds the child. The same for all copies; stored here because it fits in the padding.
+    /// Whether a get-or-start request would find the child already running. The value is the same for all copies of a
+    /// child; it is stored here because it fits in this struct's padding.
     found: bool,
 }
 
-/// A member, shared by the rows of its copies. A dead cell stays dead: a member that returns gets a new one.
+/// A member's state, shared by the rows of all children that have a copy on it. Once `alive` is false it stays false: a
+/// member that returns gets a new cell.
 struct MemberCell {
     member: Member,
     alive: AtomicBool,
@@ -104,8 +108,8 @@ impl ReadView {
 
     // ---- writing: the driver
 
-    /// Sets whether the hub is locked. The driver locks before it writes a locked hub's rows, and unlocks only after it
-    /// has written the fresh ones, so that every stale result is flagged.
+    /// Sets whether the hub is locked (has no quorum). The driver sets the flag before it writes any row of a locked
+    /// hub, and clears it only after it has written the up-to-date rows, so that every stale result is flagged.
     pub(crate) fn lock(&self, locked: bool) {
         let locks = self.locks.load(Ordering::Relaxed);
         if is_odd(locks) != locked {
@@ -113,7 +117,7 @@ impl ReadView {
         }
     }
 
-    /// Mirrors the operators' steering state.
+    /// Stores the operators' current settings for where children run, such as pauses, cordons and weights.
     pub(crate) fn steer(&self, steering: Steering) {
         *self.steering.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(steering);
     }
@@ -126,7 +130,7 @@ impl ReadView {
         *self.quorum.write().unwrap_or_else(PoisonError::into_inner) = (margin, lock);
     }
 
-    /// Mirrors the members that cannot share the hub.
+    /// Stores the list of members that cannot share the hub because their settings conflict.
     pub(crate) fn set_mismatches(&self, mismatches: Vec<Mismatch>) {
         if *self.mismatches() != *mismatches {
             *self.mismatches.write().unwrap_or_else(PoisonError::into_inner) = mismatches.into();
@@ -142,8 +146,8 @@ impl ReadView {
         self.wanted.store(copies, Ordering::Relaxed);
     }
 
-    /// Mirrors the core's registry entry for `id`. `found` says whether a get-or-start finds the child. If the child
-    /// has just moved to this node, returns its previous node.
+    /// Mirrors the core's registry entry for `id`. `found` is true if a get-or-start request would find the child
+    /// already running. If the child has just moved to this node, returns its previous node.
     pub(crate) fn apply(&self, id: &ChildId, lookup: Option<Lookup>, found: bool) -> Option<NodeId> {
         let hash = self.hash(id);
         let row = lookup.map(|lookup| Row {
@@ -170,7 +174,8 @@ impl ReadView {
         None
     }
 
-    /// Remembers an ended copy as a predecessor. It may have started and ended between two updates of its row.
+    /// Records the ended copy `pid` as a hidden entry, so that the child's next instance can find its predecessor. The
+    /// row may never have listed that copy, if it started and ended between two calls of `apply`.
     pub(crate) fn was_on(&self, id: &ChildId, pid: &Pid) {
         let hash = self.hash(id);
         let member = self.cell(pid.member());
@@ -192,9 +197,9 @@ impl ReadView {
         }
     }
 
-    /// Installs a new view, and hides the copies of all incarnations that are not in `shown`. `shown` names the members
-    /// as their pids do, by the boot that they started with. That differs from `members` for a node that has since
-    /// raised its boot to supersede an earlier process of its name.
+    /// Replaces the list of members, and hides the copies on every member that is not in `shown`. `shown` identifies
+    /// each member as its pids do: by the boot (incarnation number) that it started with. `members` differs from
+    /// `shown` if a node has since raised its boot to supersede an earlier process with the same name.
     pub(crate) fn install(&self, members: Vec<Member>, shown: &[Member]) {
         let mut cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
         cells.retain(|member, cell| {
@@ -262,7 +267,7 @@ impl ReadView {
         shard.get(hash, id)?.live().next().map(Placed::pid)
     }
 
-    /// The spec of a declared child, and whether a get-or-start finds it.
+    /// The spec of a declared child, and whether a get-or-start request would find the child already running.
     pub(crate) fn declared(&self, id: &ChildId) -> Option<(Arc<ChildSpec>, bool)> {
         let hash = self.hash(id);
         let shard = self.read(hash);
@@ -315,8 +320,9 @@ impl ReadView {
         list
     }
 
-    /// The declared children whose spec passes `wanted`, sorted by name, each with the node that serves it; and whether
-    /// the list is stale. `only` limits them to those with a copy on one member.
+    /// Returns the declared children whose spec passes `wanted`, sorted by name, each with the node that serves it.
+    /// Also returns whether the list may be out of date. If `only` is set, lists only the children with a copy on that
+    /// member.
     pub(crate) fn select(&self, only: Option<&Member>, wanted: impl Fn(&ChildSpec) -> bool) -> (Vec<Selected>, bool) {
         let select = |row: &Row| {
             let spec = row.spec.as_ref().filter(|spec| wanted(spec))?;
@@ -355,15 +361,16 @@ impl ReadView {
         rows.into_iter().map(|(id, lookup)| (id, marked(lookup, stale))).collect()
     }
 
-    /// Runs `read`, and also returns whether the hub was locked at any time during it. The driver sets the lock before
-    /// it writes rows or cells, so a reader that sees such a write also sees the lock.
+    /// Runs `read`, and also returns whether the hub was locked (had no quorum) at any time during it. The driver
+    /// updates `locks` before it writes any data of a locked hub, so a reader that sees such data also sees the change
+    /// of `locks`.
     fn marked<T>(&self, read: impl FnOnce() -> T) -> (T, bool) {
         let before = self.locks.load(Ordering::Acquire);
         let found = read();
         (found, is_odd(before) || self.locks.load(Ordering::Acquire) != before)
     }
 
-    /// How many copies run on each member of the view that runs any.
+    /// The number of running copies on each current member. Members without copies are omitted.
     pub(crate) fn copies(&self) -> BTreeMap<Member, usize> {
         let cells = self.cells.lock().unwrap_or_else(PoisonError::into_inner);
         let counts = cells.values().map(|cell| (cell.member.clone(), cell.copies.load(Ordering::Relaxed)));
@@ -438,8 +445,8 @@ impl Row {
         self.placed.iter().any(|placed| placed.node() == node)
     }
 
-    /// If `next` adds a copy on `here`, returns the node of the copy that it replaces: a copy that `next` lacks or, if
-    /// only one is wanted, the existing copy.
+    /// If `next`, the updated version of this row, adds a copy on node `here`, returns the node of the replaced copy.
+    /// That is a copy that `next` no longer lists or, if only one copy is wanted, the existing copy.
     fn left_by(&self, next: &Row, here: &NodeId, wanted: usize) -> Option<NodeId> {
         if self.is_on(here) || !next.is_on(here) {
             return None;
@@ -448,8 +455,8 @@ impl Row {
         replaced.or_else(|| self.placed.first().filter(|_| wanted == 1)).map(|placed| placed.node().clone())
     }
 
-    /// If the child was stopped or declared again since the row `before`, marks the copies of the old declaration as
-    /// `former`, both in `before` and in this row.
+    /// `before` is the previous version of this row. If the child has since been stopped or declared again, sets
+    /// `former` on the copies of the old declaration, in both versions of the row.
     fn mark_former(&mut self, before: &mut Row) {
         let removed =
             before.spec.as_ref().is_some_and(|old| self.spec.as_ref().is_none_or(|new| !Arc::ptr_eq(old, new)));
@@ -461,7 +468,8 @@ impl Row {
         }
     }
 
-    /// Keeps the ended copies of `before` as hidden entries, until other copies replace them.
+    /// Keeps the ended copies from `before`, the previous version of this row, as hidden entries until other copies
+    /// replace them.
     fn remember(&mut self, before: &mut Row, wanted: usize) {
         for mut placed in before.placed.drain(..) {
             if self.placed.len() >= wanted {
@@ -476,7 +484,7 @@ impl Row {
 
     fn lookup(&self) -> Option<Lookup> {
         let placements: Vec<_> = self.live().map(Placed::placement).collect();
-        // A row without a spec is hidden once its last copy is gone.
+        // A stopped child has no spec. It is hidden from lookups once its last copy is gone.
         (self.spec.is_some() || !placements.is_empty()).then(|| Lookup { spec: self.spec.clone(), placements })
     }
 }

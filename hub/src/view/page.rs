@@ -1,4 +1,5 @@
-//! Pages of the registry. Rows are not stored in order, so a page visits all of them, but it copies only a few.
+//! Paginated listing of the registry. The entries are not stored in order, so building a page visits all of them, but
+//! copies only a few.
 
 use std::fmt;
 use std::sync::PoisonError;
@@ -19,7 +20,7 @@ impl<'a> RegistryRow<'a> {
         &self.0.id
     }
 
-    /// Its spec. `None` if the child was stopped and a copy is still ending.
+    /// The child's spec. `None` if the child was stopped and one of its instances is still shutting down.
     #[must_use]
     pub fn spec(self) -> Option<&'a ChildSpec> {
         self.0.spec.as_deref()

@@ -1,7 +1,7 @@
-//! One shard of the read view: its rows in one list, and a hash index of them.
+//! One shard of the registry's mirror: a list of rows (one per child), and a hash index into that list.
 //!
-//! Rows are large. Stored in the hash table itself, each new one would miss the processor's cache, and each doubling
-//! would move them all to scattered places.
+//! The rows are kept outside the hash table because they are large. Inside it, each insertion would miss the
+//! processor's cache, and each time the table grew, all rows would move to scattered places.
 
 use std::hint::black_box;
 use std::sync::{Arc, PoisonError};
@@ -76,8 +76,9 @@ impl Table {
 }
 
 impl ReadView {
-    /// Loads these children's rows and specs into the processor's cache. It makes several passes over all of them, so
-    /// that the memory loads within a pass overlap; those of separate lookups would not.
+    /// Loads these children's rows and specs into the processor's cache. It works in several passes over all the
+    /// children, so that the processor can overlap the memory loads within a pass. It could not do that for separate
+    /// lookups.
     pub(crate) fn prefetch<'a>(&self, ids: impl Iterator<Item = &'a ChildId>) {
         let hashes: Vec<u64> = ids.map(|id| self.hash(id)).collect();
         let tables: Vec<_> = self.shards.iter().map(|it| it.read().unwrap_or_else(PoisonError::into_inner)).collect();

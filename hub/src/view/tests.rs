@@ -138,7 +138,8 @@ fn apply_returns_the_source_of_a_move() {
     assert_eq!(comes_from(2, &[&["n2", "n3"], &["n2"], &["n1", "n2"]]), ["n3"]);
 }
 
-/// The copy's row was added and removed within one step, so the read view never had it.
+/// A copy was added to the registry and removed again within one step, so the read view never listed it. Its node must
+/// still be reported as the child's previous node.
 #[test]
 fn unseen_copy_still_counts_as_predecessor() {
     let (n1, n2) = (member("n1", 1), member("n2", 1));

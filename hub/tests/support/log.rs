@@ -14,8 +14,8 @@ thread_local! {
 
 /// Starts capturing log lines.
 pub fn listen() {
-    // Global, because `tracing` would disable a call site first reached by a thread without a subscriber. This fails if
-    // another test has already installed it.
+    // The subscriber is global, because `tracing` would disable a call site first reached by a thread without a
+    // subscriber. The call fails harmlessly if another test has already installed the subscriber.
     let _ = tracing::subscriber::set_global_default(Log);
 }
 

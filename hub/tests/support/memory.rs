@@ -1,4 +1,4 @@
-//! An in-memory transport, on which any text is an address.
+//! An in-memory transport that accepts any string as an address.
 
 use std::collections::HashMap;
 use std::io;

@@ -1,4 +1,4 @@
-//! A network in memory and a cluster on it, on tokio's clock.
+//! Test helpers: an in-memory network and clusters that run on it, using tokio's clock.
 
 #![allow(dead_code, unreachable_pub, clippy::unwrap_used, reason = "for tests, of which each uses its part")]
 
@@ -103,7 +103,8 @@ pub async fn hub_with(node: &NodeHandle, config: HubConfig) -> Hub {
     node.hub(config).child::<Counter>().start().await.unwrap()
 }
 
-/// Nodes `n1`, `n2` ... that know each other, and their hubs; returns once their views agree.
+/// Starts the connected nodes `n1`, `n2` ... and opens a hub on each. Returns once every hub lists all nodes as
+/// members.
 pub async fn cluster(network: &Network, size: usize) -> Vec<(NodeHandle, Hub)> {
     cluster_with(network, size, config()).await
 }
@@ -120,7 +121,7 @@ pub async fn cluster_with(network: &Network, size: usize, config: HubConfig) -> 
     nodes
 }
 
-/// Nodes `n1`, `n2` ... whose hubs know the kind `C`; returns once all are ready.
+/// Starts the nodes `n1`, `n2` ... and opens a hub with the child kind `C` on each. Returns once all hubs are ready.
 pub async fn cluster_of<C: Child>(network: &Network, size: usize, config: HubConfig) -> Vec<(NodeHandle, Hub)> {
     let mut nodes = Vec::new();
     for number in 1..=size {

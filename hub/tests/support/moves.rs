@@ -1,5 +1,5 @@
-//! Children move at random under calls and casts from every node. `src/direct/tests.rs` also runs this with a
-//! deliberate bug in the driver, to show that it detects lost messages.
+//! A test in which a child moves at random while every node sends it calls and casts. `src/direct/tests.rs` also runs
+//! the test with a deliberate bug in the driver, to show that the test detects lost messages.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{Network, cluster_of, config, until};
 
-/// Records each note's number, and whether the note was sent directly.
+/// A child that records each note's number, and whether the note went straight to its mailbox without being encoded.
 struct Notes(Vec<(u64, bool)>);
 
 #[derive(Serialize, Deserialize)]
@@ -53,8 +53,8 @@ fn draw(seed: u64, nth: u64, below: u64) -> u64 {
     xxh3_64_with_seed(&nth.to_le_bytes(), seed) % below
 }
 
-/// Sends notes until `over` is set, and returns their numbers. Casts only to a local child, because a cast that is on a
-/// link during a move may be lost.
+/// Sends notes until `over` is set, and returns their numbers. Uses casts (messages without a reply) only while the
+/// child is on this node, because a cast that is travelling between nodes during a move may be lost.
 async fn send(hub: Hub, seed: u64, first: u64, over: Arc<AtomicBool>) -> Vec<u64> {
     let (child, mut sent) = (hub.child_ref::<Notes>("c").unwrap(), Vec::new());
     for number in (first..).take_while(|_| !over.load(Ordering::Relaxed)) {

@@ -9,7 +9,8 @@ use process_hub::Runtime;
 use process_hub::core::Time;
 use tokio::time::Instant;
 
-/// Tokio, with a clock that starts at creation. All instances draw from one random sequence, so their values differ.
+/// A tokio runtime whose clock starts when this value is created. All `TestRuntime`s share one sequence of random
+/// numbers, so no two of them get the same numbers.
 #[derive(Clone, Debug)]
 pub struct TestRuntime {
     origin: Instant,

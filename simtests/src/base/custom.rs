@@ -1,4 +1,5 @@
-//! Well-behaved custom strategies that a sweep can draw, and their text form, which the core does not provide.
+//! Well-behaved custom strategies that a simulation can pick at random, and their conversion to and from text, which
+//! the core does not provide.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -43,7 +44,8 @@ const MODELS: [Model; 2] = [Model::ActiveActive, Model::ActivePassive];
 const SIGNALS: [Signal; 4] = [Signal::None, Signal::Active, Signal::Passive, Signal::All];
 
 impl EverySecond {
-    /// The strategy with this version number, if there is one.
+    /// Decodes a strategy from its `version()`, which encodes the model and the signal. `None` if the number is out of
+    /// range.
     fn numbered(version: usize) -> Option<Self> {
         let (model, signal) = (MODELS.get(version / SIGNALS.len())?, SIGNALS[version % SIGNALS.len()]);
         Some(Self { model: *model, signal })
@@ -110,7 +112,8 @@ impl Synchronize for InLine {
 
     fn recipients(&self, teller: &Candidate, change: u64, open: &[Candidate]) -> Vec<NodeId> {
         let after = open.iter().skip_while(|other| other.node < teller.node);
-        // Every fifth change is sent to no member, so anti-entropy has to repair it.
+        // Every fifth change is sent to no member, so the periodic comparison of registries (anti-entropy) has to
+        // deliver it.
         let most = if change % 5 == 4 { 0 } else { self.most };
         after.chain(open).take(most).map(|other| other.node.clone()).collect()
     }

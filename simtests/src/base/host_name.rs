@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::HostId;
 
-/// The most hosts that a trace can have.
+/// The maximum number of hosts in a recorded run.
 pub(crate) const MAX: usize = 64;
 
 fn name(host: HostId) -> String {

@@ -24,7 +24,7 @@ pub(crate) fn address(host: HostId) -> String {
     format!("n{}:1", host + 1)
 }
 
-/// An alias of `address`. The node that answers there advertises `address` itself.
+/// A second address that reaches the node at `address`. The node still advertises `address` as its own.
 pub(crate) fn alias(address: &str) -> String {
     format!("alias-of-{address}")
 }
@@ -45,7 +45,8 @@ pub(crate) fn child_id(number: usize) -> ChildId {
     }
 }
 
-/// The kind that some get-or-starts ask for instead of [`counter`]. Such children behave the same.
+/// The child kind that some get-or-start requests ask for instead of [`counter`]. Children of both kinds behave the
+/// same.
 pub(crate) fn other_kind() -> Kind {
     match Kind::new("other") {
         Ok(kind) => kind,

@@ -22,77 +22,84 @@ pub(crate) enum Purpose {
     Sequels = 16,
 }
 
-/// The random streams that exist once per seed. The discriminant holds the stream's purpose and key, so two streams
-/// with the same numbers do not compile. Changing a number changes the run of every seed.
+/// The random streams that exist once per seed; each variant's comment lists the choices that it decides. The
+/// discriminant holds the stream's purpose and key, so two streams with the same numbers do not compile. Changing a
+/// number changes the run of every seed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u128)]
 pub(crate) enum Stream {
-    /// The cluster, the hub's timeouts, the clients and the common faults.
+    /// Decides the size of the cluster, the hub's timeouts, the clients' behaviour and the rates of the common faults.
     Cluster = unkeyed(Purpose::Config),
     /// Which node is the insider, the malicious member that forges messages.
     Insider = keyed(Purpose::Config, 0),
     /// The focus of a seed: the part of the protocol that it exercises most.
     Focus = keyed(Purpose::Config, 1),
-    /// Whether the focus is on outages, takeovers or crowds instead.
+    /// Whether the seed's focus (the topic that it tests most) is replaced by `Outages`, `Takeovers` or `Crowds`.
     OtherFocus = keyed(Purpose::Config, 2),
     /// How often operators send commands, such as a migration, a cordon or a drain.
     Steering = unkeyed(Purpose::Steering),
-    /// Corrupted frames, repeated timers, and whether hosts have disks.
+    /// How often frames are corrupted and timers fire twice, and whether hosts have disks.
     Corruption = keyed(Purpose::Faults, u64::MAX),
-    /// Disk lag, mailboxes, late nodes, the second hub and the compound faults.
+    /// Whether disks are out of date, the mailbox capacity, how many nodes join late, whether there is a second hub,
+    /// and the rates of compound faults.
     Hosts = keyed(Purpose::Faults, u64::MAX - 1),
-    /// Slow and misdirected deliveries, and seed nodes.
+    /// How often messages arrive late or misaddressed, and which nodes the others join through.
     Delivery = keyed(Purpose::Faults, u64::MAX - 2),
-    /// Failing disks, hanging starts and jumping clocks.
+    /// Whether disks fail, child starts hang and clocks jump.
     Failures = keyed(Purpose::Faults, u64::MAX - 3),
     /// Stalls of a process that last longer than the hub's `pause_bound` setting.
     Overlong = keyed(Purpose::Faults, u64::MAX - 4),
-    /// Incompatible encodings.
+    /// Whether and how often nodes restart with an incompatible wire encoding.
     Versions = keyed(Purpose::Faults, u64::MAX - 5),
-    /// How many children one step examines.
+    /// The limit on how many children a node examines in one step.
     Slices = keyed(Purpose::Faults, u64::MAX - 6),
     /// The sizes of the parts in which large transfers and saves are split, and crashes between two parts.
     Parts = keyed(Purpose::Faults, u64::MAX - 7),
-    /// Whether cordons, drains and pauses outlast the faults, and the loss of a load balancer's leader.
+    /// Whether operators' cordons, drains and pauses stay in effect after the faults end, and how often the load
+    /// balancer's leader is lost.
     LastingSteering = keyed(Purpose::Faults, u64::MAX - 8),
-    /// Mixed releases and changed child types.
+    /// Whether the nodes run a mix of two releases, and whether some restart with changed child types.
     Releases = keyed(Purpose::Faults, u64::MAX - 20),
-    /// Lost answers to the steps of a handover.
+    /// Whether and how often the answer to a step of a state handover is lost.
     Receipts = keyed(Purpose::Faults, u64::MAX - 21),
     /// The hub's restart and recovery settings.
     Recovery = keyed(Purpose::Strategies, u64::MAX),
-    /// Whether anti-entropy is rare.
+    /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.
     SyncInterval = keyed(Purpose::Strategies, u64::MAX - 1),
     /// The hub's settings before the cluster is reconfigured.
     HubBefore = keyed(Purpose::Strategies, u64::MAX - 2),
     /// How often shared settings change.
     SettingChanges = keyed(Purpose::Strategies, u64::MAX - 9),
-    /// The clients' draws before their first request.
+    /// The random choices that the simulated clients make before their first request.
     Clients = unkeyed(Purpose::Clients),
-    /// The callers of get-or-start.
+    /// The behaviour of the simulated callers that send get-or-start requests.
     Getters = unkeyed(Purpose::Getters),
-    /// The times at which hosts first start, and the fault injector's other draws before the first fault.
+    /// The times at which hosts first start, and the other random choices that the fault injector makes before the
+    /// first fault.
     Faults = unkeyed(Purpose::Faults),
     /// When the cluster is reconfigured.
     Reconfigure = keyed(Purpose::Faults, 0),
     /// Which protocol steps faults are timed to hit.
     Moments = unkeyed(Purpose::Moments),
-    /// How the faults end.
+    /// How the period of faults ends, such as which hosts stay in the cluster.
     Heal = unkeyed(Purpose::Heal),
-    /// The trial (one more operation or fault, after the cluster has converged), or the change of a setting that
-    /// replaces it.
+    /// Which trial (one more operation or fault, after the cluster has converged) is run, or which setting is changed
+    /// instead of a trial.
     Trial = unkeyed(Purpose::Trial),
-    /// The trial of a converged cluster in which cordons, drains or pauses are still in effect.
+    /// Which final operation or fault is tried on a converged cluster in which cordons, drains or pauses are still in
+    /// effect.
     SteeredTrial = keyed(Purpose::Trial, 1),
-    /// The trial of a converged cluster in which two nodes communicate only through relays.
+    /// Which final operation or fault is tried on a converged cluster in which two nodes reach each other only through
+    /// other nodes.
     RelayedTrial = keyed(Purpose::Trial, 2),
     /// Which drill (a scripted scenario on a healthy cluster) the run ends with.
     Drill = keyed(Purpose::Trial, 3),
-    /// The hosts and times of the drill's steps.
+    /// The hosts and times of the steps of the drill, the scripted scenario that ends a run.
     DrillSteps = keyed(Purpose::Trial, 4),
-    /// Whether cuts and stalls last about as long as timeouts, and whether a second fault follows some faults.
+    /// Whether network cuts and process stalls last about as long as the cluster's timeouts, and whether some faults
+    /// are followed by a second fault.
     Outages = unkeyed(Purpose::Sequels),
-    /// Which get-or-starts their callers cancel.
+    /// Which get-or-start requests are cancelled by their callers.
     Cancels = keyed(Purpose::Getters, 0),
 }
 
@@ -122,14 +129,14 @@ fn mixed(word: u64) -> u64 {
 }
 
 impl Random {
-    /// A named stream of `seed`.
+    /// Creates the random stream `stream` for the run with this `seed`.
     pub(crate) fn new(seed: u64, stream: Stream) -> Self {
         let number = stream as u128;
         Self::begin(seed, (number >> 65) as u64, (number & HAS_KEY != 0).then_some(number as u64))
     }
 
-    /// One of many streams of `seed` for `purpose`, such as one per host or per frame. A constant key belongs in
-    /// [`Stream`].
+    /// Creates one of many streams for `purpose`, such as one per host or per frame, selected by `key`. If the key is a
+    /// constant, add a variant to [`Stream`] instead.
     pub(crate) fn keyed<const N: usize>(seed: u64, purpose: Purpose, key: [u64; N]) -> Self {
         Self::begin(seed, purpose as u64, key)
     }
@@ -174,7 +181,8 @@ impl Random {
         if low >= high {
             return low;
         }
-        // Integer only: a random power of two between the two, then a uniform place within it.
+        // To avoid floating point, pick a random power of two in the range, then a uniform number between that power
+        // and the next.
         let (from, to) = (low.ilog2(), high.ilog2());
         let power = self.between(u64::from(from), u64::from(to));
         let first = (1u64 << power).max(low);

@@ -12,8 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// AMO: no operation is applied twice or by the wrong child. A call that returns `Ok` was applied and gets its own
-/// reply. A call that is reported as not handled is never applied.
+/// Invariant AMO (at most once): no operation is applied twice or by the wrong child. A call that returns `Ok` was
+/// applied and gets its own reply. A call that is reported as not handled is never applied.
 #[derive(Debug, Default)]
 pub(super) struct AtMostOnce {
     applied: BTreeMap<u64, u32>,

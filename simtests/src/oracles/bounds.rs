@@ -6,7 +6,8 @@ use process_hub_core::quorum::majority;
 use super::truth::Bounds;
 use crate::base::{SECOND, custom, micros};
 
-/// The number of anti-entropy intervals until a change has reached all members.
+/// How many rounds of anti-entropy (the periodic comparison of registries) it takes until a change has reached all
+/// members.
 fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
     let Some(recipients) = hub.synchronization.recipients() else { return 1 };
     let (mut reached, mut rounds) = (1, 0);
@@ -17,7 +18,7 @@ fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
     rounds + 3
 }
 
-/// The maximum number of children in any profile.
+/// The maximum number of children in any simulation profile.
 const MOST_CHILDREN: u64 = 100;
 
 impl Bounds {
@@ -29,7 +30,8 @@ impl Bounds {
     }
 }
 
-/// Computes all bounds. Convergence allows for failure detection, anti-entropy, regaining a quorum and migrations.
+/// Computes all time bounds and guarantees. The time to converge includes failure detection, the periodic repair of
+/// registries, regaining a quorum and migrations.
 pub(crate) fn bounds(
     hub: &HubConfig,
     membership: &MembershipConfig,
@@ -39,43 +41,48 @@ pub(crate) fn bounds(
 ) -> Bounds {
     let sync = micros(hub.synchronization.sync_interval());
     let repair = sync * rounds(hub, nodes);
-    // A relayed frame takes two hops.
+    // Double the delay, because a frame that is relayed through a third node takes two hops.
     let delay = 2 * delay;
     let keepalive = micros(membership.keepalive);
     let probe = micros(membership.probe_period);
     let stop = micros(hub.stop_timeout);
     let barrier = micros(hub.barrier_timeout);
     let detect = micros(membership.suspicion) + 3 * keepalive + 2 * probe;
-    // To notice that a cut has ended takes the longest redial back-off plus one failed dial. A child that failed too
-    // often waits for its restart window. One more second covers the work itself.
+    // Noticing that a network cut has ended can take the longest redial back-off plus one failed dial. A child that
+    // failed too often waits up to `restart_window` to restart. One more second covers the remaining work.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
-    // A restarted member waits, consults a quorum, and then the leases of its earlier incarnation must expire.
+    // These quorums use leases (time-limited permissions to serve), which add to `quorum_takes` below: a restarted
+    // member waits, consults a quorum, and then waits for the leases from before its restart to expire.
     let leased = matches!(hub.partition, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. });
     let fence = micros(hub.lease + hub.pause_bound) + stop;
     let quorum_takes = match hub.partition {
-        // Under a dynamic quorum, a locked side unlocks at the latest after `threshold_time`, when the members that it
-        // lost no longer count.
+        // Under a dynamic quorum, a side of a partition that has lost its quorum serves again after at most
+        // `threshold_time`, when the members that it lost no longer count.
         Partition::DynamicQuorum { threshold_time, .. } => micros(threshold_time),
         _ if leased => 3 * fence + 2 * micros(hub.lease),
         _ => 0,
     };
     let ways = custom::ways(hub);
     let moves = ways.iter().map(custom::moving).max().unwrap_or(0);
-    // After an outage, children with handover wait for the nodes that had them.
+    // After all members have lost the quorum, children with handover wait up to `recovery_grace` for the nodes that
+    // hold their states.
     let returns = if leased && ways.iter().any(Migration::hands_over) { micros(hub.recovery_grace) } else { 0 };
     // At worst all children move, in batches. A batch ends when the old copies have ended and the new ones are
     // announced.
     let at_a_time = u64::from(hub.concurrent_moves);
     let turn = stop + 4 * delay + SECOND / 2;
     let waits = (MOST_CHILDREN.div_ceil(at_a_time) - 1) * turn;
-    // Allows for alter handlers, for gossip, and for custom strategies that delay a broadcast.
+    // The time to answer a request includes the hook handlers that alter a spec, gossip between members, and custom
+    // strategies that delay a broadcast.
     let answers = SECOND / 4 + 12 * delay + if hub.synchronization.passes_on() { SECOND } else { 0 };
     let (quorum, mutex) = promises(&hub.partition, nodes);
-    // With several serving copies, both sides of a partition may serve until the side without a quorum has stopped.
+    // Mutual exclusion is not promised if several copies of a child serve at once: both sides of a partition may then
+    // serve until the side without a quorum has stopped.
     let mutex = mutex && (hub.redundancy.copies(usize::MAX) == 1 || hub.redundancy.model() == Model::ActivePassive);
     Bounds {
         delay,
-        // Each candidate relay that also lacks a link to the target is tried for a second.
+        // A node that has lost a link tries the other nodes as relays, and spends a second on each one that cannot
+        // reach the target either.
         relays: detect + nodes as u64 * SECOND,
         overlap: 2 * delay + keepalive + stop + repair + barrier + moves,
         barrier,
@@ -114,7 +121,8 @@ pub(crate) fn bounds(
         quorum,
         majority: matches!(hub.partition, Partition::MajorityQuorum { .. }),
         rides_out: if leased { rides_out(hub, membership, delay) } else { 0 },
-        // A node that restarts with its disk may wait for the others, and for the leases that it has granted.
+        // A node that restarts with its saved state may wait for the other nodes to return, and for the leases that it
+        // had granted to expire.
         unlocks: detect + constant + barrier + fence + 2 * micros(hub.lease) + micros(hub.recovery_grace),
         tokens: mutex,
         mutex,
@@ -124,7 +132,8 @@ pub(crate) fn bounds(
         all_hand_over: ways.iter().all(Migration::hands_over) && hub.redundancy == Redundancy::Singularity,
         merges: hub.partition == Partition::Divergence,
         overlaps: ways.iter().any(|way| match way {
-            // Under replication a custom hot swap hands no state over, even with a single copy.
+            // With replication, a hot swap chosen by a custom strategy hands no state over, even if there is only one
+            // copy. The old and the new copy then overlap.
             Migration::HotSwap { handover, .. } => !handover || hub.redundancy != Redundancy::Singularity,
             way => *way == Migration::Autonomous,
         }),
@@ -133,12 +142,13 @@ pub(crate) fn bounds(
     }
 }
 
-/// The longest cut or stall that ends no child, as `docs/membership.md` states it.
+/// The longest network cut or process stall that must not end any child, as promised in `docs/membership.md`.
 fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
     let limit = micros((hub.lease * 7 / 8).min(membership.suspicion + 2 * membership.probe_period));
     let keepalive = micros(membership.keepalive);
-    // If a link stays open, recovery needs only the round trips of a lease round. If it has closed, recovery waits for
-    // the next dial and its retransmission, and then for the handshake and the hellos.
+    // Subtract the time to recover from the cut. If the link stayed open, that is only the round trips to renew a
+    // lease. If it has closed, recovery waits for the next dial and its retransmission, and then for the handshake and
+    // the hello messages.
     let stays_open = limit.saturating_sub(3 * delay + 1_000).min((2 * keepalive).saturating_sub(3 * delay));
     stays_open.max(limit.saturating_sub(keepalive / 4 + SECOND / 5 + 6 * delay))
 }

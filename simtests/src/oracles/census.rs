@@ -8,9 +8,9 @@ use process_hub_core::{Hub, Phase};
 
 use super::seen::Census;
 
-/// The children that have fewer owners than wanted copies although more nodes could take one, each with its actual and
-/// expected number of owners. Empty under guided or custom distribution, where the expected number is unknown, and on a
-/// locked or unready hub, which places nothing.
+/// The children that are assigned to fewer nodes (owners) than they should have copies, although more nodes could take
+/// one. Each comes with its actual and expected number of owners. Empty under guided or custom distribution, where the
+/// expected number is unknown, and on a hub that lacks its quorum or is not ready, which places nothing.
 fn lacking(hub: &Hub) -> Vec<(ChildId, usize, usize)> {
     let gives = !hub.is_locked() && hub.phase() == Phase::Ready;
     if !gives || matches!(hub.config().distribution, Distribution::Guided | Distribution::Custom(_)) {

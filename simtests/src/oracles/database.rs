@@ -1,5 +1,5 @@
-//! Checks that a standby never serves with stale data from the child's database: invariant READ of
-//! `simtests/README.md`.
+//! Checks that a standby (a copy started ahead of a move) never serves with stale data from the child's database:
+//! invariant READ of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +10,9 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// READ: a simulated child writes each message to a database and reads the database when it starts. A standby that
-/// received no state must not serve if its predecessor has written since that read.
+/// Invariant READ: a simulated child writes each message to a database, and reads the database when it starts. A
+/// standby (a copy started ahead of a move) that received no state must not serve if the old copy has written since the
+/// standby's read.
 #[derive(Debug, Default)]
 pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
@@ -51,7 +52,8 @@ impl Oracle for NoStaleRead {
                 let Some(read) = read else { return verdict.checked() };
                 let Some(id) = truth.instance(host, sequence).map(|instance| &instance.id) else { return };
                 let Some((count, writer)) = self.written.get(id) else { return };
-                // Two sides of a partition may both write.
+                // Accept missed writes if the writer still runs: copies on both sides of a partition may write at the
+                // same time.
                 let is_over = truth.instances.get(writer).is_none_or(|writer| writer.down.or(writer.gone).is_some());
                 verdict.check(*count == read || !is_over, host, id, || {
                     format!("it serves with what it had read before the last {} writes", count - read)

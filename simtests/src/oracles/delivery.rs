@@ -10,9 +10,9 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// HEARD: when a member's message first arrives, the node delivers it to the target copy or answers the caller in the
-/// same step. The message may wait if the copy was asked for its state. It is dropped if an inquiry about it has
-/// overtaken it, since the caller then sends it again.
+/// Invariant HEARD: when a message from another member first arrives, the node delivers it to the target copy or
+/// answers the caller in the same step. The message may wait if the copy is handing over its state. It is dropped if
+/// the caller's inquiry about its outcome arrived first, since the caller then sends the message again.
 #[derive(Debug, Default)]
 pub(super) struct NoSilentDrop {
     /// The messages that have arrived: receiving host, its incarnation, sender and message number.
@@ -21,7 +21,7 @@ pub(super) struct NoSilentDrop {
     sent: BTreeMap<(HostId, u32, u64), u64>,
     /// The message that arrived in this step: host, number, target copy, and whether the caller awaits a reply.
     now: Option<(HostId, u64, Key, bool)>,
-    /// Copies that were asked for their state and have not been ordered to serve since.
+    /// Copies that were asked for their state for a handover, and have not been ordered to serve since.
     asked: BTreeSet<Key>,
 }
 
@@ -39,8 +39,8 @@ impl Oracle for NoSilentDrop {
         match *seen {
             Seen::Input { host, input: Input::Message { from, message: Packet(message) } } => {
                 self.now = None;
-                // Relays forward nothing from a member that is considered down, so relayed messages count only in a
-                // settled view.
+                // A relaying node forwards nothing from a member that is considered down. So check a relayed message
+                // only if the host's view is settled (all members are connected and agree on the membership).
                 let (from, body, certain) = match message {
                     Message::Hub { body, .. } => (from, body, true),
                     Message::Relayed { origin, body, .. } => (origin, body, truth.hosts[host].settled.is_some()),
@@ -51,8 +51,8 @@ impl Oracle for NoSilentDrop {
                     self.came.extend(inquiry.numbers.iter().map(asked));
                 }
                 let HubMessage::Call { number, sequence, reply, .. } = body else { return };
-                // A node that drops the caller from its view discards the caller's messages that are in flight at that
-                // time, as if they were duplicates.
+                // Skip messages that were in flight when the receiving node removed the caller from its member list.
+                // The node discards them as if they were duplicates.
                 let caller = truth.host_of(from).filter(|_| truth.hosts[host].view.contains(from));
                 let of_view = caller.is_some_and(|caller| {
                     let sent = self.sent.get(&(caller, truth.hosts[caller].lives, *number));
@@ -81,7 +81,7 @@ impl Oracle for NoSilentDrop {
             Seen::Step { .. } => {
                 let Some((host, number, copy, waits)) = self.now.take() else { return };
                 let Some(instance) = truth.instances.get(&copy) else { return };
-                // A cast gets no reply, so it counts only if its target copy is up.
+                // A cast gets no reply, so an undelivered cast is a violation only if its target copy is up.
                 let there = instance.known_up && instance.stopping.is_none() && instance.gone.is_none();
                 if (waits || there) && !self.asked.contains(&copy) {
                     verdict.fails(

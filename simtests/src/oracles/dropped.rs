@@ -15,16 +15,19 @@ use crate::base::HostId;
 /// The longest interval between two attempts to send a state, in microseconds.
 const RETRY_INTERVAL: u64 = 600_000;
 
-/// DROP: a node does not abandon a state or its move while the target copy is up and waiting, both nodes share a
-/// settled view, and all recent handover messages have arrived. Messages lost earlier must have been resent by then.
+/// Invariant DROP: a node does not abandon a handover while the target copy is up and waiting, both nodes are connected
+/// and agree on the membership, and all recent handover messages have arrived. Older lost messages are no excuse,
+/// because they should have been resent.
 #[derive(Debug, Default)]
 pub(super) struct Dropped {
     /// Instances that were asked for their state and have not returned it.
     asked: BTreeMap<Key, ChildId>,
-    /// When each instance was frozen, and (`ready`) when its node learned that it is up.
+    /// When each instance was frozen (paused for a handover). `ready` holds when each instance's node learned that it
+    /// is up.
     frozen: BTreeMap<Key, u64>,
     ready: BTreeMap<Key, u64>,
-    /// Instances that were given a state and have not accepted it: a child may be slow, or refuse.
+    /// Instances that were given a state and have not accepted it yet. The node may then abandon the handover, since
+    /// the child may be slow or refuse the state.
     giving: BTreeMap<Key, ChildId>,
     /// When each instance was last given a state while the previous one was still pending.
     slow: BTreeMap<Key, u64>,
@@ -107,7 +110,8 @@ impl Dropped {
     }
 }
 
-/// How long a handover must have been unobstructed: one more attempt plus the round trips of one transfer.
+/// How long a handover must have been free of obstacles before abandoning it is a violation: the time for one more
+/// attempt, plus the round trips of one transfer.
 fn window(truth: &Truth) -> u64 {
     RETRY_INTERVAL + 8 * truth.bounds.delay
 }

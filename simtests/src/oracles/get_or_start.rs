@@ -12,15 +12,18 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// ONCE: a get-or-start does not declare a child again if its node knows of an earlier start that is still in force.
-/// Nor do two get-or-starts both declare a child, unless their nodes have been outside each other's view.
+/// Invariant ONCE: a get-or-start does not declare a child again if its node knows of an earlier start that is still in
+/// force. Nor do two get-or-starts both declare a child, unless their nodes did not see each other as members at some
+/// point.
 #[derive(Debug, Default)]
 pub(super) struct DeclaredOnce {
     /// For each child, the versions (the unique numbers of its starts) that any registry has listed.
     shown: BTreeMap<ChildId, BTreeSet<u64>>,
-    /// For each start that a get-or-start declared, by version: when the declaring node's registry first listed it.
+    /// For each start that a get-or-start declared, keyed by its version (unique number): when the declaring node's
+    /// registry first listed it.
     declared: BTreeMap<u64, u64>,
-    /// Since when one node has had another in its view without a break, and whether it was ready before that.
+    /// For each pair of node incarnations: since when the first has continuously seen the second as a member, and
+    /// whether the first was ready before then.
     together: BTreeMap<(LifeKey, LifeKey), (u64, bool)>,
     /// The nodes that have become ready.
     ready: BTreeSet<LifeKey>,
@@ -40,8 +43,8 @@ impl DeclaredOnce {
         }
     }
 
-    /// Whether `second` must know a start that `first` declared at time `at`: the two have been in each other's view
-    /// since then, or since `second` joined.
+    /// Whether node `second` must know of a start that node `first` declared at time `at`. It must if the two have seen
+    /// each other as members since then, or since `second` joined.
     fn must_know(&self, first: LifeKey, second: LifeKey, at: u64, truth: &Truth) -> bool {
         let is_there = truth.hosts[first.0].member.is_some() && truth.hosts[first.0].lives == first.1;
         let (Some(there), Some(back)) = (self.together.get(&(first, second)), self.together.get(&(second, first)))
@@ -68,7 +71,7 @@ impl DeclaredOnce {
     }
 }
 
-/// Whether no node can have removed this start.
+/// Whether this start is certainly still in force, because no node can have stopped it.
 fn stands(start: &Start) -> bool {
     !start.maybe_stopped && start.stopped.is_empty()
 }
@@ -110,11 +113,13 @@ pub(super) struct Ran {
     open: BTreeMap<(HostId, RequestId), ChildSpec>,
     /// The kind of each instance.
     kinds: BTreeMap<Pid, Kind>,
-    /// The versions of get-or-starts that have had a serving instance.
+    /// The starts made by get-or-start requests, identified by version (unique number), of which an instance has
+    /// served.
     served: BTreeSet<u64>,
     /// The instances that each host's registry lists.
     listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,
-    /// The `Found` replies of this step that rely on a row which the oracles see only after the step's effects.
+    /// The `Found` replies to check at the end of this step. They may rely on a registry change that the oracles see
+    /// only after the step's effects.
     found: Vec<(HostId, ChildSpec)>,
 }
 

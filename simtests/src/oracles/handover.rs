@@ -18,7 +18,7 @@ use super::state_arrival::Owed;
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
-/// The other instances of a child, gone ones included.
+/// All instances of child `id` except `key`, including those that have ended.
 fn others<'a>(truth: &'a Truth, key: Key, id: &'a ChildId) -> impl Iterator<Item = (&'a Key, &'a Instance)> {
     truth.instances.iter().filter(move |(other, instance)| **other != key && instance.id == *id)
 }
@@ -28,8 +28,9 @@ fn key_of(truth: &Truth, host: HostId, sequence: u64) -> Key {
     (host, truth.hosts[host].lives, sequence)
 }
 
-/// S15: under hot swap a moving copy is ended only if another copy serves or has come up since, and only one of the two
-/// copies of a handover serves. A child that is being stopped is exempt: the stop may have ended the successor.
+/// S15: under hot swap, a moving copy is ended only if another copy serves, or has come up after the moving copy did.
+/// The old and the new copy of a handover never both serve. A child that is being stopped is exempt: the stop may have
+/// ended the new copy.
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
     /// The copies of a child that the registry of a host shows.
@@ -64,7 +65,8 @@ impl Oracle for Continuity {
                     return;
                 }
                 let mut others = others(truth, key, id);
-                // The other copy may have ended without this host knowing: its registry still shows it as running.
+                // Also accept another copy that this host's registry still shows as running, even if that copy has
+                // ended without the host knowing.
                 let shown = self.shown.get(&(host, id.clone()));
                 let unnoticed = |other: &Instance| {
                     other.up.is_some() && !other.frozen && shown.is_some_and(|shown| shown.contains(&other.pid))
@@ -90,8 +92,8 @@ impl Oracle for Continuity {
     }
 }
 
-/// LAST: a node that stays in a serving hub does not end a copy just because no node can take it. Guided and custom
-/// distributions are exempt, since a child may have to wait there.
+/// Invariant LAST: a node that is not leaving its hub does not end a copy just because no node is eligible to run it.
+/// Guided and custom distributions are exempt, since they may leave a child waiting for a node.
 #[derive(Debug, Default)]
 pub(super) struct Last {
     /// Children that require labels. They are exempt: once their node loses a label, no node may qualify.
@@ -127,10 +129,11 @@ impl Oracle for Last {
 pub(super) struct StateMoves {
     /// The number of operations that each instance has applied, including those of its predecessors.
     values: BTreeMap<Key, u64>,
-    /// The state that each instance has adopted, and (`merged`) the sources of the states that it has merged.
+    /// The state that each instance has adopted. `merged` holds, for each instance, the instances whose states it has
+    /// merged.
     taken: BTreeMap<Key, SimState>,
     merged: BTreeMap<Key, BTreeSet<Key>>,
-    /// Copies that have ended and left a state.
+    /// For each child, the state that its ended copy left behind for a successor.
     left: BTreeMap<ChildId, Left>,
     /// Copies whose nodes reported the loss of their state while they were ending.
     dropped: BTreeSet<Key>,
@@ -163,9 +166,9 @@ impl StateMoves {
             self.taken.get(other).is_some_and(|taken| taken.of == state.of && !merge)
                 || self.merged.get(other).is_some_and(|merged| merged.contains(&state.of))
         };
-        // If the source node drops the target from its view before the handover is acknowledged, its copy resumes. Both
-        // copies then have the state until the nodes meet again. If the quorum lets only one side serve (`mutex`), the
-        // other node must have stopped serving by then.
+        // Two copies may have the same state if their nodes have lost contact: a source node that loses the target
+        // before the handover is acknowledged resumes its own copy, until the nodes meet again. If the quorum lets only
+        // one side serve (`mutex`), the other copy must have stopped serving before this one adopts the state.
         let sees = |other: HostId| {
             let member = truth.hosts[other].member.as_ref();
             member.is_some_and(|member| truth.hosts[host].view.contains(member))
@@ -188,7 +191,8 @@ impl StateMoves {
         match self.taken.get(&key) {
             Some(state) => {
                 let source = truth.instances.get(&state.of);
-                // A copy that was ended for a move or a lock must pass on its final snapshot, not one from an earlier attempt.
+                // A copy that was ended for a move or a loss of quorum must pass on its final state, not a snapshot
+                // from an earlier attempt.
                 let ended = |source: &Instance| {
                     source.gone.is_some()
                         && source.frozen
@@ -204,15 +208,16 @@ impl StateMoves {
                 self.left.remove(id);
             }
             None => {
-                // A copy that was started before the old one ended and left its state is no successor: it dates from
-                // before the two nodes met. It merges the state, and invariant S3 limits the overlap.
+                // Skip a copy that was started before the old copy ended and left its state. It is no successor, but
+                // dates from before the two nodes met. It merges the state later, and invariant S3 limits the overlap.
                 let left = self.left.get(id).filter(|left| instance.asked >= left.at);
                 let left = left.filter(|Left { of, at, taker }| {
                     let (other, life, _) = of;
                     let settled = match taker {
                         None => truth.settled_together(host, *other).is_some_and(|since| since <= *at),
-                        // The adopting copy is gone, perhaps with its node. This host and the old copy's host must have
-                        // stayed in each other's view.
+                        // Another copy has adopted the state. The state is still expected here only if that copy is
+                        // gone, perhaps with its node, and this host and the old copy's host have seen each other as
+                        // members throughout.
                         Some(taker) => {
                             let stays = |one: HostId, two: HostId| {
                                 truth.hosts[one].met[two] <= *at && truth.hosts[one].lost[two] <= *at
@@ -221,10 +226,11 @@ impl StateMoves {
                             gone && stays(host, *other) && stays(*other, host)
                         }
                     };
-                    // As in S14: a node may start a child that it already owned without waiting for a newly met member.
+                    // Exempt hosts that have only just met, as invariant S14 does: a node may start a child that was
+                    // already assigned to it without waiting for a newly met member.
                     let settled = settled && mutual(truth, host, *of);
-                    // The old node drops the state once it knows that the child was stopped, which this node may not
-                    // know yet.
+                    // Expect the state only if the old copy's node still lists this start. That node drops the state
+                    // once it learns that the child was stopped, which the new copy's node may not know yet.
                     let declared = truth.ledger.shown(*other, id) == Some(instance.version);
                     *life == truth.hosts[*other].lives && settled && declared && truth.now - at < truth.bounds.keeps
                 });
@@ -246,7 +252,8 @@ impl StateMoves {
         }
         let kept = |left: &Left| {
             let instance = &truth.instances[&left.of];
-            // If the child was started twice and the registry kept the other start, no copy adopts this state.
+            // Ignore the state of a start that the registry no longer lists. If the child was started twice and the
+            // other start won, no copy adopts this state.
             let carried_out = truth.ledger.shown(host, &instance.id) == Some(instance.version);
             let wanted =
                 carried_out && truth.ledger.starts.get(&instance.version).is_some_and(|start| start.is_wanted());
@@ -255,14 +262,15 @@ impl StateMoves {
                 && wanted
                 && truth.now - left.at < truth.bounds.keeps
         };
-        // A locked hub can hand no state over.
+        // Exempt a hub that is locked (has no quorum), because it cannot hand any state over.
         let open = !truth.hosts[host].locked;
-        // If all members leave, none can adopt the state.
+        // Require a handover only if some other member stays. If all members leave, none can adopt the state.
         let stays = |member: &Member| {
             truth.host_of(member).is_some_and(|other| other != host && truth.hosts[other].phase != Some(Phase::Leaving))
         };
         let open = open && truth.hosts[host].view.iter().any(stays);
-        // A node that lost this host meanwhile started the child afresh, and only `Divergence` merges the two states.
+        // Exempt a child that another node started afresh after it lost contact with this host. Only the `Divergence`
+        // strategy merges the two states.
         let begun_apart = |id: &ChildId, left: &Left| {
             let apart = |key: &Key| truth.instances[key].serves() && truth.hosts[key.0].lost[host] >= left.at;
             !truth.bounds.merges && truth.live(id).iter().any(apart)
@@ -279,7 +287,8 @@ impl StateMoves {
 
     fn ended(&mut self, key: Key, truth: &Truth) {
         let Some(instance) = truth.instances.get(&key) else { return };
-        // Other nodes may take the child over from a locked hub.
+        // Do not expect a locked hub (one without a quorum) to keep the state: other nodes may take the child over from
+        // it.
         let keeps = !self.dropped.remove(&key) && truth.bounds.cold && !truth.hosts[key.0].locked;
         if instance.frozen && keeps && instance.stopping == Some(StopReason::Moved) {
             self.left.insert(instance.id.clone(), Left { of: key, at: truth.now, taker: None });
@@ -310,8 +319,8 @@ impl Oracle for StateMoves {
         self.owed.see(seen, truth, verdict);
         self.newest.see(seen, truth, verdict);
         match *seen {
-            // The node that keeps the state now shows another start of the child, so the state was dropped with the old
-            // start.
+            // If the node that keeps the state now lists a different start of the child, it has dropped the state along
+            // with the old start.
             Seen::Row { host, id, lookup: Some(Lookup { spec: Some(spec), .. }), .. } => {
                 let other = super::ledger::version(spec);
                 let outranked = |left: &Left| left.of.0 == host && truth.instances[&left.of].version != other;
@@ -351,15 +360,16 @@ impl Oracle for StateMoves {
             {
                 self.left.remove(id);
             }
-            // Other nodes may take the children over from a locked hub. `Owed` still expects a report.
+            // Stop tracking the states on a host that has lost its quorum, since other nodes may take its children
+            // over. The `Owed` check still expects the host to report any state that is lost.
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } } => {
                 self.left.retain(|_, left| left.of.0 != host);
             }
             // The node abandoned the state and reported that, so the loss is not silent.
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.left.remove(id);
-                // The report also covers copies that are still stopping: a lock may drop the state of a copy that ends
-                // only after the unlock.
+                // The report also covers copies that are still stopping: a loss of quorum may drop the state of a copy
+                // that ends only after the quorum is back.
                 let ends = |key: &&Key| key.0 == host && truth.instances[*key].stopping.is_some();
                 self.dropped.extend(truth.live(id).iter().filter(ends));
             }
@@ -375,8 +385,8 @@ impl Oracle for StateMoves {
     }
 }
 
-/// S17: a copy that was frozen for a move is ended only if another copy has begun to serve since. In a settled
-/// component no copy stays frozen.
+/// S17: a copy that was frozen (paused) for a move is ended only if another copy has begun to serve since. No copy
+/// stays frozen once its node's members are all connected and agree on the membership.
 #[derive(Debug, Default)]
 pub(super) struct Abort {
     frozen: BTreeMap<Key, u64>,
@@ -413,7 +423,8 @@ impl Oracle for Abort {
                     let live = truth.instances[key].gone.is_none();
                     let settled =
                         truth.hosts[key.0].settled.filter(|_| live && truth.instances[key].stopping.is_none());
-                    // A member that was lost since the freeze may serve the child until its lease has ended.
+                    // If a member was lost since the copy was frozen, that member may serve the child until its lease
+                    // expires. The frozen copy need not resume before then.
                     let lost = truth.hosts[key.0].shrank;
                     let may_resume = if lost >= *since { lost + truth.bounds.fence } else { *since };
                     let lasts = settled.map_or(0, |settled| now.saturating_sub(settled.max(may_resume)));
@@ -434,12 +445,13 @@ impl Oracle for Abort {
     }
 }
 
-/// S18: autonomous nodes exchange no handover messages, and undo no move while the view stays the same.
+/// S18: under the `Autonomous` migration strategy, nodes exchange no handover messages, and undo no move while the
+/// membership stays the same.
 #[derive(Debug, Default)]
 pub(super) struct Autonomous {
-    /// The hash of the view in which each host last ended its copy for a move.
+    /// For each host and child: the hash of the host's member list when it last ended its copy of the child for a move.
     ended: BTreeMap<(HostId, u32, ChildId), u64>,
-    /// Children exempt because an operator moved them or a node cannot read them.
+    /// Children that are exempt from the check, because an operator moved them or a node cannot decode their spec.
     /// `all_given` exempts all children.
     given: BTreeSet<ChildId>,
     all_given: bool,
@@ -456,7 +468,8 @@ impl Oracle for Autonomous {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         if !truth.bounds.autonomous {
-            // Operator actions are not tracked under other settings, so exempt all children.
+            // This oracle does not track operator actions under other migration strategies. So exempt all children, in
+            // case the strategy later changes to `Autonomous`.
             self.all_given = true;
             return;
         }

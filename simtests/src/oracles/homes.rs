@@ -3,8 +3,8 @@
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
-/// L11: after convergence, a child's home (the member that decides where it runs) has no grant (an order to run, move
-/// or end a copy) left to issue. One that is left means that a decision was missed.
+/// L11: after convergence, a child's home (the member that decides where it runs) has no order left to issue to run,
+/// move or end a copy. A remaining order means that a decision was missed.
 #[derive(Debug)]
 pub(super) struct SameDecisions;
 

@@ -10,15 +10,15 @@ use super::seen::{Census, Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// The stages of a change of the view, in their order.
+/// The stages of hook events that a node emits when a member joins or leaves, in order.
 const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistribution", "post_node"];
 
-/// The hook events about starts and view changes that one incarnation of a host has emitted.
+/// The hook events about starts and membership changes that a host has emitted since it last booted.
 #[derive(Debug, Default)]
 struct HookLog {
     /// Starts announced by `pre_children_start` and not yet carried out.
     announced: BTreeMap<ChildId, u32>,
-    /// Instances that were passed to the alter handlers and have not started yet.
+    /// Instances whose spec was passed to the `child_data_alter` hook handlers, and which have not started yet.
     asked: BTreeSet<u64>,
     given: BTreeSet<u64>,
     posted: BTreeSet<u64>,
@@ -168,8 +168,8 @@ struct Folded {
     any: bool,
 }
 
-/// S24: each node emits every event once, and reports a state as delivered only after it was adopted. At the end, the
-/// events add up to the contents of the registry.
+/// S24: each node emits every hook event once, and reports a handed-over state as delivered only after a copy has
+/// adopted it. At the end, the events add up to the contents of the registry.
 #[derive(Debug, Default)]
 pub(super) struct Once {
     told: BTreeMap<HostId, Folded>,

@@ -1,8 +1,8 @@
 //! Tracks the starts and stops that clients requested, and which node incarnations may know of each start.
 //!
-//! Every simulated start carries a unique number in its arguments, its *version*. It links instances, registry rows and
-//! acknowledgements to their start. A get-or-start has a range of versions, one for each attempt, and its starts enter
-//! the ledger when a node declares them.
+//! Every simulated start carries a unique number in its arguments, its *version*. The version links instances, registry
+//! entries and acknowledgements to their start. A get-or-start has a range of versions, one for each attempt, and its
+//! starts are recorded here when a node declares them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -19,19 +19,20 @@ use super::seen::Seen;
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// The arguments of a start with this version.
+/// The child arguments that carry `version`, the unique number of a start.
 #[must_use]
 pub(crate) fn args(version: u64) -> Bytes {
     Bytes::copy_from_slice(&version.to_le_bytes())
 }
 
-/// The version in a spec's arguments; zero if there is none.
+/// Reads the version (the start's unique number) from a spec's arguments; zero if there is none.
 #[must_use]
 pub(crate) fn version(spec: &ChildSpec) -> u64 {
     spec.args.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
 
-/// The versions of get-or-starts. Each request has `ATTEMPTS` of them.
+/// The range of versions (unique start numbers) reserved for get-or-start requests. Each request has `ATTEMPTS` of
+/// them.
 const OF_GETTERS: Range<u64> = 1 << 56..1 << 57;
 const ATTEMPTS: u64 = 1_000_000;
 
@@ -48,7 +49,7 @@ pub(crate) fn is_of_getter(version: u64) -> bool {
     OF_GETTERS.contains(&version)
 }
 
-/// The versions that a get-or-start with this spec may declare.
+/// The versions (unique start numbers) that a get-or-start with this spec may use, one for each attempt.
 #[must_use]
 pub(crate) fn attempts(spec: &ChildSpec) -> Range<u64> {
     version(spec)..version(spec) + ATTEMPTS
@@ -64,15 +65,18 @@ pub(crate) struct Start {
     pub(crate) id: Option<ChildId>,
     /// The node incarnation that received the request or, for a get-or-start, declared the child.
     pub(crate) by: LifeKey,
-    /// For a get-or-start: the time, the number of node deaths and the size of the view when the child was declared.
+    /// Set only for a get-or-start: the time, the number of node deaths so far, and the number of members that the node
+    /// saw when it declared the child.
     pub(crate) declared: Option<(u64, u32, usize)>,
     /// The start was refused, so it must never run.
     pub(crate) refused: bool,
     /// The start was accepted.
     pub(crate) accepted: bool,
-    /// Set if an awaited start succeeded: the time, the number of node deaths so far, and the size of the view.
+    /// Set if an awaited start succeeded: the time of the reply, the number of node deaths so far, and the number of
+    /// members that the node saw.
     pub(crate) acked: Option<(u64, u32, usize)>,
-    /// A node that may have known of this start stopped the child, or the start may have been abandoned.
+    /// The start may no longer be in force: a node that may have known of it stopped the child, or the start may have
+    /// been abandoned.
     pub(crate) maybe_stopped: bool,
     /// The stops whose node certainly knew of this start, and which therefore remove it.
     pub(crate) stopped: Vec<Stop>,
@@ -95,7 +99,8 @@ impl Start {
 pub(crate) struct Stop {
     /// The node incarnation that accepted the stop.
     pub(crate) by: LifeKey,
-    /// Set if the stop was confirmed: the time, the number of node deaths so far, and the size of the view.
+    /// Set if the stop was confirmed: the time of the reply, the number of node deaths so far, and the number of
+    /// members that the node saw.
     pub(crate) acked: Option<(u64, u32, usize)>,
     /// The stop timed out, so even the accepting node may not have applied it yet.
     pub(crate) late: bool,
@@ -109,7 +114,7 @@ struct OpenStart {
 
 #[derive(Clone, Debug)]
 struct OpenStop {
-    /// The children, with the version that the node's registry showed.
+    /// The children to stop, each with the version (the number of its start) that the node's registry listed.
     ids: Vec<(ChildId, Option<u64>)>,
 }
 
@@ -127,11 +132,11 @@ struct LifeLedger {
 /// All starts and stops.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
-    /// Every start by its version.
+    /// Every start, keyed by its version (its unique number).
     pub(crate) starts: BTreeMap<u64, Start>,
     /// The number of node deaths so far.
     pub(crate) deaths: u32,
-    /// The versions that the last reply to a start acknowledged.
+    /// The versions (unique numbers) of the starts that the latest reply to a start request acknowledged.
     pub(crate) just_acked: Vec<u64>,
     hosts: Vec<LifeLedger>,
 }
@@ -145,7 +150,7 @@ impl Ledger {
         self.hosts.push(LifeLedger::default());
     }
 
-    /// The version that a host's registry shows as declared.
+    /// The version (unique number) of the start of child `id` that the host's registry currently lists.
     #[must_use]
     pub(crate) fn shown(&self, host: HostId, id: &ChildId) -> Option<u64> {
         self.hosts[host].shown.get(id).copied()
@@ -157,20 +162,20 @@ impl Ledger {
         self.hosts[host].known.get(id).is_some_and(|known| known.contains(&version))
     }
 
-    /// Whether a get-or-start of this child is open on the host.
+    /// Whether the host has an unanswered get-or-start request for this child.
     #[must_use]
     pub(crate) fn has_getter(&self, host: HostId, id: &ChildId) -> bool {
         self.hosts[host].getters.values().any(|spec| spec.id == *id)
     }
 
-    /// The latest get-or-start of this child that is open on the host.
+    /// The host's latest unanswered get-or-start request for this child.
     #[must_use]
     pub(crate) fn last_getter(&self, host: HostId, id: &ChildId) -> Option<RequestId> {
         self.hosts[host].getters.iter().rfind(|(_, spec)| spec.id == *id).map(|(request, _)| *request)
     }
 
-    /// Whether these are two different starts, one of which is being stopped without confirmation so far. Their copies
-    /// may then overlap: a caller that must avoid this waits for the reply to the stop.
+    /// Whether `one` and `other` are different starts, of which at least one has a stop that is not confirmed yet.
+    /// Their copies may then run at the same time: a caller that must avoid this waits for the reply to the stop.
     #[must_use]
     pub(crate) fn stop_under_way(&self, one: u64, other: u64) -> bool {
         let stops = |version: &u64| {
@@ -210,7 +215,8 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
             let ledger = &mut truth.ledger;
             ledger.deaths += 1;
             let lost = std::mem::take(&mut ledger.hosts[host]);
-            // The node may have abandoned some of its open starts and died before reporting that.
+            // Mark the dead node's unanswered starts as possibly stopped: it may have abandoned them and died before
+            // reporting that.
             for (_, version) in lost.starts.values().flat_map(|open| &open.versions) {
                 if let Some(start) = ledger.starts.get_mut(version) {
                     start.maybe_stopped = true;
@@ -259,7 +265,8 @@ pub(crate) fn see(truth: &mut Truth, seen: &Seen<'_>) {
     }
 }
 
-/// Records a start by get-or-start. The first node that shows or sends it has declared it.
+/// Records a start made by a get-or-start request. The first node that lists the start in its registry, or sends it to
+/// another node, is taken to have declared it.
 fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
     let version = version(spec);
     if !is_of_getter(version) || truth.ledger.starts.contains_key(&version) {
@@ -270,12 +277,13 @@ fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
     truth.ledger.learn(host, &spec.id, version);
 }
 
-/// Records that the last start of a get-or-start has succeeded.
+/// Records that the last attempt of a get-or-start to start the child has succeeded.
 fn getter_started(truth: &mut Truth, spec: &ChildSpec) {
     let Some((version, start)) = truth.ledger.starts.range_mut(attempts(spec)).next_back() else { return };
     start.accepted = true;
-    // The declaring node acknowledged the start at some unknown time after declaring it. So its view at the
-    // acknowledgement is known only if the view has not changed since the declaration.
+    // The declaring node acknowledged the start at some unknown time after declaring it. So record the acknowledgement
+    // only if the node's member list has not changed since the declaration; otherwise its members at that time are
+    // unknown.
     let starter = &truth.hosts[start.by.0];
     let is_there = starter.member.is_some() && starter.lives == start.by.1;
     start.acked = start.declared.filter(|(at, ..)| is_there && starter.view_since < *at);
@@ -333,13 +341,14 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
     }
 }
 
-/// Records an instance's exit as a stop on its node, if the restart rule ends the child.
+/// If the child's restart rule forbids a restart after this exit, records the exit as a stop on the instance's node.
 fn ended(truth: &mut Truth, host: HostId, sequence: u64, reason: &ExitReason, by: LifeKey) {
     let Some(instance) = truth.instance(host, sequence) else { return };
     if !instance.ends_its_child(reason) {
         return;
     }
-    // A frozen instance continues in its successor. Its exit ends the child only if the state is refused.
+    // An instance that is frozen for a handover passes its state to a successor. Its exit ends the child only if that
+    // state is refused.
     let goes_on = instance.frozen;
     let (id, version, asked) = (instance.id.clone(), instance.version, instance.stopping.is_some());
     truth.ledger.observe_all(host, &id);
@@ -360,9 +369,10 @@ fn entries(message: &Message) -> &[WireEntry] {
     }
 }
 
-/// The time, the number of node deaths so far, and the size of the host's view.
+/// The time, the number of node deaths so far, and the number of members that the host sees.
 fn stamp(truth: &Truth, host: HostId) -> (u64, u32, usize) {
-    // A reply may rely on a dead member that is still in the view, so count that death as after the reply.
+    // Leave out the deaths that the host has not noticed yet. Its reply may rely on those members, so their deaths
+    // count as happening after the reply.
     let unnoticed = truth.hosts[host].view.iter().filter(|member| truth.has_died(member)).count();
     let deaths = truth.ledger.deaths.saturating_sub(u32::try_from(unnoticed).unwrap_or(u32::MAX));
     (truth.now, deaths, truth.hosts[host].view.len())

@@ -1,4 +1,4 @@
-//! After the faults: invariants L6, L7, L8, L9 and L10 of `simtests/README.md`.
+//! Checks that apply once the faults have ended: invariants L6, L7, L8, L9 and L10 of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,7 +9,7 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// L6: no move, request or instance is left half way.
+/// L6: after the faults, no move or request is left unfinished, and no instance is stuck starting or stopping.
 #[derive(Debug)]
 pub(super) struct NothingOpen;
 
@@ -89,7 +89,8 @@ impl Oracle for NoOscillation {
     }
 }
 
-/// L8: after convergence, nodes send only probes, keep-alives, lease renewals and anti-entropy messages.
+/// L8: after convergence, nodes send only failure-detection probes, keep-alives, lease renewals and the periodic
+/// comparisons of their registries.
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     since: Option<u64>,
@@ -124,9 +125,10 @@ impl Oracle for Quiet {
                 let bounds = &truth.bounds;
                 let others = truth.hosts.len() as u64 - 1;
                 let each = |period: u64| span / period.max(1) + 1;
-                // One request and one grant per lease round.
+                // Allow two messages for each lease renewal: one request and one grant.
                 let leases = if bounds.lease > 0 { 2 * each(bounds.lease) } else { 0 };
-                // A probe, its acknowledgement and one indirect try each way; a keep-alive; a pull and its answer.
+                // Per probe period, allow a probe, its acknowledgement and one indirect probe each way. Per other node,
+                // allow the keep-alives, and a request and its answer for each comparison of registries.
                 let bound = 6 * each(bounds.probe)
                     + others * (2 * each(bounds.keepalive) + 4 * each(bounds.sync) + leases)
                     + 64;
@@ -195,12 +197,14 @@ impl Oracle for Prompt {
 #[derive(Debug)]
 pub(super) struct Memory;
 
-/// The allowed bytes of `Debug` output per host, per incarnation, per child, and as a fixed base.
+/// The limits on the size of a hub's `Debug` output, which measures its memory use. They are in bytes: per host, per
+/// node incarnation, per child, and as a fixed base.
 const BYTES_A_HOST: usize = 8_192;
 const BYTES_A_LIFE: usize = 1_024;
 const BYTES_A_CHILD: usize = 2_048;
 const BYTES_IN_ALL: usize = 65_536;
-/// The allowed bytes per tombstone, for at most `MOST_REMOVED` tombstones.
+/// The bytes of `Debug` output allowed per tombstone (the record of a removed start), for at most `MOST_REMOVED`
+/// tombstones.
 const BYTES_A_REMOVED: usize = 512;
 const MOST_REMOVED: usize = 4_096;
 

@@ -1,5 +1,5 @@
-//! The oracles. Each checks one invariant, using the simulator's events and the ground truth. The invariants have ids
-//! such as S1, L2 or DROP, which `simtests/README.md` lists.
+//! The oracles. Each checks one invariant, using the simulator's events and the ground truth (the cluster's real
+//! state). The invariants have ids such as S1, L2 or DROP, which `simtests/README.md` lists.
 
 mod at_most_once;
 pub(crate) mod bounds;
@@ -44,7 +44,7 @@ use std::collections::BTreeMap;
 use seen::{Oracle, Seen, Verdict, Violation, kind};
 use truth::{Bounds, Truth};
 
-/// The ground truth and all oracles.
+/// The real state of the simulated cluster (the ground truth), and all the oracles that check invariants against it.
 #[derive(Debug)]
 pub(crate) struct Watch {
     /// The ground truth, passed to the oracles with each event.

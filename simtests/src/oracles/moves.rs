@@ -11,22 +11,23 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// S14: under cold swap a copy starts only after its predecessor has ended, if the predecessor's node is in the view.
-/// With replication, a copy starts only while fewer than the wanted number run elsewhere. Copies of a start that is
-/// being stopped do not count against the next start.
+/// S14: under cold swap, a copy starts only after its predecessor has ended, if the new copy's node sees the
+/// predecessor's node as a member. With replication, a copy starts only while fewer than the wanted number run
+/// elsewhere. If a child is started again while it is still being stopped, its old copies do not count.
 #[derive(Debug)]
 pub(super) struct ColdOrder;
 
-/// Whether host `one` must take `copy` into account: the two hosts are in each other's view, and the copy does not date
-/// from a recent partition between them.
+/// Whether host `one` must take `copy` into account. It must if `one` and the copy's host see each other as members,
+/// and the copy does not date from a recent partition between them.
 pub(super) fn mutual(truth: &Truth, one: HostId, copy: Key) -> bool {
     let other = copy.0;
     let sees = |from: HostId, to: HostId| {
         let member = truth.hosts[to].member.as_ref();
         member.is_some_and(|member| truth.hosts[from].view.contains(member))
     };
-    // A node that served before meeting the other may at once start a child that it already owned, until both agree on
-    // the view. S3 limits the resulting overlap.
+    // Exempt a copy from around the time when the two hosts met or lost each other. Until two nodes that have just met
+    // agree on the membership, each may start a child that was already assigned to it. Invariant S3 limits the
+    // resulting overlap.
     let asked = truth.instances.get(&copy).map_or(0, |instance| instance.asked);
     let of_then = |time: u64| {
         time > 0 && truth.now - time <= truth.overlap() && asked <= time + truth.bounds.barrier + truth.bounds.delay
@@ -54,7 +55,8 @@ impl Oracle for ColdOrder {
         let counts = |key: &&Key| {
             mutual(truth, host, **key) && !truth.ledger.stop_under_way(version(spec), truth.instances[*key].version)
         };
-        // Count the check only if no other copy is exempt. Otherwise it is unknown whether this start had to wait.
+        // Add to this oracle's count of checks only if none of the child's other copies is exempt. Otherwise it is
+        // unknown whether this start had to wait.
         if truth.hosts[host].view.len() > 1 && others().all(|key| counts(&key)) {
             verdict.checked();
         }
@@ -66,13 +68,15 @@ impl Oracle for ColdOrder {
     }
 }
 
-/// S20: under consistent hashing, built-in or custom, a child's owners depend only on its id and the set of members.
-/// Pinned children are exempt.
+/// S20: under consistent hashing, built-in or custom, a child's owners (the nodes that should run it) depend only on
+/// its id and the set of members. Children that an operator has pinned to a node are exempt.
 #[derive(Debug, Default)]
 pub(super) struct PureOwner {
-    /// Exempt children: those that are pinned, unreadable on some node, or require labels.
+    /// The children that are exempt from the check: those that an operator has moved, those whose spec some node cannot
+    /// decode, and those that require labels.
     given: BTreeSet<ChildId>,
-    /// All children are exempt, because of a load balancer, a caller's mapping, a cordon, a drain or a changed weight.
+    /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
+    /// choice of nodes, a cordon, a drain or a changed weight.
     all_given: bool,
     owners: BTreeMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
     /// The generation of the settings under which `owners` was recorded.
@@ -93,7 +97,8 @@ impl PureOwner {
                 }
                 Request::Start { children, options, .. } => {
                     self.all_given |= options.child_mapping.is_some();
-                    // Operators may change the labels of nodes.
+                    // Exempt the children that require labels: operators may change the nodes' labels, and with them
+                    // these children's owners.
                     let asks = children.iter().filter(|spec| !spec.requires.is_empty());
                     self.given.extend(asks.map(|spec| spec.id.clone()));
                 }
@@ -108,18 +113,19 @@ impl PureOwner {
     }
 }
 
-/// S19: under `Guided` a child runs only on the nodes that its caller or an operator mapped it to. After convergence it
-/// runs on all of those that are available.
+/// S19: under `Guided` distribution, a child runs only on the nodes that its caller or an operator chose for it. After
+/// convergence it runs on each of those nodes that is available.
 #[derive(Debug, Default)]
 pub(super) struct Guided {
-    /// The nodes that each start was mapped to, by version.
+    /// The nodes that the caller chose for each start, keyed by the start's version (its unique number).
     mapped: BTreeMap<u64, Vec<NodeId>>,
     migrated: BTreeMap<ChildId, BTreeSet<NodeId>>,
 }
 
 impl Guided {
-    /// Checks that each child has one copy per mapped node, except for nodes that are absent or take no children. The
-    /// targets of an operator's moves count as candidates, but add no copies.
+    /// Checks that each child has one copy per node that its caller chose, except for nodes that are absent or take no
+    /// children. A node to which an operator moved the child may run one of those copies, but does not raise their
+    /// number.
     fn rests(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some((first, census)) = truth.census.first_key_value() else { return };
         if !truth.bounds.guided || census.locked || truth.joins(*first) {
@@ -205,7 +211,8 @@ impl Oracle for PureOwner {
             return;
         }
         let here = &truth.hosts[host];
-        // Joining and leaving members own nothing, so the set of members determines the owners only in a settled view.
+        // Joining and leaving members are assigned no children. So the set of members determines a child's owners only
+        // once all members are ready and agree on the membership (`settled`).
         if here.settled.is_none() || here.view.len() < 2 {
             return;
         }

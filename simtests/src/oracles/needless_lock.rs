@@ -1,4 +1,5 @@
-//! Checks that a connected quorum does not stay locked: invariant LOCK of `simtests/README.md`.
+//! Checks that connected nodes that form a quorum do not keep refusing to serve: invariant LOCK of
+//! `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,11 +13,12 @@ use super::truth::Truth;
 use crate::base::HostId;
 use crate::base::names::node_name;
 
-/// LOCK: connected nodes that form a quorum must serve within a bound, if they still have their quorum state in memory
-/// or on disk. A node counts towards the cluster size from its first start until an operator forgets it or resets the
-/// size.
+/// Invariant LOCK: connected nodes that form a quorum must serve within a time limit, if they still have their quorum
+/// state in memory or on disk. A node counts towards the cluster size from its first start until an operator removes it
+/// with `forget` or resets the size.
 ///
-/// The oracle errs towards a larger quorum: it applies a forget or a reset only if all nodes could learn of it.
+/// When in doubt, the oracle assumes the larger quorum: it applies an operator's `forget` or size reset only if all
+/// nodes could learn of it.
 #[derive(Debug, Default)]
 pub(super) struct MajorityServes {
     names: BTreeSet<HostId>,
@@ -26,12 +28,12 @@ pub(super) struct MajorityServes {
     remember: BTreeSet<HostId>,
     /// The hosts whose current or last incarnation has served.
     served: BTreeSet<HostId>,
-    /// The hosts that an operator has asked to forget. Members may ignore them.
+    /// The hosts that an operator has asked the cluster to forget. Members need not count them towards a quorum.
     forgotten: BTreeSet<HostId>,
     forgets: BTreeMap<(HostId, RequestId), HostId>,
     /// The hosts that were asked to leave in their current incarnation.
     leaving: BTreeSet<HostId>,
-    /// When an operator last forgot a node or reset the cluster size.
+    /// When an operator last removed a node with `forget`, or reset the cluster size.
     changed: u64,
 }
 
@@ -47,8 +49,8 @@ impl MajorityServes {
         if truth.bounds.majority { truth.bounds.quorum.max(names / 2 + 1) } else { truth.bounds.quorum }
     }
 
-    /// The running nodes that `host` can reach, and since when; `None` unless all of them have links to each other, and
-    /// none to any other node.
+    /// The running nodes that `host` can reach, and the time of the last disturbance. `None` unless these nodes all
+    /// have links to each other, and no links to any other node.
     fn part_of(host: HostId, truth: &Truth) -> Option<(Vec<HostId>, u64)> {
         let up = || (0..truth.hosts.len()).filter(|other| truth.hosts[*other].member.is_some());
         let part: Vec<HostId> = up().filter(|other| !truth.is_cut(host, *other)).collect();
@@ -136,7 +138,8 @@ impl Oracle for MajorityServes {
                 }
             }
             Seen::Probe if truth.bounds.quorum == 0 || truth.mixed => {
-                // Votes that a node cast under earlier settings do not count under new ones.
+                // There is no fixed quorum, or the settings are changing. Forget which hosts have served: votes that a
+                // node cast under earlier settings do not count under new ones.
                 (self.remember, self.served) = Default::default();
             }
             Seen::Probe => {

@@ -12,8 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// CUT: in a healthy cluster, no child is ended by a cut or stall that is short enough for the configured timeouts to
-/// tolerate.
+/// Invariant CUT: in a healthy cluster, no child is ended by a network cut or process stall that is short enough for
+/// the configured timeouts to tolerate.
 #[derive(Debug, Default)]
 pub(super) struct RidesOut {
     outage: Outage,
@@ -29,7 +29,7 @@ impl Oracle for RidesOut {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // An ongoing outage counts with its length so far: for all the node knows, it may end at once.
+        // Judge an ongoing outage by its length so far: the node cannot know that it will last any longer.
         let short = self.outage.length(truth).filter(|length| *length < truth.bounds.rides_out);
         let began = self.outage.began(truth);
         self.outage.see(seen, truth);
@@ -37,8 +37,8 @@ impl Oracle for RidesOut {
         match *seen {
             Seen::Probe if self.outage.began(truth).is_none() => verdict.checked(),
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why, .. } } => {
-                // A child that was started during the outage may have been placed under a temporary view, so it may
-                // move.
+                // Only children that were up before the outage must stay where they are. A child that started during it
+                // may have been placed under a temporary membership, so it may move.
                 let is_older = truth.instance(host, *sequence).and_then(|it| it.up).is_some_and(|up| up < began);
                 if *why == StopReason::Locked || *why == StopReason::Moved && is_older {
                     let most = truth.bounds.rides_out;
@@ -51,17 +51,17 @@ impl Oracle for RidesOut {
     }
 }
 
-/// KEPT: if a lock ends a child with handover, the child resumes from its state after an outage of any length. The
-/// exception is when the other nodes have tried to serve without the child's node meanwhile.
+/// Invariant KEPT: if a loss of quorum ends a child that uses handover, the child resumes from its state after an
+/// outage of any length. The exception is when the other nodes have tried to serve without the child's node meanwhile.
 #[derive(Debug, Default)]
 pub(super) struct KeepsState {
     outage: Outage,
-    /// The last instance of each child that served until a lock.
+    /// For each child, the last instance that served until its hub lost the quorum.
     ended: BTreeMap<ChildId, Key>,
     /// The instances that have adopted a state during the outage.
     heirs: BTreeSet<Key>,
-    /// The hosts that were missing from a node's view when that node asked to confirm the view during the outage. Such
-    /// a host cannot rule out that another node has run its children.
+    /// The hosts that another node did not see as members when, during the outage, it asked for a quorum's permission
+    /// to serve. Such a host cannot rule out that another node has run its children.
     passed_over: BTreeSet<HostId>,
 }
 

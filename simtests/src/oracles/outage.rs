@@ -1,5 +1,5 @@
-//! Recognises an outage: cuts and stalls that strike a healthy cluster under a quorum, while nothing else goes wrong.
-//! Only then is the cause of a lost child clear.
+//! Recognises an outage: network cuts and process stalls that strike a healthy cluster with a quorum, while nothing
+//! else goes wrong. Only then can the loss of a child be blamed on the outage.
 
 use std::collections::BTreeSet;
 
@@ -9,16 +9,17 @@ use super::seen::{Seen, kind};
 use super::truth::{HostTruth, Truth};
 use crate::base::{HostId, SECOND};
 
-/// How long a cluster must have been settled to count as healthy. By then no dial is in back-off.
+/// How long all members must have been connected and agreed on the membership for the cluster to count as healthy. By
+/// then no node is still waiting to retry a connection.
 pub(crate) const REST: u64 = 3 * SECOND;
 
 /// The current outage, if any. It lasts until the cluster is healthy again.
 #[derive(Debug, Default)]
 pub(super) struct Outage {
-    /// Whether the cluster was healthy at the last probe, and nothing has happened since.
+    /// Whether the cluster was healthy at the last periodic check (`Seen::Probe`), and nothing has happened since.
     is_healthy: bool,
     began: Option<u64>,
-    /// The directions that are cut. A stalled host counts as cut from itself.
+    /// The links that are currently cut, as (from, to) pairs of hosts. A stalled host is recorded as cut from itself.
     open: BTreeSet<(HostId, HostId)>,
     /// When the last cut or stall ended.
     ended: u64,
@@ -69,7 +70,8 @@ impl Outage {
     }
 }
 
-/// Whether this is a caller's request, which concerns only children. An operator's request may change the view.
+/// Whether the request comes from an ordinary caller, and so concerns only children. An operator's request, in
+/// contrast, may change the membership.
 fn is_of_caller(request: &Request) -> bool {
     use Request::{Call, Cast, Explain, GetOrStart, Plan, Start, Stop};
     matches!(
@@ -78,7 +80,8 @@ fn is_of_caller(request: &Request) -> bool {
     )
 }
 
-/// Whether all nodes that are up have served in one view for a while, under a quorum with leases.
+/// Whether the hub uses a quorum with leases, and all running nodes have been serving and agreeing on the membership
+/// for at least `REST`.
 fn is_healthy(truth: &Truth) -> bool {
     if truth.bounds.quorum == 0 || !truth.at_rest || truth.mixed || truth.troubled_until > truth.now {
         return false;

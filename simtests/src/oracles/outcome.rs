@@ -18,7 +18,7 @@ fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
     truth.census.first_key_value()
 }
 
-/// The version of each child that the surviving hosts declare.
+/// For each child that the surviving hosts declare, the version (unique number) of its start.
 fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
     let Some((_, census)) = reference(truth) else { return BTreeMap::new() };
     let version =
@@ -26,13 +26,13 @@ fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
     census.rows.iter().filter_map(version).collect()
 }
 
-/// Whether this incarnation still runs on one of the hosts that must converge.
+/// Whether this node incarnation is still running, on one of the hosts that survive the faults and must converge.
 fn survives(truth: &Truth, life: LifeKey) -> bool {
     truth.core.contains(&life.0) && truth.hosts[life.0].lives == life.1
 }
 
-/// Whether an acknowledged request must have survived the nodes that were lost since. Invariant R6 promises that for
-/// the loss of one node.
+/// Whether the effect of an acknowledged request must have survived the loss of nodes since then. Invariant R6 promises
+/// that if at most one node was lost.
 fn outlives(truth: &Truth, acked: Option<(u64, u32, usize)>) -> bool {
     let Some((_, deaths, view)) = acked else { return false };
     let cut_off = (0..truth.hosts.len()).filter(|host| !truth.core.contains(host));
@@ -83,7 +83,7 @@ impl Oracle for Agreement {
                 );
                 verdict.fails(Some(*host), None, text);
             }
-            // The view is sorted by name: n10 comes before n2.
+            // Compare as sets: the member list is sorted by name, so n10 comes before n2, unlike in the list of hosts.
             let view: BTreeSet<_> = truth.hosts[*host].view.iter().filter_map(|member| truth.host_of(member)).collect();
             if view != truth.core.iter().copied().collect() {
                 verdict.fails(Some(*host), None, format!("its view is {:?}", truth.hosts[*host].view));
@@ -117,7 +117,7 @@ impl Oracle for Agreement {
     }
 }
 
-/// L2: every child that should run does, once on each node that it belongs to and nowhere else.
+/// L2: every child that should run is running, with one copy on each node that it is assigned to and none elsewhere.
 #[derive(Debug)]
 pub(super) struct NoneLost;
 
@@ -142,15 +142,16 @@ impl Oracle for NoneLost {
             let places: Vec<_> = live.iter().map(|key| &truth.instances[*key]).collect();
             let runs_on = |node: &NodeId| places.iter().any(|place| place.pid.node == *node);
             let said = |node: &NodeId| census.steering.nodes.get(node);
-            // A cordoned owner gets no new copy, and a draining node keeps the copies that no other node takes.
+            // Two deviations from the assigned nodes (`owners`) are allowed: a cordoned owner gets no new copy, and a
+            // draining node keeps the copies that no other node takes.
             let owed = owners.iter().filter(|owner| !runs_on(owner));
             let spares = owed.clone().all(|owner| said(owner).is_some_and(|node| node.cordoned));
             let odd = || places.iter().filter(|place| !owners.contains(&place.pid.node));
             let empties = |node: &NodeSteering| node.draining || node.weight == 0;
             let stays = odd().all(|place| owed.clone().count() > 0 || said(&place.pid.node).is_some_and(empties));
             if owners.is_empty() && truth.bounds.guided {
-                // No mapped node takes the child, so it waits. While rebalancing is paused, it may stay on its old
-                // node.
+                // None of the nodes that the caller chose can take the child, so it waits. While rebalancing is paused,
+                // it may stay on its old node.
                 let rests = census.steering.paused && places.len() <= truth.bounds.copies.max(1);
                 verdict.check(stays || rests, *first, id, || format!("{live:?} run off their nodes"));
                 continue;
@@ -199,7 +200,8 @@ impl Acknowledged {
     fn answered(host: HostId, truth: &Truth, verdict: &mut Verdict<'_>) {
         let here = &truth.hosts[host];
         let others = here.view.iter().filter(|member| here.member.as_ref() != Some(member));
-        // A member that has since died may have been the one that knew. R6 allows for that one loss.
+        // Skip the check if a member that the host still sees has died: it may be the member that knew of the start,
+        // and R6 allows for the loss of one node.
         let Some(others) = others.map(|member| truth.host_of(member)).collect::<Option<Vec<HostId>>>() else { return };
         if others.is_empty() {
             return;

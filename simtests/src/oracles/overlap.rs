@@ -32,8 +32,9 @@ fn fence_ends(truth: &Truth, host: HostId) -> u64 {
     last.filter(|last| *last > 0 && truth.bounds.overlaps).map_or(0, |last| last + truth.bounds.fence)
 }
 
-/// S2: no surplus copy comes up in a component that has been settled for longer than the overlap bound. Copies of a
-/// start that is being stopped do not count against the next start; S3 limits how long they last.
+/// S2: no surplus copy comes up among nodes that have been connected and agreed on the membership for longer than the
+/// `overlap` time limit. If a child is started again while it is still being stopped, its old copies do not count; S3
+/// limits how long they last.
 #[derive(Debug)]
 pub(super) struct SettledSingleton;
 
@@ -57,8 +58,8 @@ impl Oracle for SettledSingleton {
         let beside =
             others.iter().filter(|(key, _)| key.0 != host && truth.settled_together(host, key.0).is_some_and(long));
         let mut beside = beside.filter(|(_, other)| !truth.ledger.stop_under_way(instance.version, other.version));
-        // Under hot swap without handover, and with autonomous nodes, a copy and its predecessor briefly both serve. S3
-        // limits for how long.
+        // Allow twice as many copies under hot swap without handover and under autonomous migration, where a copy and
+        // its predecessor briefly both serve. Invariant S3 limits for how long.
         let most = truth.copies(host) * (1 + usize::from(truth.bounds.overlaps));
         let other = beside.nth(most - 1);
         verdict.check(other.is_none(), host, &instance.id, || {
@@ -68,8 +69,9 @@ impl Oracle for SettledSingleton {
     }
 }
 
-/// For each instance that shares a settled component with others: for how long there has been a surplus, the instance,
-/// and the copy that made it a surplus, if any.
+/// Returns an entry for each instance that coexists with other copies on nodes that are connected and agree on the
+/// membership. The entry holds how long there have been too many copies, the instance, and the copy that exceeded the
+/// limit, if any.
 fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64, &'a Instance, Option<&'a Instance>)> {
     let mut found = Vec::new();
     for one in copies {
@@ -77,7 +79,8 @@ fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64,
         let mut beside: Vec<_> =
             others.filter_map(|other| Some((together(truth, one, other)?, &other.0, other.1))).collect();
         beside.sort_unstable_by_key(|(since, key, _)| (*since, **key));
-        // The oldest overlaps are within the allowed number of copies. The surplus begins with the next one.
+        // `beside` is sorted oldest first. Its first entries are within the allowed number of copies, and the next
+        // entry is the first surplus copy.
         match beside.get(truth.copies(one.0.0) - 1) {
             Some((since, _, other)) => found.push((truth.now - since, one.1, Some(*other))),
             None if !beside.is_empty() => found.push((0, one.1, None)),
@@ -87,7 +90,8 @@ fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64,
     found
 }
 
-/// S3: on nodes that share a settled view, surplus copies last no longer than the overlap bound.
+/// S3: on nodes that are connected and agree on the membership, surplus copies last no longer than the `overlap` time
+/// limit.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateWindow {
     twice: BTreeSet<ChildId>,
@@ -128,9 +132,10 @@ impl Oracle for DuplicateWindow {
     }
 }
 
-/// S12: in a component settled for longer than the overlap bound, a child has no more instances, in any state, than
-/// allowed copies. A registry never places two copies on one node. Except under cold swap, a copy counts only once it
-/// is up, since the hub does not control how long a start takes.
+/// S12: once nodes have been connected and agreed on the membership for longer than the `overlap` time limit, a child
+/// has no more instances on them, in any state, than its allowed number of copies. A registry never places two copies
+/// on one node. Except under cold swap, a copy counts only once it is up, since the hub does not control how long a
+/// start takes.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
     suspects: BTreeSet<ChildId>,
@@ -159,7 +164,7 @@ impl Oracle for Copies {
                 let live = truth.live(id).iter().map(|key| (*key, &truth.instances[key]));
                 let live: Vec<_> = live.filter(|(_, copy)| truth.bounds.cold || copy.known_up).collect();
                 let mut still = live.len() > 1;
-                // A copy that was ordered to stop also gets its stop timeout.
+                // Add the stop timeout, because a surplus copy that was ordered to stop may take that long to end.
                 let bound = truth.overlap() + truth.bounds.stop;
                 for (lasts, one, other) in surplus(truth, &live) {
                     verdict.checked();

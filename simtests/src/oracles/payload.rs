@@ -1,10 +1,11 @@
-//! The bytes of simulated children: their messages, replies and states.
+//! The byte encoding of the messages, replies and states of simulated children.
 
 use bytes::Bytes;
 
 use super::truth::Key;
 
-/// The state that a simulated child hands over: its count of operations and its instance. The encoding is padded.
+/// The state that a simulated child hands over: the number of operations that it has applied, and the instance that the
+/// state comes from. `encode` pads it to a given length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SimState {
     pub(crate) value: u64,
@@ -30,7 +31,7 @@ impl SimState {
     }
 }
 
-/// The operation that a message to a child asks for.
+/// Reads the number of the requested operation from a message to a child.
 pub(crate) fn operation_of(payload: &[u8]) -> u64 {
     payload.first_chunk::<8>().map_or(0, |bytes| u64::from_le_bytes(*bytes))
 }
@@ -40,7 +41,7 @@ pub(crate) fn reply_to(operation: u64, value: u64) -> Bytes {
     [value.to_le_bytes(), operation.to_le_bytes()].concat().into()
 }
 
-/// The operation that a reply of a child is for.
+/// Reads from a child's reply the number of the operation that it answers.
 pub(crate) fn replied(reply: &[u8]) -> u64 {
     operation_of(reply.get(8..).unwrap_or_default())
 }

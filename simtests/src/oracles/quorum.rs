@@ -10,8 +10,9 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
-/// S4: two nodes outside each other's view never both serve a child. With several copies, only the active one counts.
-/// Moves with overlapping copies are exempt: a partition then leaves both serving until a lease expires.
+/// S4: two nodes that do not see each other as members never both serve a child. With several copies, only the active
+/// one counts. Migration modes in which the old and new copy both serve are exempt: a partition during a move leaves
+/// both serving until a lease expires.
 #[derive(Debug, Default)]
 pub(super) struct Mutex {
     /// Children of which two copies serve.
@@ -24,7 +25,8 @@ impl Mutex {
         truth.bounds.copies == 0 || instance.role == Role::Active
     }
 
-    /// Whether two copies serve, and the first pair of them whose hosts do not have each other in view.
+    /// Returns whether more than one copy of the child serves, and the first pair of serving hosts that do not see each
+    /// other as members.
     fn apart(id: &ChildId, truth: &Truth) -> (bool, Option<(HostId, HostId)>) {
         let serves = |instance: &Instance| instance.serves() && Self::counts(instance, truth);
         let serve = |key: &&Key| truth.instances.get(key).is_some_and(serves);
@@ -80,14 +82,15 @@ impl Oracle for Mutex {
     }
 }
 
-/// S5: under a quorum a child's tokens only grow, as long as a node or disk remembers them. A resource that tracks the
-/// highest token never has to reject the serving copy, except after an excessive stall or during an overlapping move.
+/// S5: under a quorum, a child's fencing tokens only grow, as long as a node or disk remembers them. An external
+/// resource that tracks the highest token never has to reject the serving copy, except after a stall longer than
+/// `pause_bound` or during a move in which both copies serve.
 ///
 /// Under every strategy, a copy that is started, promoted or ordered to serve has a higher token than any that its node
 /// knows.
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
-    /// The highest token that a host has shown for a copy elsewhere.
+    /// For each host and child, the highest token that the host's registry has listed for a copy on another node.
     known: BTreeMap<(HostId, ChildId), Token>,
     handed: BTreeMap<ChildId, Token>,
     shown: BTreeMap<ChildId, Token>,
@@ -108,7 +111,8 @@ impl TokenOrder {
         verdict.check(grows, host, id, || format!("token {token} is handed out after {before}"));
     }
 
-    /// Models an instance presenting its token to a fenced resource.
+    /// Models an instance presenting its token to an external resource, which rejects tokens older than the highest
+    /// that it has seen.
     fn shows(&mut self, host: HostId, sequence: u64, truth: &Truth, verdict: &mut Verdict<'_>) {
         let Some(instance) = truth.instance(host, sequence) else { return };
         if truth.bounds.copies > 0 && instance.role != Role::Active {
@@ -150,7 +154,8 @@ impl TokenOrder {
             {
                 (host, id, token, "told to serve")
             }
-            // Skip a start that went through alter handlers: its token was issued before they ran.
+            // Skip a start whose spec went through the `child_data_alter` hook handlers: its token was issued before
+            // they ran.
             Seen::Effect { host, effect: Effect::Start { spec, pid, token, .. } }
                 if !truth.claimed.contains_key(&(host, truth.hosts[host].lives, pid.sequence)) =>
             {
@@ -178,7 +183,8 @@ impl Oracle for TokenOrder {
             self.chain(seen, truth, verdict);
         }
         if !truth.bounds.tokens {
-            // A later change of settings may guarantee token order, but only from that point on.
+            // The current settings do not guarantee token order, so forget the tokens seen. A later change of settings
+            // may guarantee it, but only from that point on.
             self.handed.clear();
             self.shown.clear();
             return;
@@ -196,7 +202,8 @@ impl Oracle for TokenOrder {
             {
                 self.handed(host, id, token, verdict);
             }
-            // A child that uses fencing also writes to the resource when it begins to serve.
+            // Check the token for each applied message, and also when a copy begins to serve: a child that uses fencing
+            // tokens writes to the external resource at both times.
             Seen::Applied { host, sequence, .. } | Seen::Serving { host, sequence }
                 if truth.bounds.mutex && !truth.bounds.overlaps =>
             {
@@ -207,8 +214,9 @@ impl Oracle for TokenOrder {
     }
 }
 
-/// S6: a node starts nothing without a quorum in its view, even in the step that loses the quorum. A hub that is
-/// locked, by an expired lease or a custom rule, starts nothing and stops its children.
+/// S6: a node that does not see a quorum of members starts nothing, even in the step in which it loses the quorum. A
+/// hub that is locked (barred from serving) by an expired lease or a custom partition rule starts nothing and stops its
+/// children.
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
     /// For each host whose hub is locked, when the lock began. A pause of the host's process restarts this time.
@@ -264,7 +272,7 @@ impl Oracle for NoStartWhenLocked {
     }
 }
 
-/// L5: a side that has a quorum again serves again.
+/// L5: once one side of a partition has regained a quorum, it serves again.
 #[derive(Debug)]
 pub(super) struct Unlocks;
 

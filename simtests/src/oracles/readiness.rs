@@ -11,7 +11,8 @@ use super::truth::Truth;
 use crate::base::names::address;
 use crate::base::{HostId, SECOND};
 
-/// How long one rejection must keep a node from becoming ready alone. The core waits 20 s by its own clock.
+/// For how long after a peer rejects it a node must not become ready as a cluster of its own. The core waits 20 s, but
+/// by its own clock, which may run fast.
 const REJECTION: u64 = 19 * SECOND;
 
 /// READY: a node that is rejected by a peer, or cannot resolve a peer's address, does not found a new cluster, and so

@@ -25,7 +25,8 @@ pub(super) struct Once {
 #[derive(Debug)]
 struct Due {
     at: u64,
-    /// The deadline that applies if the hub is locked meanwhile, since starts and stops wait for the unlock.
+    /// The deadline that applies instead of `at` if the hub loses its quorum meanwhile, since starts and stops then
+    /// wait for the quorum to return.
     locked: u64,
     stalled: u64,
     told: bool,
@@ -88,7 +89,8 @@ impl Oracle for Once {
                 let stalled = self.stalled.get(&host).map_or(0, |stalled| stalled.0);
                 let waits = truth.joins(host) || truth.window.is_some();
                 let deadline = match request {
-                    // The request waits until the node has joined and the send window has room.
+                    // Even a start or stop that is not awaited may take its full timeout here: it waits until the node
+                    // has joined, and until the limit on unacknowledged data (the send window) lets it be sent.
                     Request::Start { options, .. } if waits => options.timeout,
                     Request::Stop { options, .. } if waits => options.timeout,
                     // A command with a lasting effect is answered once it is saved, or when the wait for the disk times
@@ -134,8 +136,8 @@ impl Oracle for Once {
     }
 }
 
-/// S22: replies match what happened. A child reported as started did run, a refused start never runs, a confirmed stop
-/// has ended the instance, and a rolled-back batch leaves nothing behind.
+/// S22: replies are truthful. A child reported as started did run, a refused start never runs, a confirmed stop has
+/// ended the instance, and a rolled-back batch leaves nothing behind.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,

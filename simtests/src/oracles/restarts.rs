@@ -12,7 +12,8 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S25: restart rules, the back-off and the intensity limit are honoured.
+/// S25: nodes honour each child's restart rule, the back-off between restarts, and the limit on restarts per time
+/// window.
 #[derive(Debug, Default)]
 pub(super) struct RestartRule {
     /// For each host, the starts that have ended there and must not restart.
@@ -27,14 +28,16 @@ struct Failed {
     at: Option<u64>,
     before: Vec<u64>,
     restarts: Vec<u64>,
-    /// The intensity limit was reached, so the restart waits for room in the window instead of the back-off.
+    /// The limit on restarts per time window was reached. The restart then waits until the window allows another one,
+    /// instead of for the back-off.
     limited: bool,
 }
 
 impl RestartRule {
     fn exited(&mut self, host: HostId, sequence: u64, reason: &ExitReason, truth: &Truth) {
         let Some(instance) = truth.instance(host, sequence) else { return };
-        // A frozen instance continues in its successor, which may later run on this host.
+        // Ignore an instance that was ordered to stop, or frozen for a handover. A frozen instance passes its state to
+        // a successor, which may later run on this host.
         if instance.stopping.is_some() || instance.frozen {
             return;
         }
@@ -53,14 +56,15 @@ impl RestartRule {
         let Some(at) = failed.at.take() else { return };
         let limited = std::mem::take(&mut failed.limited);
         verdict.checked();
-        // A clock that runs fast sees a shorter window.
+        // Shorten each time span by 0.1 %, because the node's clock may run that much too fast.
         let fast = |span: u64| span - span / 1_000;
         let window = fast(truth.bounds.restart_window);
-        // No limit applies to a start this late: the child ran elsewhere meanwhile, or could not be started.
+        // Skip a start that comes a whole `restart_window` after the failure, since no limit applies to it. The child
+        // ran elsewhere meanwhile, or could not be started.
         if truth.now - at >= truth.bounds.restart_window {
             return;
         }
-        // The back-off counts only the failures within one window before this one.
+        // The back-off depends only on the earlier failures that happened within `window` of the latest failure.
         failed.before.retain(|time| at - time < window);
         if let Some(doublings) = failed.before.len().min(20).checked_sub(1).filter(|_| !limited) {
             let least = fast((truth.bounds.restart_backoff << doublings).min(window));

@@ -16,9 +16,9 @@ fn active<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
     known.filter(|(_, instance)| instance.role == Role::Active).collect()
 }
 
-/// S13: under active-passive, no copy is promoted while another is active on a member of the view. If a partition left
-/// two active, one steps down within the overlap bound. A copy of a start that is being stopped may overlap with a copy
-/// of the next start.
+/// S13: under active-passive, a node promotes no copy while another is active on a member that it sees. If a partition
+/// left two copies active, one steps down within the `overlap` time limit. If a child is started again while it is
+/// still being stopped, an old copy may overlap with a new one.
 #[derive(Debug, Default)]
 pub(super) struct OneActive {
     twice: BTreeSet<ChildId>,
@@ -63,7 +63,8 @@ impl Oracle for OneActive {
                         let Some(settled) = truth.settled_together(one.0.0, other.0.0) else { continue };
                         verdict.checked();
                         let lasts = truth.now - settled.max(one.1.asked).max(other.1.asked);
-                        // A misplaced copy is stopped instead of demoted, so it also gets its stop timeout.
+                        // Add the stop timeout: an active copy on the wrong node is stopped instead of demoted, and may
+                        // take that long to end.
                         if lasts > truth.overlap() + truth.bounds.stop && still {
                             still = false;
                             let text = format!("{} and {} are both active for {lasts} us", one.1.pid, other.1.pid);
@@ -98,7 +99,8 @@ impl Oracle for AnActive {
         let Some((first, census)) = truth.census.first_key_value() else { return };
         for (id, ..) in census.rows.iter().filter(|(_, row, _)| row.spec.is_some()) {
             let count = active(truth, id).iter().filter(|(key, _)| truth.core.contains(&key.0)).count();
-            // A child without owners, or with only cordoned ones, may have no copy. L2 and LAST check that case.
+            // Skip a child without any copy, which is possible if it is assigned to no node, or only to cordoned nodes.
+            // Invariants L2 and LAST check that case.
             if !truth.live(id).iter().any(|key| truth.core.contains(&key.0)) {
                 continue;
             }

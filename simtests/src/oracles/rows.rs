@@ -1,4 +1,5 @@
-//! The contents of registries and views: invariants S9, S10, S11, MIR and CFG of `simtests/README.md`.
+//! Checks on the contents of registries and views (each node's list of members): invariants S9, S10, S11, MIR and CFG
+//! of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +13,9 @@ use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
 
-/// S9: within one view, a registry never goes back to an older instance of a member. Within one incarnation, a hub's
-/// cluster size shrinks only on an operator's request, or after a node has left.
+/// S9: while a node's view is unchanged, its registry never replaces a child's instance on a member with an older
+/// instance. Until the node restarts, the cluster size that its hub assumes shrinks only on an operator's request, or
+/// after a node has left.
 #[derive(Debug, Default)]
 pub(super) struct Monotonic {
     newest: BTreeMap<HostId, BTreeMap<(ChildId, NodeId), Pid>>,
@@ -51,7 +53,8 @@ impl Oracle for Monotonic {
             Seen::Size { host, size } => {
                 let before = self.sizes.insert(host, size).unwrap_or_default();
                 verdict.checked();
-                // A malicious member can forge a reset, and a new partition strategy starts with its own size.
+                // The size may also shrink if a malicious member (`insider`) can forge a reset, or if the settings have
+                // changed (`switched`), because a new partition strategy starts with its own size.
                 if size < before && !self.told && !truth.switched && truth.insider.is_none() {
                     let text = format!("it took the cluster to be of {before} nodes, now of {size}");
                     verdict.fails(Some(host), None, text);
@@ -90,8 +93,8 @@ impl OwnRows {
         for row in &batch.rows {
             let key = (host, truth.hosts[host].lives, row.sequence);
             let instance = truth.instances.get(&key).map(|instance| &instance.id).or_else(|| truth.claimed.get(&key));
-            // A node lists a child without a token while the child waits to be restarted. So the child's last instance
-            // here must have exited by itself.
+            // A row without a fencing token means that the child waits to be restarted. Such a row is valid only if the
+            // child's last instance on this node exited without being ordered to stop.
             let restarts = || {
                 let mut earlier = truth.instances.range((key.0, key.1, 0)..key).map(|(_, instance)| instance);
                 earlier.rfind(|one| one.id == row.id).is_some_and(|last| last.gone.is_some() && last.stopping.is_none())
@@ -176,7 +179,7 @@ fn raised(truth: &Truth, host: HostId, pid: &Pid) -> bool {
     truth.hosts[host].view.iter().any(|member| truth.members.get(member) == Some(&(*there, *life)))
 }
 
-/// MIR: a mirror of the registry that is built from the effects alone equals the registry.
+/// MIR: a copy of the registry that is updated only from the changes that the node reports equals the real registry.
 #[derive(Debug, Default)]
 pub(super) struct Mirror {
     hosts: BTreeMap<HostId, BTreeMap<ChildId, Lookup>>,
@@ -220,8 +223,8 @@ impl Oracle for Mirror {
     }
 }
 
-/// CFG: once a node is settled, every member of its view uses, or has used, the same shared settings as the node. No
-/// view has a member with another wire encoding.
+/// CFG: once a node is settled (has no work left), every member of its view uses, or has used, the same shared settings
+/// as the node. All members of a view use the same wire encoding.
 #[derive(Debug)]
 pub(super) struct Alike;
 

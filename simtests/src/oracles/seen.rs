@@ -17,35 +17,38 @@ use crate::base::HostId;
 pub(crate) enum Seen<'a> {
     /// A node started.
     Booted { host: HostId, member: &'a Member },
-    /// A host uses this encoding from its next incarnation on. Hosts with different encodings cannot communicate.
+    /// A host uses this wire encoding from its next start on. Hosts with different encodings cannot communicate.
     Speaks { host: HostId, encoding: i8 },
     /// A node died, with all its instances.
     Died { host: HostId },
     /// A host stalls (`on`) or resumes. A stalled host handles nothing.
     Stalled { host: HostId, on: bool },
-    /// Frames from one host to another are held from now on, or flow again.
+    /// The network starts to hold back frames from one host to another (`on`), or lets them flow again.
     Cut { from: HostId, to: HostId, on: bool },
-    /// A fault affected this host's links or speed, which resets the time since which it counts as settled.
+    /// A fault affected this host's links or speed. The period for which the host counts as settled (stable and
+    /// connected) starts over.
     Disturbed { host: HostId },
     /// A node is handed an input.
     Input { host: HostId, input: &'a Input },
-    /// A node is about to carry out a stop, and knows of these starts of the children.
+    /// A node is about to carry out a stop request. `starts` lists each start of the requested children that the node
+    /// knows of, as child id and version.
     Observed { host: HostId, id: RequestId, starts: &'a [(ChildId, u64)] },
     /// A node begins to save its declared children.
     Saving { host: HostId },
-    /// The save is complete: the disk holds the declarations as of its beginning.
+    /// The save is complete: the disk holds the children that were declared when the save began.
     Saved { host: HostId },
-    /// A node that has just booted has read its disk, if it has one. With `all`, the disk has its last state.
+    /// A node that has just booted has read its disk, if it has one. `all` is true if the disk holds everything that
+    /// the node knew before it went down.
     Recalled { host: HostId, all: bool },
     /// A node emits an effect.
     Effect { host: HostId, effect: &'a Effect },
-    /// An instance handles nothing from here on, until it serves again.
+    /// An instance is frozen for a handover: it handles no messages until it is ordered to serve again.
     Frozen { host: HostId, sequence: u64 },
     /// An instance has taken over this state, or merged it into its own.
     Took { host: HostId, sequence: u64, state: SimState, merge: bool },
     /// An instance begins to serve: after its start, after standing by, or after being frozen.
     Serving { host: HostId, sequence: u64 },
-    /// An instance is up no longer (its node may not know yet).
+    /// An instance has ended, although its node may not know that yet.
     Ended { host: HostId, sequence: u64 },
     /// An instance carried out an operation of a client.
     Applied { host: HostId, sequence: u64, operation: u64 },
@@ -55,7 +58,7 @@ pub(crate) enum Seen<'a> {
     Size { host: HostId, size: u32 },
     /// A hub's lookup result for a child, after a step that may have changed it.
     Row { host: HostId, id: &'a ChildId, lookup: Option<&'a Lookup>, owners: &'a [NodeId] },
-    /// A step is over.
+    /// A node has finished a step, which is the handling of one input.
     Step { host: HostId, size: StepSize },
     /// A hub has recomputed its registry's running counters. `wrong` describes any mismatch.
     Audited { host: HostId, wrong: Option<&'a str> },
@@ -65,12 +68,13 @@ pub(crate) enum Seen<'a> {
     Healed { core: &'a [HostId] },
     /// A snapshot of the state of a surviving host.
     Census { host: HostId, census: &'a Census },
-    /// The convergence bound has passed. A census of every surviving host precedes this event.
+    /// The time allowed for the cluster to converge has passed. A `Census` event for every surviving host precedes this
+    /// event.
     Converged,
-    /// Three times the convergence bound has passed.
+    /// Three times the time allowed for convergence has passed.
     Finished,
-    /// At the end of the run, a new host joined and a child was started. `lacks` describes any part that did not finish
-    /// within the convergence bound.
+    /// At the end of the run, a new host joined and a child was started. If either did not finish within the time
+    /// allowed for convergence, `lacks` describes the problem.
     Joined { host: HostId, lacks: Option<&'a str> },
     /// A request was made on a healthy cluster. `lacks` gives the reason if it was not carried out at once.
     Asked { host: HostId, what: &'a str, lacks: Option<&'a str> },
@@ -160,10 +164,11 @@ impl Seen<'_> {
     }
 }
 
-/// The work that one step did, and the backlog that it left.
+/// The work that a node did in one step (the handling of one input), and the backlog that remained.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct StepSize {
-    /// The number of children named in the input, plus the changes that waited for that input.
+    /// The number of children named in the input, plus the buffered out-of-order changes, which the step may also
+    /// apply.
     pub(crate) input: usize,
     /// The number of effects emitted.
     pub(crate) effects: usize,
@@ -171,7 +176,7 @@ pub(crate) struct StepSize {
     pub(crate) tells: usize,
     /// Records and instances that the step looked at.
     pub(crate) looked: usize,
-    /// Requests open afterwards.
+    /// The number of requests that are still unanswered after the step.
     pub(crate) open: usize,
     /// The largest count of unacknowledged bytes for one member, and of queued messages for one child.
     pub(crate) waiting: (usize, usize),
@@ -190,7 +195,7 @@ pub(crate) struct Census {
     pub(crate) copies: usize,
     /// Children with too few owners, each with the actual and the expected number.
     pub(crate) lacking: Vec<(ChildId, usize, usize)>,
-    /// For each child whose placement this node decides (as its home): the orders that it would issue now.
+    /// For each child whose placement this node decides: the orders that the node would now send to the members.
     pub(crate) decides: Vec<(ChildId, Vec<Grant>)>,
     /// The operators' settings: cordons, drains, weights, labels and the pause.
     pub(crate) steering: Steering,
@@ -200,13 +205,14 @@ pub(crate) struct Census {
     pub(crate) settled: bool,
     /// Whether the hub lacks its quorum.
     pub(crate) locked: bool,
-    /// Requests that are open.
+    /// The number of unanswered requests.
     pub(crate) open: usize,
-    /// Moves of children that are under way.
+    /// The number of child migrations in progress.
     pub(crate) moves: usize,
     /// The local instances that the hub lists.
     pub(crate) local: Vec<(ChildId, u64)>,
-    /// The size of the hub's `Debug` output in bytes; `None` if the hub had no time to discard expired state.
+    /// The size of the hub's `Debug` output in bytes, as a measure of its memory use; `None` if the hub has not yet had
+    /// time to discard expired state.
     pub(crate) size: Option<usize>,
 }
 
@@ -215,7 +221,7 @@ pub(crate) struct Census {
 pub struct Violation {
     /// The id of the invariant, as listed in `simtests/README.md`.
     pub oracle: &'static str,
-    /// When, in simulated microseconds.
+    /// The time of the violation, in simulated microseconds.
     pub time: u64,
     /// The host concerned, if there is a single one.
     pub host: Option<HostId>,

@@ -1,5 +1,5 @@
-//! Checks that a state which was kept through a lock is adopted only if it is the newest: a part of invariant S16 of
-//! `simtests/README.md`.
+//! Checks that a child's state, kept while its node was locked (without a quorum), is adopted only if it is still the
+//! newest: a part of invariant S16 of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 
@@ -10,14 +10,15 @@ use super::seen::{Seen, Verdict};
 use super::truth::{Instance, Key, Truth};
 use crate::base::HostId;
 
-/// Under a quorum, a state that was kept through a lock of its node is stale if a later copy has served meanwhile. No
-/// copy may then serve with it. A successor that was lost before the lock does not count as a later copy: the loss of
-/// its node returned the state to the source.
+/// A child's state that a node kept while it was locked (without a quorum) is stale if a later copy of the child has
+/// served meanwhile. No copy may then serve with that state. A successor that was lost before the lock does not count
+/// as a later copy, because the handover's source got the state back when the successor's node was lost.
 #[derive(Debug, Default)]
 pub(super) struct Newest {
-    /// When the hub of each incarnation locked.
+    /// The times at which the hub lost its quorum, by host and incarnation.
     locks: BTreeMap<(HostId, u32), Vec<u64>>,
-    /// When each instance last began to serve, or a copy began to serve with its state after a lock.
+    /// For each instance, when its state was last known to be current: when the instance last began to serve, or when
+    /// another copy began to serve with that state after a loss of quorum.
     current: BTreeMap<Key, u64>,
     /// The instance whose state each copy adopted, and when.
     adopted: BTreeMap<Key, (Key, u64)>,

@@ -30,13 +30,14 @@ impl Oracle for OnePerNode {
     }
 }
 
-/// S7: once a node knows that a start was stopped, it never runs or declares it again. This also holds for a later
-/// incarnation that restores the node's saved state.
+/// S7: once a node knows that a particular start of a child was stopped, it never runs or declares that start again.
+/// This also holds after the node restarts and restores its saved state.
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
     /// For each host, the starts that its registry shows and those that it knows to be stopped.
     hosts: BTreeMap<usize, Known>,
-    /// The starts that each host knew to be stopped when its current save began, and (`saved`) its last complete save.
+    /// The starts that each host knew to be stopped when its current save began. `saved` holds the same for the host's
+    /// last complete save.
     saving: BTreeMap<usize, BTreeSet<u64>>,
     saved: BTreeMap<usize, BTreeSet<u64>>,
     names: Names,
@@ -48,11 +49,13 @@ struct Known {
     gone: BTreeSet<u64>,
     /// Starts whose stop this host has acknowledged.
     told: BTreeSet<u64>,
-    /// Stops received from members, by the batch that is yet to be acknowledged.
+    /// The stopped starts in each batch that this host has received but not yet acknowledged. The key is the batch's
+    /// sender, epoch and number.
     came: BTreeMap<(Member, u32, u64), Vec<u64>>,
 }
 
-/// Maps between the version of a start and its name on the wire (origin and counter).
+/// Maps between a start's version (its unique number in the simulation) and its name on the wire (the declaring member
+/// and a counter).
 #[derive(Debug, Default)]
 struct Names {
     versions: BTreeMap<(Member, u64), u64>,
@@ -84,7 +87,8 @@ fn name(batch: &Batch, dot: WireDot) -> Option<(Member, u64)> {
 }
 
 impl NoResurrection {
-    /// Records the stops in acknowledged batches as known, even for starts that the host has not received yet.
+    /// Records that `host` knows of the stops in the batches that it has acknowledged, even if it has not yet received
+    /// the starts that they remove.
     fn acknowledged(&mut self, host: usize, to: &Member, epoch: u32, number: u64) {
         let Some(known) = self.hosts.get_mut(&host) else { return };
         let (from, upto) = ((to.clone(), epoch, 0), (to.clone(), epoch, number));
@@ -133,7 +137,7 @@ impl Oracle for NoResurrection {
                 let gone = self.saving.remove(&host).unwrap_or_default();
                 self.saved.insert(host, gone);
             }
-            // The saved stops count as known once the last part is restored.
+            // Once the last part of the save is restored, the host must again know of all stops that it had saved.
             Seen::Input { host, input: Input::Request { request: Request::Restore { part, .. }, .. } }
                 if part.is_last() =>
             {

@@ -12,8 +12,8 @@ use super::seen::{Seen, Verdict};
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// If all children hand over their state, a serving copy is asked for its state before it is ended for a move or
-/// a lock. That state is then adopted, or its node reports the failure.
+/// If all children use handover, a node must ask a serving copy for its state before it ends the copy for a move or for
+/// a loss of quorum. Another copy must then adopt that state, or the node must report the failure.
 ///
 /// A state may be lost if its node dies, or its child is stopped or declared again. Except under `Divergence`, it may
 /// also be dropped in favour of a copy that came up independently.
@@ -49,7 +49,8 @@ impl Owed {
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Locked, .. } } => {
                 let key = (host, truth.hosts[host].lives, *sequence);
                 let Some(instance) = truth.instances.get(&key) else { return };
-                // A node checks its lease before it handles an input, so it may lock while the copy is still starting.
+                // Exempt a copy that has only just started. A node checks its lease before it handles an input, so it
+                // may lose its quorum before it learns that the copy is up.
                 let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
                 let unasked = has_state && !self.reported.contains(&key);
                 verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
@@ -88,7 +89,7 @@ impl Owed {
                 });
             }
             Seen::Converged => {
-                // A host that is cut off for good keeps its states until they expire.
+                // Check only the surviving hosts: a host that is cut off for good keeps its states until they expire.
                 for (key, id) in self.states.iter().filter(|(key, _)| truth.core.contains(&key.0)) {
                     let text = format!("the state of {} was not taken, and nobody was told", truth.instances[key].pid);
                     verdict.fails(Some(key.0), Some(id), text);

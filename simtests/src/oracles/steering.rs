@@ -10,8 +10,8 @@ use super::truth::{Instance, Truth};
 /// The reason why a child should run elsewhere or on more nodes, if any.
 ///
 /// A node is eligible if it is neither cordoned nor draining, has a positive weight and the required labels, and runs
-/// no copy yet. While such a node exists, no draining node may keep a copy and all wanted copies must run, even during
-/// a pause. Guided and custom distributions are exempt.
+/// no copy yet. While an eligible node exists, no draining node may keep a copy and all wanted copies must run, even if
+/// an operator has paused the hub. Guided and custom distributions are exempt.
 pub(super) fn misplaced(spec: &ChildSpec, places: &[&Instance], census: &Census, truth: &Truth) -> Option<String> {
     if truth.bounds.guided || truth.bounds.by_recipe || census.locked {
         return None;

@@ -41,7 +41,8 @@ impl Oracle for BoundedQueues {
         match *seen {
             Seen::Step { host, size } => {
                 let (bytes, messages) = size.waiting;
-                // Unacknowledged batches are resent when a route to the member opens again.
+                // Allow one more effect for each unacknowledged batch, because a node resends these batches when a
+                // route to the member opens again.
                 let again = truth.hosts.len() * size.unacknowledged / SMALLEST_BATCH;
                 let bound = EFFECTS_A_CHILD * (truth.slices + size.input) + 64 * truth.hosts.len() + again;
                 verdict.checked();
@@ -86,7 +87,8 @@ impl Oracle for BoundedQueues {
 #[derive(Debug)]
 pub(super) struct NoLoop;
 
-/// The limit on steps at one instant. A large batch takes a few steps, a loop takes any number.
+/// The number of steps at one simulated instant that counts as an endless loop. Even a large batch needs only a few
+/// steps.
 const SPINS: u32 = 20_000;
 
 /// How often a step may visit each child that it concerns, and (`LOOKS_BESIDE`) how many extra visits it may make.
@@ -116,8 +118,8 @@ impl Oracle for NoLoop {
     }
 }
 
-/// SELF: the counters that a registry updates incrementally equal a fresh count. Otherwise an error would show only
-/// much later, or as a memory leak.
+/// SELF: the counters that a registry updates incrementally equal a fresh count. Without this check, a wrong counter
+/// would show only much later, or as a memory leak.
 #[derive(Debug)]
 pub(super) struct RegistryCounters;
 
@@ -142,8 +144,8 @@ impl Oracle for RegistryCounters {
 /// How long a node waits for an acknowledgement, in microseconds, minus an allowance for clock drift.
 const ACK_TIMEOUT: u64 = 499_000;
 
-/// TWICE: in a run without faults, no node resends a batch because its acknowledgement timed out. Resending over a new
-/// link, or after a hello that reports the stream's position, is allowed.
+/// TWICE: in a run without faults, no node resends a batch because its acknowledgement timed out. A node may resend
+/// over a new link, or after a peer's hello message reports which batches have arrived.
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessResend {
     /// The last batch that each host has sent to each member: epoch, number, and when.
@@ -161,7 +163,8 @@ impl Oracle for NoNeedlessResend {
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        // Even a calm run ends by cutting off some nodes and adding a new one, so stop checking there.
+        // Even a run without faults (`calm`) ends by cutting off some nodes and adding a new one, so stop checking at
+        // that point.
         self.over |= matches!(seen, Seen::Cut { .. } | Seen::Died { .. } | Seen::Converged);
         if !truth.calm || self.over {
             return;

@@ -25,8 +25,9 @@ struct Open {
     asked: u64,
     /// The members of the view when the stop was requested.
     members: Vec<LifeKey>,
-    /// The start that the node showed for each child, and whether it removed that start at once. If it queued the
-    /// request instead, the start and the view may have changed before it carried out the stop.
+    /// For each child, the version of the start in the node's registry, and whether the node removed that start at
+    /// once. If the node queued the request instead, the start and the view may have changed before the stop was
+    /// carried out.
     starts: BTreeMap<ChildId, (u64, bool)>,
 }
 
@@ -58,7 +59,8 @@ impl Confirmed {
                 for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {
                     let Some(start) = open.starts.get_mut(id) else { continue };
                     start.1 = true;
-                    // A timer that fired at the same instant may have removed a member before the stop was carried out.
+                    // Keep only the members that are still in the view: a timer that fired at the same instant may have
+                    // removed one before the stop was carried out.
                     let view = &truth.hosts[host].view;
                     open.members.retain(|life| view.iter().any(|member| truth.members.get(member) == Some(life)));
                 }

@@ -96,8 +96,8 @@ impl Transit {
         }
     }
 
-    /// Forgets a call that was answered. If the call or its reply was still in transit, returns the time since which
-    /// the two nodes have been able to recover it.
+    /// Forgets a call that was answered. If the call or its reply had not arrived, returns the time since which the two
+    /// nodes have been connected and so could have sent it again.
     pub(super) fn end(&mut self, caller: HostId, operation: u64, truth: &Truth) -> Option<u64> {
         let Remote { to, underway } = self.calls.remove(&(caller, self.numbers.remove(&operation)?))?;
         if truth.insider.is_some() || self.older.contains(&caller) || self.older.contains(&to) {

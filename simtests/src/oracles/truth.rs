@@ -19,9 +19,9 @@ pub(crate) struct Bounds {
     pub(crate) delay: u64,
     /// The longest time until members whose link was cut communicate through a relay.
     pub(crate) relays: u64,
-    /// The longest overlap of two copies after two sides share a settled view.
+    /// How long two copies of a child may both run after the sides of a partition agree on one view again.
     pub(crate) overlap: u64,
-    /// For how long nodes that have met wait for each other's rows before they act.
+    /// How long nodes that have just connected wait for each other's registry entries before they act.
     pub(crate) barrier: u64,
     /// The longest time from the last fault to convergence.
     pub(crate) converge: u64,
@@ -39,7 +39,7 @@ pub(crate) struct Bounds {
     pub(crate) copies: usize,
     /// Whether one copy of a child is active and the others are not.
     pub(crate) one_active: bool,
-    /// Whether children wait for the nodes that their callers named.
+    /// Whether distribution is guided: callers name the nodes for each child, and the child waits for those nodes.
     pub(crate) guided: bool,
     /// Whether owners are computed from a child's spec, so that an undeclared child has none.
     pub(crate) by_recipe: bool,
@@ -51,30 +51,31 @@ pub(crate) struct Bounds {
     pub(crate) restart_backoff: u64,
     /// The longest time between two frames that keep a link alive.
     pub(crate) keepalive: u64,
-    /// The period of probes.
+    /// The interval at which the membership protocol probes members to detect failures.
     pub(crate) probe: u64,
-    /// The interval of anti-entropy.
+    /// The interval of anti-entropy (the periodic comparison and repair of registries).
     pub(crate) sync: u64,
-    /// The period of the rounds by which leases are renewed; zero without leases.
+    /// The interval at which leases are renewed; zero without leases.
     pub(crate) lease: u64,
     /// How long the members wait for the lease of a lost node to end; zero without leases.
     pub(crate) fence: u64,
-    /// How many members a side needs to serve; zero if there is no fixed quorum.
+    /// How many members one side of a partition needs in order to serve; zero if there is no fixed quorum.
     pub(crate) quorum: usize,
     /// Whether the quorum is a majority of the known nodes, and so grows and shrinks with their number.
     pub(crate) majority: bool,
-    /// The longest cut or stall that ends no child under a quorum; zero if none is promised.
+    /// The longest network cut or stall that all children must survive under a quorum; zero if there is no such
+    /// promise.
     pub(crate) rides_out: u64,
-    /// The longest time that connected nodes may stay locked although they form a quorum.
+    /// How long connected nodes that form a quorum may take to start serving again.
     pub(crate) unlocks: u64,
     /// Whether the quorum promises that tokens only grow.
     pub(crate) tokens: bool,
-    /// Whether the quorum also guarantees that only one side serves. This needs all stalls to be within the pause
-    /// bound.
+    /// Whether the quorum also guarantees that only one side of a partition serves. This holds only if no stall is
+    /// longer than the hub's `pause_bound`.
     pub(crate) mutex: bool,
-    /// Whether a copy that moves is started after the former one has ended.
+    /// Whether a moving child's new copy starts only after its old copy has ended (cold swap).
     pub(crate) cold: bool,
-    /// Whether a copy that moves is started before the former one has ended.
+    /// Whether a moving child's new copy starts before its old copy has ended (hot swap).
     pub(crate) hot: bool,
     /// Whether a moving child may hand over its state.
     pub(crate) hands_over: bool,
@@ -84,7 +85,7 @@ pub(crate) struct Bounds {
     pub(crate) merges: bool,
     /// Whether two copies briefly serve during a move, as under hot swap without handover or with autonomous nodes.
     pub(crate) overlaps: bool,
-    /// The shortest time for which the state of a copy that has ended is kept.
+    /// The minimum time for which a node keeps the state of an ended copy.
     pub(crate) keeps: u64,
     /// Whether the migration strategy is `Autonomous`.
     pub(crate) autonomous: bool,
@@ -102,13 +103,13 @@ pub(crate) struct Instance {
     pub(crate) pid: Pid,
     /// Its fencing token.
     pub(crate) token: Token,
-    /// The version of the start that it runs.
+    /// The version (a number unique within the run) of the start request that declared the child.
     pub(crate) version: u64,
     /// Whether it is active or passive.
     pub(crate) role: Role,
     /// Its restart rule.
     pub(crate) restart: Restart,
-    /// It was started to stand by.
+    /// Whether it was started as a standby, which waits for an order to serve.
     pub(crate) standby: bool,
     /// When its node ordered the start.
     pub(crate) asked: u64,
@@ -155,13 +156,13 @@ pub(crate) struct HostTruth {
     /// Digests of the shared settings that this incarnation has used, in order; empty while all hosts have the initial
     /// ones.
     pub(crate) settings: Vec<u64>,
-    /// Whether its view is complete and it has nothing left to do. Kept up to date together with `settings`.
+    /// Whether its hub has a complete view and no work left. Updated only in runs that track `settings`.
     pub(crate) is_settled: bool,
     /// The wire encoding that the host uses.
     pub(crate) encoding: i8,
     /// The host's current identity; `None` while it is down.
     pub(crate) member: Option<Member>,
-    /// The view of its hub.
+    /// The members that the host's hub currently sees.
     pub(crate) view: Vec<Member>,
     /// The hash of the view.
     pub(crate) view_hash: u64,
@@ -169,28 +170,28 @@ pub(crate) struct HostTruth {
     pub(crate) view_since: u64,
     /// The phase of its hub.
     pub(crate) phase: Option<Phase>,
-    /// Whether its hub was locked after its last step.
+    /// Whether its hub lacked a quorum after its last step.
     pub(crate) locked: bool,
     /// Whether the host is stalled.
     pub(crate) stalled: bool,
-    /// When a fault last touched it.
+    /// When a fault last affected the host, or its hub last changed phase.
     pub(crate) disturbed: u64,
     /// Since when all members of its view have been ready and connected, with that same view.
     pub(crate) settled: Option<u64>,
-    /// When its view last lost each of the hosts.
+    /// For each other host, when it was last removed from this host's view while still running.
     pub(crate) lost: Vec<u64>,
     /// When its view last lost a member. Unlike `lost`, this includes members that have died.
     pub(crate) shrank: u64,
-    /// When its view last gained each host while it was already `Ready`, as when a partition heals.
+    /// For each other host, when it last entered the view while this host was `Ready`, as when a partition heals.
     pub(crate) met: Vec<u64>,
 }
 
-/// The ground truth.
+/// The real state of the simulated cluster, against which the oracles check the nodes.
 #[derive(Debug, Default)]
 pub(crate) struct Truth {
     /// The bounds and guarantees that the oracles check.
     pub(crate) bounds: Bounds,
-    /// The present, in microseconds.
+    /// The current simulated time, in microseconds.
     pub(crate) now: u64,
     /// Whether nodes restore their state from disk after a restart.
     pub(crate) disks: bool,
@@ -203,11 +204,11 @@ pub(crate) struct Truth {
     /// Until when faults other than cuts, stalls and crashes may have an effect, such as slow links or failing
     /// children.
     pub(crate) troubled_until: u64,
-    /// Whether some nodes may run an older release, which promises less.
+    /// Whether some nodes may run an older release, which gives fewer guarantees.
     pub(crate) older_release: bool,
-    /// The copy whose start is the input of the current step. No message can have reached it yet.
+    /// The copy that the current step's input reports as started. No message can have reached that copy yet.
     pub(crate) just_started: Option<(HostId, u64)>,
-    /// Whether no hub had work left at the last probe. Kept up to date only under a quorum.
+    /// Whether all hubs were idle at the last `Seen::Probe`. Kept up to date only under a quorum.
     pub(crate) at_rest: bool,
     /// Whether relayed messages arrive in time.
     pub(crate) relays: bool,
@@ -215,13 +216,13 @@ pub(crate) struct Truth {
     pub(crate) in_all_names: bool,
     /// How often the whole cluster has changed its settings.
     pub(crate) settings: u32,
-    /// Several settings are in effect, or were a moment ago.
+    /// Whether the nodes use different shared settings, or did so a moment ago.
     pub(crate) mixed: bool,
     /// Some node has changed its settings while it ran.
     pub(crate) switched: bool,
     /// The send window per member in bytes, if the run uses a small one. Requests may then wait for room.
     pub(crate) window: Option<usize>,
-    /// How many children of the backlog one step may process.
+    /// The maximum number of children with pending work that a node may process in one step.
     pub(crate) slices: usize,
     /// Every host.
     pub(crate) hosts: Vec<HostTruth>,
@@ -232,7 +233,7 @@ pub(crate) struct Truth {
     /// The host and incarnation of every member so far. One incarnation can appear as several members: a running node
     /// raises its boot number if its peers know a higher one for its name.
     pub(crate) members: BTreeMap<Member, (HostId, u32)>,
-    /// Instances that were passed to the alter handlers before their start, with their child ids.
+    /// The child id of each instance whose spec was passed to the alter handlers, which may change it before the start.
     pub(crate) claimed: BTreeMap<Key, ChildId>,
     /// Every pid there ever was.
     pub(crate) pids: BTreeMap<Pid, Key>,
@@ -271,7 +272,7 @@ impl Truth {
         self.ledger.add_host();
     }
 
-    /// The host that is this member at present.
+    /// The host that currently runs as `member`, if any.
     #[must_use]
     pub(crate) fn host_of(&self, member: &Member) -> Option<HostId> {
         self.hosts.iter().position(|host| host.member.as_ref() == Some(member))
@@ -302,7 +303,7 @@ impl Truth {
         self.insider.is_none_or(|host| crate::base::names::node_name(host) != pid.node)
     }
 
-    /// The instances of a child that are not gone.
+    /// The instances of a child whose end their node has not seen yet.
     #[must_use]
     pub(crate) fn live(&self, id: &ChildId) -> &[Key] {
         self.live.get(id).map_or(&[], Vec::as_slice)
@@ -326,8 +327,8 @@ impl Truth {
         self.cuts[from * self.hosts.len() + to] || self.hosts[from].encoding != self.hosts[to].encoding
     }
 
-    /// The longest overlap of two copies after two sides share a settled view. If a step processes few children, they
-    /// move in small batches, each of which needs an exchange with another node.
+    /// How long two copies of a child may both run after the sides of a partition agree on one view again. The time is
+    /// longer if a step processes few children, because each small batch needs an exchange with another node.
     pub(crate) fn overlap(&self) -> u64 {
         let words = (self.live.len() / self.slices.max(1)) as u64 * self.bounds.delay;
         // If a child was started twice, a node may learn which start wins only from the last member that it compares
@@ -420,7 +421,7 @@ impl Truth {
             }
             Seen::Healed { core } => {
                 self.core = core.to_vec();
-                // A script may heal several times, and a host of an earlier census may be gone by now.
+                // Discard the earlier snapshots: a script may heal several times, and their hosts may be gone by now.
                 self.census.clear();
             }
             Seen::Census { host, census } => {
@@ -460,7 +461,7 @@ impl Truth {
                 self.pids.insert(pid.clone(), key);
                 self.live.entry(spec.id.clone()).or_default().push(key);
             }
-            // The node claims the child from here on, although no instance runs yet.
+            // From here on the node lists the child in its registry as its own, although no instance runs yet.
             Effect::Alter { pid, spec, .. } => drop(self.claimed.insert((host, life, pid.sequence), spec.id.clone())),
             Effect::Stop { sequence, why, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
@@ -552,7 +553,7 @@ impl Truth {
         self.relays && by.iter().any(|relay| self.is_linked(one, *relay) && self.is_linked(*relay, other))
     }
 
-    /// Computes for each host since when its component is settled: all members are connected both ways, share a view
+    /// Computes for each host since when its view has been settled: all members are connected both ways, share the view
     /// and are not stalled, and no other node is within reach. The time may be in the future if relays must first
     /// replace a link.
     fn settle(&mut self) {
@@ -585,7 +586,8 @@ impl Truth {
         }
         let outside = (0..self.hosts.len()).filter(|other| !inside.contains(other));
         for other in outside.filter(|other| self.hosts[*other].member.is_some()) {
-            // A node that can reach the component, even one way, may be about to join or disturb it.
+            // The view is not settled if an outside node is linked to a member, even one way: it may soon join or
+            // interfere.
             if inside.iter().any(|one| !self.is_cut(*one, other) || !self.is_cut(other, *one)) {
                 return None;
             }

@@ -15,12 +15,12 @@ use super::transit::Transit;
 use super::truth::{Key, Truth};
 use crate::base::HostId;
 
-/// WAIT: no call times out in its caller's queue while the child serves within reach. Nor does a call time out
-/// because it or its reply was lost, once the link between the two nodes has worked for long enough.
+/// WAIT: no call times out in the queue on its caller's node while the child is serving and reachable. Nor does a call
+/// time out because it or its reply was lost, once the link between the two nodes has worked for long enough.
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessTimeout {
     open: BTreeMap<(HostId, RequestId), Asked>,
-    /// The calls that are queued on their caller's node: since when, by operation.
+    /// For each operation whose call is queued on its caller's node, the time at which the call was queued.
     here: BTreeMap<u64, u64>,
     /// The operation of each call that was sent, by host and call number.
     sent: BTreeMap<(HostId, u64), u64>,
@@ -35,7 +35,8 @@ struct Asked {
     operation: u64,
 }
 
-/// How long it may take to recover a lost call: a second until the inquiry, and two round trips on the slowest link.
+/// How long it may take to recover a lost call, in microseconds: a second until the caller's node asks about the call,
+/// and two round trips on the slowest link.
 const RECOVERY: u64 = 7_000_000;
 
 /// How long a child must have been reachable before a timeout counts as a violation.
@@ -70,7 +71,8 @@ impl Oracle for NoNeedlessTimeout {
                     Message::Relayed { origin, body, .. } => (origin, body),
                     _ => return,
                 };
-                // A node ignores messages that arrive before the member's hello, so the call counts as lost.
+                // A node ignores messages from a sender that is not in its view yet (its hello message has not
+                // arrived), so the call counts as lost.
                 if !truth.hosts[host].view.contains(from) {
                     return;
                 }

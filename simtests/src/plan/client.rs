@@ -25,7 +25,7 @@ pub(crate) struct Client {
     seed: u64,
     children: usize,
     nodes: usize,
-    /// How many nodes each child is mapped to; 0 where callers map none.
+    /// The number of nodes that a caller names for each child under guided distribution; otherwise 0.
     mapped: usize,
     /// Whether some requests are timed to hit a protocol step.
     aims: bool,
@@ -39,7 +39,7 @@ pub(crate) struct Client {
     /// and host.
     awaits: Option<Moment>,
     sooner: Option<(u64, HostId)>,
-    /// The children that the current flurry targets, and how many of its requests remain.
+    /// The children that the current flurry (a quick series of requests) targets, and how many of its requests remain.
     flurry: (Vec<usize>, u64),
     getters: Getters,
 }
@@ -82,7 +82,8 @@ impl Client {
         self.awaits.is_some()
     }
 
-    /// If the awaited moment has just occurred, schedules a request on that host shortly afterwards.
+    /// If the awaited protocol step is among `moments`, schedules a request shortly afterwards on the host where the
+    /// step occurred.
     pub(crate) fn aim(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         let Some((host, moment)) = moments.iter().find(|(_, moment)| Some(*moment) == self.awaits) else { return };
         self.awaits = None;
@@ -201,7 +202,7 @@ impl Client {
         Act::Operate { host, what }
     }
 
-    /// Some children, in random order.
+    /// Picks the children for a request: those of the current flurry, or else a random subset in random order.
     fn some(&mut self) -> Vec<usize> {
         if self.flurry.1 > 0 {
             return self.flurry.0.clone();

@@ -1,4 +1,5 @@
-//! Draws a plan from a seed. The order of draws within a stream is fixed: changing it changes every seed's run.
+//! Draws the plan of a simulated run from a random seed. Keep the order of the draws from each random stream: changing
+//! it changes every seed's run.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -26,11 +27,11 @@ const AIMED: u32 = 200_000;
 /// time.
 const QUIET_SAMPLE: u64 = 20;
 
-/// The longest anti-entropy interval, in seeds that stretch it.
+/// The upper limit on the anti-entropy interval (the time between registry comparisons) in seeds that lengthen it.
 const MAX_SYNC_INTERVAL: Duration = Duration::from_secs(30);
 
-/// How often a cluster with disks restarts with other hub settings, in millionths: in general, and under
-/// `Focus::Disks`.
+/// The probability, in millionths, that a cluster with disks restarts with other hub settings. `RECONFIGURED_DISKS`
+/// applies instead under `Focus::Disks`.
 const RECONFIGURED: u32 = 60_000;
 const RECONFIGURED_DISKS: u32 = 300_000;
 
@@ -140,7 +141,8 @@ impl Plan {
         plan
     }
 
-    /// Five nodes with default settings, a hundred children, and the faults of a usual month in a minute.
+    /// Draws the plan of the `Production` profile: five nodes with default settings, a hundred children, and a typical
+    /// month's faults compressed into one minute.
     fn production(options: &Options) -> Plan {
         let (nodes, children) = (options.nodes.or(Some(5)), options.children.or(Some(100)));
         let fixed = Options { nodes, children, seconds: options.seconds.or(Some(60)), ..*options };
@@ -186,7 +188,8 @@ impl Plan {
 
     fn draw_faults(&mut self, random: &mut Random, profile: Profile) {
         let hell = profile == Profile::Hell;
-        // If nodes are always down, nothing is tested. So some `Hell` seeds leave time for a cluster to form.
+        // Vary how much more often faults strike under `Hell`, so that some seeds leave time for a cluster to form. If
+        // nodes are always down, nothing is tested.
         let hotter = if hell { 1 << random.between(0, 3) } else { 1 };
         for family in Family::ALL {
             let (on, every) = (random.coin(), random.log_between(SECOND / 2, 30 * SECOND));
@@ -298,16 +301,16 @@ impl Plan {
         self.child_faults.start_hangs = rate(300_000, 1_000, 100_000);
         self.conditions.clocks_jump = random.chance(200_000);
         if random.chance(60_000) {
-            // Few seeds use this corruption rate, because few links last long under it.
+            // Multiply the corruption rate in only a few seeds, because at the higher rate most links soon break.
             self.net.corrupted *= 10;
         }
-        // Nodes with incompatible encodings.
+        // In some seeds, nodes restart with incompatible wire encodings.
         let mut random = Random::new(self.world.seed, Stream::Versions);
         let (on, every) = (random.chance(200_000), random.log_between(SECOND, 30 * SECOND));
         if on || hell {
             self.families.insert(Family::Version, every);
         }
-        // Nodes that examine only a few children in each step.
+        // In some seeds, a node examines only a few children in each step.
         let mut random = Random::new(self.world.seed, Stream::Slices);
         self.conditions.slice = random.chance(200_000).then(|| random.log_between(1, 16) as usize);
         if self.conditions.slice.is_some() && random.chance(100_000) {
@@ -330,8 +333,8 @@ impl Plan {
         }
     }
 
-    /// Draws whether cordons, drains and pauses outlast the faults, which is likelier in seeds with operator requests.
-    /// Also draws whether the load balancer's leader crashes occasionally.
+    /// Draws whether operators' commands (cordon, drain, pause) stay in effect after the faults end, which is likelier
+    /// in seeds with operator requests. Also draws whether the load balancer's leader crashes occasionally.
     fn draw_lasting_steering(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::LastingSteering);
         let share = if self.client.steering > 0 { 300_000 } else { 60_000 };
@@ -342,8 +345,9 @@ impl Plan {
         }
     }
 
-    /// Half of the seeds mix two releases, and half have nodes with other child types for a while. Seeds that
-    /// deliberately have few faults never change child types, so the other seeds do it more often to make up the half.
+    /// Draws whether the run mixes two releases, and whether some nodes temporarily have other child types. Each
+    /// happens in half of all seeds. Seeds that deliberately have few faults never change child types, so the
+    /// probability for the remaining seeds is above one half.
     fn draw_releases(&mut self) {
         let mut random = Random::new(self.world.seed, Stream::Releases);
         self.conditions.two_releases = random.coin() && self.focus != Some(Focus::Outages);
@@ -363,8 +367,9 @@ impl Plan {
         }
     }
 
-    /// In a few seeds, all nodes restart with other strategies and read disks written under the old ones. The
-    /// distribution stays the same, because it determines whether callers map children to nodes.
+    /// In a few seeds, all nodes restart with other strategies and read disks that were written under the old
+    /// strategies. The distribution strategy never changes, because it determines whether callers must name the nodes
+    /// for each child.
     fn draw_hub_before(&mut self, profile: Profile) {
         let mut random = Random::new(self.world.seed, Stream::HubBefore);
         let share = if self.focus == Some(Focus::Disks) { RECONFIGURED_DISKS } else { RECONFIGURED };
@@ -386,7 +391,8 @@ impl Plan {
         let fits = matches!(self.focus, None | Some(Focus::Moves | Focus::Sides | Focus::Takeovers))
             && !self.calm
             && !self.conditions.overlong;
-        // Merges come in one short burst after a partition, so the fault must be waiting for them.
+        // Under `Focus::Sides`, arm the fault very often. States are merged in one short burst after a partition heals,
+        // and the fault must already be armed by then.
         if fits && self.focus == Some(Focus::Sides) && random.chance(700_000) {
             self.families.insert(Family::Receipts, SECOND / 10);
         } else if fits && self.world.bounds.hands_over && random.chance(333_333) {
@@ -434,7 +440,8 @@ impl Plan {
     }
 }
 
-/// Draws the hub's configuration: its strategies, each axis independently, and its general timeouts and limits.
+/// Draws the hub's configuration: one strategy of each kind (distribution, migration and so on), chosen independently,
+/// and the general timeouts and limits.
 fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig, Names) {
     let mut span = |low: u64, high: u64| Duration::from_millis(random.log_between(low, high));
     let mut hub = HubConfig::new(hub_id());
@@ -472,7 +479,8 @@ fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
     }
 }
 
-/// In a few seeds, anti-entropy runs up to a hundred times less often, so that it cannot mask lost updates.
+/// Returns the interval of anti-entropy, the periodic repair of registries. In a few seeds it is up to a hundred times
+/// `usual`, so that the repairs cannot mask lost updates.
 fn sync_interval(seed: u64, profile: Profile, usual: Duration) -> Duration {
     let mut random = Random::new(seed, Stream::SyncInterval);
     if profile.draws_strategies() && profile != Profile::Calm && random.chance(40_000) {

@@ -53,10 +53,12 @@ impl Drill {
         (Drill::Survivors, 5),
     ];
 
-    /// Whether the drill makes sense on such a cluster.
+    /// Whether the drill makes sense on a cluster with this hub configuration, these guarantees (`bounds`), and with or
+    /// without disks.
     pub(crate) fn fits(self, hub: &HubConfig, bounds: &Bounds, disks: bool) -> bool {
         let has_quorum = bounds.quorum > 0 && hub.partition.is_leased();
-        // Other partition strategies may lock the hub for good, or until a reset, when a node is replaced.
+        // Drills that lose nodes need either a quorum with leases or `Divergence`. When a node is replaced, other
+        // partition strategies may lock the hub for good, or until an operator resets the cluster size.
         let may_lose_nodes = has_quorum || hub.partition == Partition::Divergence;
         match self {
             Drill::ShortCuts | Drill::Evictions => has_quorum,
@@ -87,7 +89,8 @@ impl Drill {
 }
 
 impl Plan {
-    /// Draws the drill of a seed. It needs a cluster of one release and one hub, in which any node can restart.
+    /// Draws the drill that a seed's run ends with, if any. A drill needs a cluster that runs a single release and a
+    /// single hub, and in which any node can restart.
     pub(super) fn draw_drill(&mut self, options: &Options) {
         if let Some(drill) = options.drill {
             (self.neighbour, self.hub_before, self.drill) = (false, None, Some(drill));
@@ -96,7 +99,8 @@ impl Plan {
             return;
         }
         let is_plain = !self.neighbour && !self.conditions.two_releases && self.conditions.seeds == 0;
-        // Every fourth seed has no drill, so that it can end with a trial.
+        // Every fourth seed has no drill, so that its run can end with a trial (one more operation or fault on the
+        // converged cluster).
         let is_free = !options.seed.is_multiple_of(4) && self.hub_before.is_none() && !self.conditions.relays;
         if options.profile != Profile::Swarm || !is_plain || !is_free {
             return;

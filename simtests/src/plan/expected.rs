@@ -1,4 +1,4 @@
-//! The faults that a large sweep must produce, to show that none is dead code.
+//! The faults that a large sweep (a run of many seeds) must produce, to show that the code for each fault is reached.
 
 use super::drill::Drill;
 
@@ -149,7 +149,8 @@ pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 28] = [
     "trial_setting",
 ];
 
-/// The drills. Some fit only one seed in a hundred, so a sweep of `swarm` needs a thousand seeds to see them all.
+/// Returns the counter names of the drills that a sweep must run. Some drills fit only one seed in a hundred, so a
+/// sweep of the `swarm` profile needs a thousand seeds to run them all.
 pub(crate) fn expected_drills() -> impl Iterator<Item = &'static str> {
     <Drill as clap::ValueEnum>::value_variants().iter().map(|drill| drill.counter())
 }

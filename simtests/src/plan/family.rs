@@ -23,20 +23,20 @@ pub(crate) enum Family {
     Skew,
     /// All hosts lose power.
     Blackout,
-    /// The hosts form three groups, which are cut off in turn. The group that stays connected while the other two swap
-    /// may restart.
+    /// The hosts form three groups, which are cut off in turn. At the moment when one group returns and the next is cut
+    /// off, the third group may restart.
     Rotate,
-    /// Two successive majorities that share only one host.
+    /// Partitions produce two successive majorities that have only one host in common.
     Hinge,
     /// Hosts leave and restart one by one, as in an upgrade.
     Rolling,
     /// Hosts restart with another encoding. They are rolled back unless the upgrade reaches all hosts.
     Version,
-    /// A host is cut off, and stalls for as long as allowed when its lease expires.
+    /// A host is cut off. Just as its lease expires, it stalls for the longest time that the quorum tolerates.
     Lease,
     /// For a long time, a host has links to only a few of the others.
     Detour,
-    /// The load balancer's leader is lost while children wait for it.
+    /// The load balancer's leader crashes while children wait for it to assign their nodes.
     Leader,
     /// A host is lost after the first part of a multi-part transfer or save.
     Midway,
@@ -44,7 +44,7 @@ pub(crate) enum Family {
     Types,
     /// Shared settings change while the hub runs.
     Settings,
-    /// The answer to a step of a handover is lost with its link.
+    /// A link breaks during a handover, so the answer to one of the handover's steps is lost.
     Receipts,
     /// A cut or stall ends just before or after a timeout.
     Timed,

@@ -1,7 +1,8 @@
 //! The focus of a seed. Ten of sixteen seeds exercise one part of the protocol far more often than usual.
 //!
-//! A run with a bit of everything seldom reaches rare cases: a state that is refused twice in a row, the third restart
-//! in a window, or a child that is stopped while another side starts it again.
+//! A run that mixes all kinds of faults seldom reaches rare cases, such as a handed-over state that is refused twice in
+//! a row, the third restart within the restart window, or a child that one side of a partition stops while another
+//! starts it again.
 
 use std::time::Duration;
 
@@ -63,7 +64,8 @@ impl Focus {
             return None;
         }
         let mut random = Random::new(options.seed, Stream::Focus);
-        // `Outages`, `Takeovers` and `Crowds` replace an equal share of each other focus.
+        // A second draw decides whether `Outages`, `Takeovers` or `Crowds` replaces the focus drawn below, so these
+        // three take an equal share of seeds from every other focus.
         let other = Random::new(options.seed, Stream::OtherFocus).below(24);
         let focus = match random.below(16) {
             _ if options.focus.is_some() => options.focus?,
@@ -85,7 +87,8 @@ impl Focus {
             Focus::Moves | Focus::Sides | Focus::Upgrades if random.coin() => &["hot-handover"][..],
             Focus::Moves | Focus::Sides | Focus::Upgrades => &["cold-handover"],
             Focus::Roles => &["active-passive"],
-            // The check that two sides never both serve needs cold swap, where copies never overlap on purpose.
+            // Prefer cold swap, in which a child's old copy ends before its new copy starts. The check that two sides
+            // of a partition never both serve needs it, because copies then never overlap on purpose.
             Focus::Leases | Focus::Leavers | Focus::Majorities => [
                 &["static-quorum", "cold-swap"][..],
                 &["majority-quorum", "cold-swap"],
@@ -116,7 +119,8 @@ impl Focus {
         Some((focus, random))
     }
 
-    /// Whether further kinds of faults would keep the run from the cases of interest.
+    /// Whether runs with this focus get no further kinds of faults, because those would keep them from reaching the
+    /// cases that the focus is about.
     pub(crate) fn keeps_to_its_faults(self) -> bool {
         use Focus::{Age, Leavers, Majorities, Margins, Outages, Relays, Upgrades};
         matches!(self, Age | Leavers | Majorities | Margins | Outages | Relays | Upgrades)
@@ -128,12 +132,13 @@ impl Focus {
             hub.max_restarts = u32::try_from(random.between(1, 6)).unwrap_or(3);
         }
         if self == Focus::Leases && hub.partition.is_leased() {
-            // The lease outlasts the time that it takes to detect a lost node.
+            // Make the lease longer than the time that it takes to detect a lost node.
             hub.lease = Duration::from_millis(random.between(3_000, 8_000));
         }
         if self == Focus::Margins && hub.partition.is_leased() {
-            // The lease expires before a cut-off node detects that its peers are gone. Each part of the takeover delay
-            // is long enough for the checks to notice if a node skips it.
+            // Make the lease so short that it expires before a cut-off node detects that its peers are gone. The three
+            // durations add up to the wait before a takeover. Each is long enough for the checks to notice if a node
+            // leaves it out.
             let mut span = |low, high| Duration::from_millis(random.between(low, high));
             (hub.lease, hub.stop_timeout, hub.pause_bound) =
                 (span(1_000, 2_000), span(1_000, 3_000), span(1_000, 2_000));
@@ -225,7 +230,8 @@ impl Focus {
             }
             Focus::Leavers => {
                 (client.weights, faults.hangs_on_stop) = ([4, 1, 1, 0], 600_000);
-                // Nodes must leave one at a time, or the quorum is lost.
+                // Drop the other faults and space the leaves out: nodes must leave one at a time, or the quorum is
+                // lost.
                 plan.families.retain(|family, _| *family == Family::Save);
                 plan.families.insert(Family::Leave, 8 * SECOND);
             }

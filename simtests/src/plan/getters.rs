@@ -5,7 +5,8 @@ use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
 use crate::world::act::{Act, Declared, Restarts};
 
-/// The number of the first of the `NAMES` children that only get-or-start callers start.
+/// Children are identified by number. The `NAMES` numbers from `FIRST_NAME` on are reserved for children that only
+/// get-or-start callers start.
 const FIRST_NAME: usize = 900;
 const NAMES: usize = 6;
 
@@ -14,7 +15,8 @@ const NAMES: usize = 6;
 pub(super) struct Getters {
     random: Random,
     children: usize,
-    /// The longest timeout, and (`every`) the mean wait between two bursts, in microseconds.
+    /// The longest timeout of a request, in microseconds. `every` is the mean wait between two bursts, in the same
+    /// unit.
     timeout: u64,
     every: u64,
     /// The time of the next request; `u64::MAX` in seeds without these callers.
@@ -23,7 +25,8 @@ pub(super) struct Getters {
     burst: (usize, u64),
     /// The number of the last request.
     last: u64,
-    /// Decides which requests are cancelled. `cancel` is the next action, if it is such a cancellation.
+    /// The random stream that decides which requests are cancelled. `cancel` holds a pending cancellation, which is
+    /// then the next action.
     cancels: Random,
     cancel: Option<Act>,
 }
@@ -47,7 +50,8 @@ impl Getters {
         }
     }
 
-    /// The next request, from one of the hosts `up`. Most bursts begin with a stop of their child.
+    /// Returns the next request, which goes to one of the hosts in `up`. Most bursts begin by stopping the child that
+    /// they ask for.
     pub(super) fn run_one(&mut self, up: &[HostId]) -> Option<Act> {
         if let Some(cancel) = self.cancel.take() {
             self.advance();
@@ -82,7 +86,8 @@ impl Getters {
         Some(Act::GetOrStart { host: host?, declared, other_kind: self.random.chance(100_000), timeout })
     }
 
-    /// Draws the time of the next request: soon within a burst, or that of the next burst.
+    /// Draws the time of the next request: after a short wait if the current burst continues, otherwise at the start of
+    /// the next burst.
     fn advance(&mut self) {
         self.next += if self.burst.1 > 0 { self.random.log_between(1, 20_000) } else { self.random.wait(self.every) };
     }

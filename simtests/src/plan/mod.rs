@@ -35,7 +35,7 @@ pub(crate) struct Conditions {
     pub(crate) window: Option<usize>,
     /// A small limit on the children that one step examines; `None` for the default.
     pub(crate) slice: Option<usize>,
-    /// How many starts each part of a save holds, if disks are slow and write part by part.
+    /// How many child starts each part of a save holds, if disks are slow and write a save part by part.
     pub(crate) part: Option<usize>,
     /// The gap between two frames on the same link, in microseconds.
     pub(crate) apart: u64,
@@ -45,10 +45,10 @@ pub(crate) struct Conditions {
     pub(crate) disk_fails: u32,
     /// Whether wall clocks are far ahead now and then.
     pub(crate) clocks_jump: bool,
-    /// Whether processes stall for longer than the hub's `pause_bound`. Two sides may then serve despite a quorum, and
-    /// fencing tokens decide which one counts.
+    /// Whether processes stall for longer than the hub's `pause_bound`. Two copies of a child may then serve despite a
+    /// quorum, and their fencing tokens (numbers that grow with each takeover) decide which copy is valid.
     pub(crate) overlong: bool,
-    /// Whether drains, cordons and pauses outlast the faults.
+    /// Whether operators' commands (drain, cordon, pause) stay in effect after the faults end.
     pub(crate) steered: bool,
     /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
     pub(crate) relays: bool,
@@ -63,17 +63,18 @@ pub(crate) struct ClientPlan {
     pub(crate) every: u64,
     /// The most children in one start or stop.
     pub(crate) batch: usize,
-    /// Weights of start, stop, call and cast.
+    /// The relative frequencies of start, stop, call and cast requests, in that order.
     pub(crate) weights: [u64; 4],
     /// How often a request is an operator's, in millionths.
     pub(crate) steering: u32,
-    /// The extra share of operator requests that are migrations, in millionths.
+    /// The probability, in millionths, that an operator's request is made a migration outright. The remaining requests
+    /// are drawn from the usual mix, which also includes migrations.
     pub(crate) moves: u32,
     /// Whether operators mostly act on nodes (cordon, drain, weight) instead of migrating children.
     pub(crate) operators: bool,
     /// How often a request starts a flurry, a quick series of requests for the same children, in millionths.
     pub(crate) flurries: u32,
-    /// How often a burst of requests comes at once, in millionths of the requests.
+    /// The probability, in millionths, that a burst of simultaneous requests is sent instead of a single request.
     pub(crate) storms: u32,
     /// The longest deadline of a request, in microseconds.
     pub(crate) timeout: u64,
@@ -83,7 +84,7 @@ pub(crate) struct ClientPlan {
 #[derive(Clone, Debug)]
 pub(crate) struct Plan {
     pub(crate) world: WorldConfig,
-    /// The hub's strategies, one per axis.
+    /// The names of the hub's strategies, one of each kind (distribution, migration and so on).
     pub(crate) strategies: Names,
     /// The part of the protocol that the run exercises most.
     pub(crate) focus: Option<Focus>,
@@ -96,11 +97,12 @@ pub(crate) struct Plan {
     pub(crate) families: BTreeMap<Family, u64>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) aim: u32,
-    /// The protocol step that all faults wait for, if the run is about one.
+    /// The protocol step that all faults are timed to hit, if the run concentrates on a single step.
     pub(crate) target: Option<Moment>,
     /// The share of faults that are followed by a second fault, in millionths.
     pub(crate) sequels: u32,
-    /// The drill that the run ends with. It replaces the usual final checks: a new node's join and a trial.
+    /// The drill (a scripted procedure on the converged cluster) that the run ends with. It replaces the usual final
+    /// checks, in which a new node joins and one more operation or fault is tried.
     pub(crate) drill: Option<Drill>,
     /// Whether crashed hosts restart before the faults are over.
     pub(crate) restarts: bool,
@@ -138,7 +140,7 @@ pub(crate) struct Plan {
     pub(crate) client: ClientPlan,
 }
 
-/// How long the core waits for alter handlers.
+/// How long a node waits for alter handlers (hooks that may rewrite a child's spec before it starts), in microseconds.
 pub(crate) const ALTER_HANDLER_TIMEOUT: u64 = 5 * SECOND;
 
 impl Plan {

@@ -15,19 +15,20 @@ use crate::base::names::hub_id;
 pub struct Options {
     /// The seed that everything is drawn from.
     pub seed: u64,
-    /// How many nodes. Drawn: 3 to 7.
+    /// The number of nodes. If `None`, it is drawn from 3 to 7.
     pub nodes: Option<usize>,
-    /// How many different child ids. Drawn: 1 to 60.
+    /// The number of different child ids. If `None`, it is drawn from 1 to 60.
     pub children: Option<usize>,
-    /// How long the faults last, in simulated seconds. Drawn: 5 to 40.
+    /// How long the faults last, in simulated seconds. If `None`, it is drawn from 5 to 40.
     pub seconds: Option<u64>,
     /// Which faults the run has, and how severe they are.
     pub profile: Profile,
-    /// The part of the protocol to exercise most. Drawn: ten of sixteen seeds have a focus.
+    /// The part of the protocol to exercise most. If `None`, ten of sixteen seeds draw a focus.
     pub focus: Option<Focus>,
-    /// The drill that the run ends with, if it fits the cluster. Drawn: one seed in five has one.
+    /// The drill (a scripted procedure) that the run ends with, if it fits the cluster. If `None`, one seed in five
+    /// draws a drill.
     pub drill: Option<Drill>,
-    /// Strategies that the hub must have, at most one per axis; see [`Options::with`].
+    /// Strategies that the hub must have, at most one of each kind (such as distribution); see [`Options::with`].
     pub wanted: Wanted,
     /// A deliberate defect of every hub, to show that an oracle catches it.
     #[cfg(feature = "sabotage")]
@@ -35,7 +36,8 @@ pub struct Options {
 }
 
 impl Options {
-    /// Fixes one strategy by its name, such as `pubsub`. It replaces an earlier one on the same axis.
+    /// Makes the run use the strategy with this name, such as `pubsub`. It replaces any strategy of the same kind that
+    /// was chosen earlier.
     ///
     /// # Errors
     /// If there is no such strategy, or it is incompatible with those already fixed. Nothing is changed then.
@@ -46,7 +48,7 @@ impl Options {
         Ok(self)
     }
 
-    /// The strategies that are fixed.
+    /// The names of the strategies that the caller has chosen, and that are therefore not drawn.
     pub(crate) fn fixed(&self) -> impl Iterator<Item = &'static str> {
         self.wanted.into_iter().flatten()
     }

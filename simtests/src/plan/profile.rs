@@ -10,7 +10,7 @@ use crate::oracles::{DESPITE_INSIDER, OF_OTHERS};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Profile {
-    /// No faults: nothing is lost or late, and no node may act as if it were.
+    /// No faults: no message is lost or late, and no node may act as if one were.
     Calm,
     /// Each family of faults is off in about half of the seeds, and rates differ by orders of magnitude.
     #[default]
@@ -19,7 +19,7 @@ pub enum Profile {
     Hell,
     /// Like `Swarm`, but some nodes never come back, and the rest must converge without them.
     Permanent,
-    /// One fixed cluster with default settings and the faults of a usual month, in a minute.
+    /// One fixed cluster with default settings, and a typical month's faults compressed into one minute.
     Production,
     /// Like `Swarm`, and one member forges messages. The others must keep the guarantees that do not depend on that
     /// member, and converge once it is removed.
@@ -108,8 +108,8 @@ impl Profile {
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
         }
-        // These oracles check only faults in an otherwise healthy cluster. Drills provide those, and only `Swarm` draws
-        // drills.
+        // These three oracles apply only to faults that strike an otherwise healthy cluster. Such faults come from
+        // drills (scripted procedures at the end of a run), and only `Swarm` draws drills.
         if ["CUT", "KEPT", "LOCK"].contains(&oracle_or_fault) {
             return self == Profile::Swarm;
         }
@@ -121,12 +121,13 @@ impl Profile {
                 let later = oracle_or_fault == "reset_size" || oracle_or_fault.starts_with("trial_");
                 !AFTERWARDS.contains(&oracle_or_fault) && !later
             }
-            // Without faults `S25` has no restart to check, and `READY` no rejection.
+            // A calm run has no faults. So the oracle `S25` has no child restart to check, and the oracle `READY` has
+            // no rejected node to check.
             Profile::Calm => {
                 let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
                 !faults.concat().contains(&oracle_or_fault) && !["S25", "READY"].contains(&oracle_or_fault)
             }
-            // No other oracles apply with an insider.
+            // With a member that forges messages, only the oracles in these two lists apply.
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),
             // Only the default strategies and the common faults occur.
             Profile::Production => USUAL.contains(&oracle_or_fault),

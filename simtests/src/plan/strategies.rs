@@ -20,14 +20,15 @@ use crate::base::random::{Purpose, Random};
 pub(crate) struct Frame {
     /// The maximum number of nodes in the cluster.
     pub(crate) nodes: usize,
-    /// The anti-entropy interval, for any synchronization strategy.
+    /// The interval of anti-entropy (the periodic comparison of registries), whichever synchronization strategy is
+    /// drawn.
     pub(crate) sync_interval: Duration,
 }
 
-/// One option of an axis.
+/// One strategy that can be drawn for an `Axis` (a kind of strategy, such as migration).
 #[derive(Debug)]
 struct Choice {
-    /// Unique among all axes, short, without spaces.
+    /// The strategy's name. It is short, has no spaces, and is unique across all kinds of strategy.
     name: &'static str,
     /// How often it is drawn, relative to the others of its axis.
     weight: u64,
@@ -53,7 +54,7 @@ impl Axis {
 /// How often a choice from [`Axis::later`] is drawn, in millionths.
 const LATER: u32 = 150_000;
 
-/// All axes. The first choice of an axis is its default.
+/// All kinds of strategy, with their choices. The first choice of each kind is its default.
 const AXES: [Axis; 5] = [
     Axis {
         choices: &[
@@ -211,7 +212,8 @@ fn draw_model(random: &mut Random) -> Model {
     if random.coin() { Model::ActivePassive } else { Model::ActiveActive }
 }
 
-/// Draws a cold swap with handover. Its timeouts are short enough to expire within a run.
+/// Draws a cold swap (the old copy ends before the new copy starts) with handover. Its timeouts are short enough to
+/// expire within a run.
 fn cold(random: &mut Random) -> Migration {
     Migration::ColdSwap {
         handover: true,
@@ -220,7 +222,8 @@ fn cold(random: &mut Random) -> Migration {
     }
 }
 
-/// Draws a hot swap. Its timeouts are short enough to expire within a run.
+/// Draws a hot swap (the new copy starts before the old copy ends). Its timeouts are short enough to expire within a
+/// run.
 fn hot(random: &mut Random, handover: bool) -> Migration {
     Migration::HotSwap {
         handover,
@@ -243,11 +246,12 @@ fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
         options.weight_decay_permille = u32::try_from(random.between(1, 1_000)).unwrap_or(900);
     }
     hub.concurrent_moves = [1, 2, 8, 256, 256][random.below(5)];
-    // Some leases outlast failure detection, so one side is ready to take over long before the other must stop.
+    // Sometimes make the lease longer than failure detection takes. One side of a partition is then ready to take over
+    // long before the other side must stop.
     if hub.partition.is_leased() && random.chance(300_000) {
         hub.lease = Duration::from_millis(random.log_between(3_000, 12_000));
     }
-    // Without `track_max_size` no further members are admitted, so the initial size must cover all nodes.
+    // Turn `track_max_size` off only if the initial size covers all nodes: without it, no further members are admitted.
     if let Partition::MajorityQuorum { initial_cluster_size, track_max_size } = &mut hub.partition
         && *initial_cluster_size as usize >= frame.nodes
     {
@@ -255,16 +259,17 @@ fn draw_later_options(hub: &mut HubConfig, random: &mut Random, frame: Frame) {
     }
 }
 
-/// How often a combination that the core refuses is drawn again.
+/// The maximum number of attempts to draw a combination of strategies that the core accepts.
 const TRIES: u64 = 1_000;
 
-/// The strategy that the caller requires on each axis, or `None` to draw it.
+/// For each kind of strategy, the name of the strategy that the caller requires, or `None` to draw one.
 pub(crate) type Wanted = [Option<&'static str>; AXES.len()];
 
-/// The names of a hub's strategies, one per axis.
+/// The names of a hub's strategies, one of each kind, in the order of `AXES`.
 pub(crate) type Names = [&'static str; AXES.len()];
 
-/// Draws the strategies of a seed into `hub`. Axes that `wanted` fixes keep that strategy.
+/// Draws the strategies of a seed and writes them into `hub`. Strategies that `wanted` names are used instead of drawn
+/// ones.
 ///
 /// # Errors
 /// If the core rejects the `wanted` strategies in every combination that was tried.
@@ -318,10 +323,10 @@ fn pick(choices: &'static [Choice], random: &mut Random) -> &'static Choice {
     &choices[0]
 }
 
-/// Fixes the strategy called `name` on its axis in `wanted`.
+/// Enters the strategy called `name` into `wanted`, in the slot for its kind of strategy.
 ///
 /// # Errors
-/// If no axis has that strategy. The error lists the valid names.
+/// If there is no strategy of that name. The error lists the valid names.
 pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
     for (axis, wanted) in AXES.iter().zip(wanted) {
         if let Some(choice) = axis.all().find(|choice| choice.name == name) {
@@ -333,7 +338,7 @@ pub(crate) fn want(wanted: &mut Wanted, name: &str) -> Result<(), String> {
     Err(format!("there is no strategy `{name}`; there are {}", names.join(", ")))
 }
 
-/// Returns `wanted` with every open axis set to its default.
+/// Returns `wanted` with the default strategy filled in wherever it names none.
 pub(crate) fn usual(wanted: &Wanted) -> Wanted {
     let mut usual = *wanted;
     for (axis, name) in AXES.iter().zip(&mut usual) {
@@ -348,7 +353,7 @@ pub(crate) fn pairs_of(names: &[&'static str]) -> impl Iterator<Item = String> {
     pairs.map(|(one, other)| format!("{one}+{other}"))
 }
 
-/// Every pair of options of different axes that some hub can have.
+/// Returns every pair of strategies of different kinds that a hub can have together, formatted as `one+other`.
 pub(crate) fn all_pairs() -> Vec<String> {
     let frame = Frame { nodes: 5, sync_interval: Duration::from_secs(1) };
     let mut pairs = Vec::new();

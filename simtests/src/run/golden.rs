@@ -1,5 +1,5 @@
-//! The trace hashes of a fixed set of runs. They must be equal on all machines, compilers and optimisation levels, and
-//! a refactoring must not change them.
+//! The trace hashes (hashes of all inputs and effects) of a fixed set of runs. They must be equal on all machines,
+//! compilers and optimisation levels, and a refactoring must not change them.
 
 use std::fmt::Write as _;
 
@@ -13,8 +13,8 @@ pub const GOLDEN_SEEDS: u64 = 8;
 /// How long the faults of each run last, in simulated seconds.
 const SECONDS: u64 = 8;
 
-/// The trace hashes of the first `seeds` seeds of each profile, a line each: the command that repeats it, the inputs
-/// that nodes handled, and the hash of every input and effect.
+/// Runs the first `seeds` seeds of each profile, and returns one line per run: the command that repeats the run, the
+/// number of inputs that nodes handled, and the hash of every input and effect.
 #[must_use]
 pub fn golden_traces(seeds: u64) -> String {
     let mut lines = String::new();

@@ -8,7 +8,7 @@ use crate::base::HostId;
 use crate::plan::faults::serving_part;
 use crate::world::act::{Act, Decision, Operation};
 
-/// In one seed in this many, two nodes stay cut off from each other.
+/// In one seed in this many, two nodes stay cut off from each other after the faults end.
 const PARTED: u64 = 17;
 
 impl Run {
@@ -25,7 +25,8 @@ impl Run {
                 // Also process the events due at this very instant, as a replay does.
                 self.world.run_until(self.world.now);
             }
-            // Carry out the remaining decisions first. If a size reset follows, the convergence time starts after it.
+            // In a replay, first carry out the remaining recorded decisions. If the next one then resets the cluster
+            // size, the time allowed for convergence starts after that reset.
             Source::Noted(_) => {
                 self.run_until(end);
                 if let Source::Noted(decisions) = &self.source
@@ -38,8 +39,8 @@ impl Run {
         self.core().filter(|_| self.can_meet).cloned()
     }
 
-    /// Whether `core` can regain a quorum. In a shrunk run it may not, because nodes or an operator's reset were
-    /// removed.
+    /// Whether the hosts in `core` can regain a quorum. In a shrunk run they may be unable to, because shrinking has
+    /// removed nodes or an operator's reset of the cluster size.
     pub(super) fn can_recover(&self, core: &[HostId]) -> bool {
         let Source::Noted(next) = &self.source else { return true };
         if let Some((part, needed)) = serving_part(&self.world)
@@ -80,14 +81,15 @@ impl Run {
         })
     }
 
-    /// In some runs, cuts links of one node of the core for good, so that others must relay its messages: one link, or
-    /// all but one in a run about relays. Runs with a quiet stage are exempt, because it checks idle traffic.
+    /// In some runs, cuts links of one surviving node for good, so that other nodes must relay its messages. It cuts
+    /// one link, or all but one if the run focuses on relays. Runs that end by checking the traffic of an idle cluster
+    /// are exempt.
     fn cut_links_permanently(&mut self) {
         let Some(core) = self
             .core()
             .filter(|core| core.len() > 2 && self.until != Stage::Quiet)
             .filter(|_| self.setup.relays || self.setup.seed.is_multiple_of(PARTED))
-            // With few seed nodes, the cut could separate a node from its only seed.
+            // Do not cut if only some nodes are seed nodes: the cut could separate a node from its only seed node.
             .filter(|_| self.setup.seeds == 0 && self.setup.drill.is_none())
         else {
             return;
@@ -101,7 +103,8 @@ impl Run {
     }
 
     /// Resets the cluster size. An operator must do that if all nodes have lost their quorum state, and the cluster has
-    /// fewer nodes than its quorum would admit (say four, with a quorum of three). Some seeds reset it needlessly.
+    /// fewer nodes than its quorum would admit (for example four nodes, where a quorum of three admits five). Some
+    /// seeds also reset it when there is no need.
     fn reset_size(&mut self, healed: u64, serves: bool) {
         let nodes = self.setup.nodes;
         let needless = serves || !nodes.is_multiple_of(2);

@@ -18,14 +18,15 @@ use crate::world::act::{Declared, Restarts};
 pub(super) const NEW_CHILD: usize = 1_000;
 
 impl Run {
-    /// The convergence bound for the current number of declared children, in microseconds.
+    /// The time within which the cluster must converge, in microseconds, given the current number of declared children.
     pub(super) fn converges_within(&self, core: &[HostId]) -> u64 {
         let declared = core.iter().filter_map(|host| self.world.hub(*host)).map(|hub| hub.registry().len());
-        // Allow for a few more children: a stop in progress may hide some that return.
+        // Allow for ten more children: while a stop is in progress, some children may be missing from the registries
+        // and reappear later.
         self.bounds().converge_with(declared.max().unwrap_or(0) + 10)
     }
 
-    /// Makes all nodes of `core` want the same shared settings, and waits until these are in effect.
+    /// Configures all nodes of `core` with the same shared settings, and waits until those settings are in effect.
     pub(super) fn align_wishes(&mut self, core: &[HostId]) {
         if !self.world.may_have_other_settings() {
             return;
@@ -39,7 +40,7 @@ impl Run {
     }
 
     /// Starts a child on a node of `core`, adds a brand-new node, and checks that both succeed. Returns the hosts that
-    /// serve afterwards: none if `core` is locked.
+    /// serve afterwards: none if a host of `core` is locked (has no quorum).
     pub(super) fn join(&mut self, core: Vec<HostId>) -> Vec<HostId> {
         let Some(first) = core.first().copied() else { return core };
         let serves = |host: &HostId| self.world.hub(*host).is_some_and(|hub| !hub.is_locked());
@@ -102,8 +103,8 @@ impl Run {
         }
     }
 
-    /// Whether the quorum admits one more node name. Beyond its limit, two parts of the cluster could both have a
-    /// quorum.
+    /// Whether the quorum rule allows one more node to join. The number of node names is limited, because with more
+    /// names two parts of the cluster could both have a quorum.
     pub(super) fn has_room(&self) -> bool {
         let names = self.setup.nodes + 1;
         match self.world.hub_in_effect().partition {

@@ -47,25 +47,25 @@ const PROBE: u64 = 100_000;
 pub struct Report {
     /// The seed.
     pub seed: u64,
-    /// The command that repeats it.
+    /// The command that repeats the run.
     pub repeat: String,
     /// A one-line summary of the run's plan.
     pub about: String,
-    /// The hub's strategies, one per axis.
+    /// The names of the hub's strategies, one of each kind (distribution, migration and so on).
     pub strategies: Vec<&'static str>,
-    /// The rolling hash over all that happened. Empty in most runs of a sweep.
+    /// The hash of all inputs and effects in the run. Most runs of a sweep skip it and leave it empty.
     pub trace_hash: String,
-    /// Inputs that nodes handled.
+    /// How many inputs the nodes handled.
     pub inputs: u64,
-    /// Messages that nodes sent.
+    /// How many messages the nodes sent.
     pub sent: u64,
     /// The total simulated time, in microseconds.
     pub simulated: u64,
-    /// The convergence bound, in microseconds.
+    /// The time allowed for the cluster to converge after the faults, in microseconds.
     pub bound: u64,
     /// The time from the last fault to convergence, in microseconds; `None` if the cluster never converged.
     pub converged_after: Option<u64>,
-    /// How often each oracle had something real to check.
+    /// For each oracle (invariant check), how often a case arose that it applies to.
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
@@ -76,7 +76,7 @@ pub struct Report {
 /// The parts of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Stage {
-    /// The faults, and the callers.
+    /// Faults are injected while callers send requests.
     Faults,
     /// The cluster converges, and the oracles check the result.
     Convergence,
@@ -86,7 +86,7 @@ pub(crate) enum Stage {
     Join,
 }
 
-/// Where the decisions of a run come from.
+/// Where the decisions of a run (its timed faults and requests) come from.
 #[derive(Debug)]
 enum Source {
     /// Drawn from the seed during the run.
@@ -115,7 +115,7 @@ struct Run {
     /// Whether the hosts that must converge can find each other. In a shrunk run they may not.
     can_meet: bool,
     converged_after: Option<u64>,
-    /// The convergence bound, in microseconds.
+    /// The time allowed for the cluster to converge after the faults, in microseconds.
     bound: u64,
     /// How many children were started in trials, the operations that test the cluster after it has converged.
     asked: usize,
@@ -376,11 +376,11 @@ impl Run {
                 last_bad = Some(self.world.now);
             }
             let agreed_for = self.world.now - last_bad.unwrap_or(healed);
-            // Nodes take a while to detect that a link is cut for good.
+            // If a link is cut for good, require agreement for longer, because nodes take a while to detect the cut.
             let enough = if self.world.counts.contains_key(PARTED_FOR_GOOD) { bound / 3 } else { bound / 8 };
             let is_done = self.setup.brief && agreed_for >= enough && !self.has_more_to_do();
-            // Also wait for the settings to agree. A dead node that is in no view still counts with its own settings
-            // until its death is detected.
+            // Also wait for the nodes to agree on the shared settings. Until its death is detected, a dead node's
+            // settings still count, even if the node is in no hub's view.
             if is_done && self.world.settings_lack(core).is_none() {
                 break;
             }
@@ -500,19 +500,23 @@ impl Run {
             hub.view_hash() == first.view_hash()
                 && hub.registry().declared_digest() == first.registry().declared_digest()
                 && hub.open_requests() == 0
-                // A lone node that waits for others after a restore owns nothing yet, and so would seem converged.
+                // Rule out nodes that are still joining. A lone node that waits for its peers after restoring from disk
+                // owns no children yet, and so would seem converged.
                 && hub.phase() != Phase::Joining
-                // A hub that takes time to forget lost members stays locked until then.
+                // Wait for the hub to unlock. Some hubs take time to forget lost members, and stay locked (not serving)
+                // until then.
                 && !hub.is_locked()
                 && (!hub.steering().paused || self.world.steered)
         };
-        // Relayed messages may be late, so equal owners do not prove that every node knows of a copy.
+        // If a link is cut for good, also compare the registries entry by entry. Relayed messages may be late, so a
+        // node may not know of a running copy yet although all nodes agree on the owners.
         let is_parted = self.world.counts.contains_key(PARTED_FOR_GOOD);
         if is_parted && !hubs.iter().all(|hub| hub.registry().iter().eq(first.registry().iter())) {
             return false;
         }
         if self.world.steered {
-            // Under cordons, drains or a pause, children may wait, or run on nodes other than their owners.
+            // Skip the count of running copies: under cordons, drains or a pause, children may wait, or run on nodes
+            // other than their owners.
             return hubs.iter().all(|hub| same(hub) && hub.is_settled()) && first.view().len() == core.len();
         }
         let truth = &self.world.watch.truth;
@@ -523,7 +527,8 @@ impl Run {
         hubs.iter().all(same) && first.view().len() == core.len() && live == wanted(first)
     }
 
-    /// Waits for the hubs to settle, until `bound` or slightly longer, then passes each hub's state to the oracles.
+    /// Waits for the hubs to settle, at most until the time `bound` or slightly later. Then passes each hub's state to
+    /// the oracles.
     fn census(&mut self, core: &[HostId], bound: u64) {
         let patience = (self.world.now + 20 * self.bounds().delay + PROBE).max(bound);
         while self.world.now < patience && self.world.neighbour_lacks(core).is_some() {
@@ -532,8 +537,8 @@ impl Run {
         if let Some(lacks) = self.world.neighbour_lacks(core) {
             self.world.watch.fail("L1", self.world.now, format!("the second hub: {lacks}"));
         }
-        // A restarted node may have to wait before it counts towards a quorum again, which then causes more work for
-        // the others.
+        // Wait in a loop, because settled hubs can become busy again. A restarted node may have to wait before it
+        // counts towards a quorum, and its admission then causes more work for the other nodes.
         let settled = |world: &World| core.iter().all(|host| world.hub(*host).is_some_and(Hub::is_settled));
         while self.world.now < patience && !settled(&self.world) {
             while self.world.now < patience && !settled(&self.world) {
@@ -576,7 +581,8 @@ impl Run {
     }
 }
 
-/// How many copies should run. A child that waits for its mapped nodes counts as none.
+/// How many copies of children should run in total. A child counts as zero while it waits for the nodes that its caller
+/// assigned to it.
 fn wanted(hub: &Hub) -> usize {
     hub.registry().iter().filter(|(_, row)| row.spec.is_some()).map(|(id, _)| hub.owners(id).len()).sum()
 }

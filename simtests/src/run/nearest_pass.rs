@@ -9,7 +9,8 @@ use super::{PROBE, Run, Stage};
 use crate::plan::decisions::Decisions;
 use crate::world::act::Act;
 
-/// How many node inputs each of the two searches (one piece omitted, or several) may use: about 30 s on one core.
+/// Limits how many inputs the simulated nodes may handle in one search: about 30 s of work on one core. There are two
+/// searches, one that omits a single group of events and one that omits several.
 const BUDGET: u64 = 4_000_000;
 
 /// Searches for the passing run that is closest to a failing one. `history` belongs to the failing run; the passing run
@@ -23,8 +24,8 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
     let Some(time) = failing.world.watch.violations.first().map(|violation| violation.time) else { return Ok(None) };
     let mut run = decisions.clone();
     if failing.stage == Stage::Faults {
-        // Drop the decisions after the violation, which cannot have caused it. Then run for a full convergence bound,
-        // so that a violation that is merely delayed does not count as a pass.
+        // Drop the decisions after the violation, which cannot have caused it. Then run for the whole time allowed for
+        // convergence, so that a violation that is merely delayed does not count as a pass.
         run.decisions.retain(|decision| decision.at <= time && !is_heal(&decision.act));
         run.setup.faults_until = time + failing.bounds().converge;
     }
@@ -33,7 +34,8 @@ pub fn beside(decisions: &Decisions, history: &History, most_steps: usize) -> Re
     let (without, rest) = (search.words(&out), search.without(&out));
     let parted = search.log.get(same).map_or(time, |(at, _)| *at);
     let mut run = Run::repeat(&rest)?;
-    // Continue past the time of the violation for as long as it took to develop after the runs diverged.
+    // Let the passing run continue past the time of the violation, by as much time as passed between the divergence of
+    // the two runs and the violation.
     run.ends = time + PROBE.max(time.saturating_sub(parted));
     let about = run.about(format!("without {}", without.join(", ")), format!("{}-beside", history.key), String::new());
     let other = run.watched(About { most_steps, ..about });
@@ -53,14 +55,15 @@ impl Run {
     }
 }
 
-/// The indices of events that are omitted together. Decisions are numbered first, then quirks.
+/// The indices of events that are omitted together. The decisions (planned faults and requests) are numbered first,
+/// then the quirks (single random mishaps, such as a failed start).
 type Piece = Vec<usize>;
 
 struct Search {
     /// The failing run.
     run: Decisions,
     log: Vec<(u64, u64)>,
-    /// How many inputs may still be handled.
+    /// How many more inputs the simulated nodes may handle before the search gives up.
     left: u64,
 }
 
@@ -109,8 +112,8 @@ impl Search {
         Some((same, out.concat()))
     }
 
-    /// Groups the events into pieces, ordered by time. The decisions of one fault form one piece. Quirks have no time,
-    /// so they are assumed to be spread evenly.
+    /// Groups the events into pieces, ordered by time. The decisions of one fault form one piece. Quirks (single random
+    /// mishaps) have no recorded time, so they are assumed to be spread evenly over the run.
     fn pieces(&self) -> Vec<Piece> {
         let (decisions, quirks) = (self.run.decisions.len(), self.run.quirks.len());
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
@@ -128,7 +131,7 @@ impl Search {
         pieces.into_iter().map(|(_, piece)| piece).collect()
     }
 
-    /// The run without some events.
+    /// Returns the failing run without the events whose indices are in `out`.
     fn without(&self, out: &[usize]) -> Decisions {
         let mut rest = self.run.clone();
         let mut number = 0;
@@ -149,7 +152,7 @@ impl Search {
         }
         let mut run = Run::repeat(&self.without(out)).ok()?;
         let log = run.log();
-        // Even a run that fails at once takes some time to set up.
+        // Charge a fixed 200 inputs on top, because even a run that fails at once takes some time to set up.
         self.left = self.left.saturating_sub(run.world.inputs + 200);
         let same = || log.iter().zip(&self.log).take_while(|(one, other)| one == other).count();
         run.world.watch.violations.is_empty().then(same)

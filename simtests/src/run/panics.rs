@@ -36,7 +36,7 @@ pub(crate) fn caught(run: impl FnOnce()) -> Result<(), String> {
     })
 }
 
-/// The source location of the panic, if the violation is one.
+/// The source location of the panic that caused this violation, or `None` if it is not a panic.
 fn place(violation: &Violation) -> Option<&str> {
     violation.text.strip_prefix("panic at ")?.split(' ').next()
 }

@@ -13,8 +13,8 @@ const CUT: Duration = Duration::from_secs(30);
 /// How often the running instances are sampled.
 const LOOK: Duration = Duration::from_millis(10);
 const CHILDREN: usize = 24;
-/// How many clusters are simulated for one row of the table. Each is cut `LATER` later than the previous one, because
-/// the probe schedule determines which node notices the cut first.
+/// How many clusters are simulated for one row of the table. The time of the cut advances by `LATER` from one cluster
+/// to the next, because its position in the probe schedule determines which node notices the cut first.
 const CUTS: u32 = 12;
 const LATER: Duration = Duration::from_millis(130);
 
@@ -22,7 +22,7 @@ const LATER: Duration = Duration::from_millis(130);
 struct Shape {
     name: &'static str,
     nodes: usize,
-    /// Whether frames from one node to another are held; nodes count from 1.
+    /// Whether the partition blocks frames from the first node to the second. Nodes are numbered from 1.
     cut: fn(usize, usize) -> bool,
 }
 
@@ -67,7 +67,7 @@ fn strategies(nodes: usize) -> Vec<(String, Partition)> {
 struct Outcome {
     serving: BTreeSet<String>,
     locked: BTreeSet<String>,
-    /// The longest time that two copies of one child served.
+    /// The longest time for which two copies of one child served simultaneously.
     twice: Duration,
     healed: Duration,
 }

@@ -1,4 +1,4 @@
-//! Runs decisions as a test.
+//! Runs a recorded or scripted sequence of faults and requests (`Decisions`) as a test.
 
 use super::replay;
 use crate::plan::decisions::{Decisions, Script};

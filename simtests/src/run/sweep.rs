@@ -18,8 +18,9 @@ use crate::plan::{Options, strategies};
 /// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
 const MUST_SEE_ALL: u64 = 200;
 
-/// A sweep of at least this many seeds must draw every pair of strategies, of which the rarest occurs in about one seed
-/// in 150. Under `swarm` it must also run every drill, and reach the rare branches of the core.
+/// A sweep of at least this many seeds must draw every pair of strategies; about one in 150 seeds draws the rarest
+/// pair. With the `swarm` profile it must also run every drill (scripted final procedure), and reach the core's rarely
+/// taken code branches.
 const MUST_SEE_PAIRS: u64 = 1_000;
 
 /// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
@@ -51,17 +52,19 @@ pub struct Summary {
     pub inputs: u64,
     /// The total simulated time, in microseconds.
     pub simulated: u64,
-    /// How often each oracle had something real to check.
+    /// For each oracle (invariant check), how often a case arose that it applies to.
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
-    /// How often the core took each of its rare branches. Other runs in this process meanwhile count too.
+    /// How often the core took each of its rare branches. The counters are global to the process, so they include any
+    /// other runs that took place during the sweep.
     pub branches: BTreeMap<&'static str, usize>,
     /// How often each pair of strategies was drawn.
     pub pairs: BTreeMap<String, u64>,
-    /// The worst time to convergence, in hundredths of its bound, and its seed.
+    /// The slowest convergence, as a percentage of the time allowed for it, and the seed in which it occurred.
     pub worst_convergence: (u64, u64),
-    /// Oracles, faults, branches and pairs of strategies that never came up, in a sweep large enough.
+    /// The oracles, faults, branches and pairs of strategies that never came up, although the sweep was large enough to
+    /// require them.
     pub never: Vec<String>,
     /// The reports of the seeds that failed.
     pub failed: Vec<Report>,
@@ -188,7 +191,7 @@ mod tests {
 
     #[test]
     fn s28_catches_a_differing_second_trace() {
-        // Not a real run: that would compile the whole simulator into the unit tests, too.
+        // Use a hand-made report, because a real run would compile the whole simulator into the unit tests.
         let first = Report { trace_hash: "one".to_owned(), ..Report::default() };
         for (hash, found) in [(first.trace_hash.clone(), 0), ("another".to_owned(), 1)] {
             let mut report = first.clone();

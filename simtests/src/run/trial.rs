@@ -19,7 +19,7 @@ use crate::oracles::seen::Seen;
 use crate::world::World;
 use crate::world::act::PARTED_FOR_GOOD;
 
-/// The first operation number of a trial's calls. The random callers never reach it.
+/// A trial numbers its calls from this value on. The random callers' numbers never get this high.
 const OPERATION: u64 = u64::MAX / 2;
 /// How often a child refuses to snapshot or adopt a state, in millionths. It applies in a quarter of the trials.
 const REFUSED: u32 = 300_000;
@@ -39,13 +39,15 @@ impl Run {
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
-        // A quorum that has lost nodes for good may not survive another loss.
+        // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
+        // survive another loss.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| core.contains(&host));
         if !drawn || !spare || core.len() < 2 || self.is_over() {
             return;
         }
         if self.world.steered {
-            // Undo the drain or cordon that a lone node still has: a trial may remove the only other node.
+            // Undo any drain or cordon that is left from when the cluster had a single node. The trial may remove the
+            // only other node.
             self.end_steering(core);
         }
         self.wait_until_idle(core);
@@ -68,8 +70,9 @@ impl Run {
         }
     }
 
-    /// Waits until the cluster is idle, as a trial requires. The newcomer's view may still be incomplete. Also, a node
-    /// that was switched off while joining is in no view, so its loss may not have been detected yet.
+    /// Waits until the cluster is idle, as a trial requires. A node that has just joined may not have a complete view
+    /// of the members yet. Also, a node that was switched off while joining is in no hub's view, so its loss may not
+    /// have been detected yet.
     pub(super) fn wait_until_idle(&mut self, core: &[HostId]) {
         let until = self.world.now + self.converges_within(core);
         let is_busy = |world: &World| core.iter().any(|host| world.hub(*host).is_some_and(|hub| !hub.is_settled()));
@@ -128,7 +131,8 @@ impl Run {
         );
     }
 
-    /// Sends a request to `host`. The reply must satisfy `good` and arrive within the bound for an idle cluster.
+    /// Sends a request to `host`. The reply must satisfy `good`, and arrive within the time that a request may take in
+    /// an idle cluster.
     pub(super) fn answered(
         &mut self,
         host: HostId,
@@ -136,7 +140,8 @@ impl Run {
         request: Request,
         good: impl Fn(&Reply) -> bool,
     ) {
-        // A custom strategy may omit a broadcast, which is then sent again. In a move, each of three nodes may do so.
+        // Allow an extra second for a move under a custom synchronization strategy. Such a strategy may omit a
+        // broadcast, which is then sent again, and this can happen on each of the three nodes involved in a move.
         let is_custom = matches!(self.world.hub_in_effect().synchronization, Synchronization::Custom(_));
         let is_move = matches!(request, Request::Steer { act: Steer::Migrate { .. }, .. });
         let within = self.bounds().answers + if is_custom && is_move { SECOND } else { 0 };
@@ -199,7 +204,8 @@ impl Run {
             self.run_until(self.world.now + random.log_between(1, SECOND));
             self.world.boot(*host, false);
         }
-        // Cordons survive on the disks, and a new child waits while all nodes are cordoned.
+        // If all nodes are cordoned, uncordon one. Cordons are saved on disk and survive the restart, and a new child
+        // cannot start while all nodes are cordoned.
         let is_cordoned = |host: &HostId| {
             let steering = self.world.hub(*host).map(process_hub_core::Hub::steering);
             steering.is_some_and(|steering| steering.nodes.get(&node_name(*host)).is_some_and(|node| node.cordoned))
@@ -305,7 +311,8 @@ impl Run {
         self.recovers(core, random);
     }
 
-    /// Cordons, drains and weighs nodes in quick succession. The cluster must converge with these still in effect.
+    /// Cordons nodes, drains them and changes their weights in quick succession. The cluster must converge while these
+    /// commands are still in effect.
     fn operate(&mut self, core: &[HostId], random: &mut Random) {
         self.world.count("trial_operators");
         for _ in 0..random.between(2, 8) {
@@ -350,7 +357,8 @@ impl Run {
         core.iter().any(|host| self.world.hub(*host).is_some_and(process_hub_core::Hub::is_locked))
     }
 
-    /// Describes a declared child that has an owner but no serving copy, or no active one where one is required.
+    /// Describes a declared child that has an owner but no serving copy, or no active copy although the hub requires
+    /// one. Returns `None` if there is no such child.
     fn unserved(&self, core: &[HostId]) -> Option<String> {
         let hub = core.first().and_then(|host| self.world.hub(*host))?;
         let truth = &self.world.watch.truth;

@@ -1,4 +1,5 @@
-//! On a calm cluster, concurrent get-or-starts all succeed, and one of them starts the child.
+//! Checks that on a cluster without faults, concurrent get-or-start requests all succeed, and one of them starts the
+//! child.
 
 use process_hub_core::config::Distribution;
 use process_hub_core::driver::Reply;
@@ -11,13 +12,13 @@ use crate::base::{HostId, micros};
 use crate::oracles::seen::Seen;
 use crate::world::act::{Act, Declared, Restarts};
 
-/// The first number of a trial's get-or-starts. The random callers never reach it.
+/// A trial numbers its get-or-start requests from this value on. The random callers' numbers never get this high.
 const FIRST: u64 = 1 << 32;
 
 impl Run {
     /// Has all hosts of `core` ask at once for a child that `host` has just stopped, and then stops it again.
     pub(super) fn race_getters(&mut self, core: &[HostId], host: HostId, child: usize) {
-        // A guided hub needs a mapping for each start, and get-or-start has none.
+        // Skip `Guided` distribution: there each start must name the child's nodes, which get-or-start cannot do.
         if self.is_over() || self.world.hub_in_effect().distribution == Distribution::Guided {
             return;
         }
@@ -29,7 +30,8 @@ impl Run {
             let act = Act::GetOrStart { host, declared, other_kind: false, timeout: micros(TRIAL_TIMEOUT) };
             asked.extend(act.request(&self.world).map(|(_, request)| (host, self.world.request(host, request))));
         }
-        // Forwarding the start and showing its row take as long as a second request.
+        // Allow twice the usual time: forwarding the start and waiting for the child to appear in the registry take as
+        // long as a second request.
         let (what, within) = ("a get-or-start on each node", 2 * self.bounds().answers);
         self.expect_within(host, what, within, |run| {
             let open = asked.iter().find(|key| !run.world.replies.contains_key(*key));

@@ -11,7 +11,7 @@ use crate::base::names::node_name;
 use crate::base::random::{Random, Stream};
 use crate::oracles::seen::Seen;
 
-/// How many children are started, called and stopped, and (`MOVED`) the most that are moved.
+/// How many children the trial starts, calls and stops. `MOVED` is the maximum number of children that it moves.
 const ASKED: usize = 8;
 const MOVED: u64 = 4;
 

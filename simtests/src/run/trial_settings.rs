@@ -1,4 +1,5 @@
-//! A trial that changes one shared setting in an idle cluster. Nothing else happens, so any stop is due to that change.
+//! A trial that changes one shared setting in an idle cluster. Nothing else happens, so if a child is stopped, the
+//! change is the cause.
 
 use super::Run;
 use crate::base::HostId;
@@ -16,7 +17,8 @@ impl Run {
         self.wait_until_idle(core);
         let Some(by) = random.pick(core).filter(|_| !self.is_over()) else { return };
         let before = self.world.hub_in_effect().shared_fields();
-        // A drawn quorum size assumes that all nodes are present.
+        // Change the partition strategy only if all nodes are present, because a randomly drawn quorum size assumes
+        // that they are.
         let is_whole = core.len() == self.world.hosts.len();
         let mut changes = other_settings(&self.world, &mut random);
         changes.retain(|(field, value)| {
@@ -34,9 +36,10 @@ impl Run {
         self.agree(core);
         let Some(hub) = self.world.hub(by).filter(|_| !self.is_over()) else { return };
         let truth = &self.world.watch.truth;
-        // One stop on an owner is allowed, after a change of `redundancy`. If children hand over their state, the
-        // member that places a child cannot tell two replicas from the source and target of a move. It assumes that the
-        // active or newer copy has the state, so the owner's copy is replaced by a standby that receives it.
+        // As an exception, a change of `redundancy` may stop a copy on a node that still owns the child. If children
+        // hand over their state, the member that places a child cannot distinguish two replicas from the source and
+        // target of a move. It assumes that the active or newer copy has the state, so it replaces the owner's copy
+        // with a standby that receives this state.
         let makes_room = |key: &Key| {
             let instance = &truth.instances[key];
             let succeeds = |next: &Key| next != key && next.0 == key.0 && truth.instances[next].standby;

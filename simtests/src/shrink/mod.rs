@@ -1,5 +1,5 @@
-//! Shrinks a failing run by removing pieces for as long as the same oracle still fails. Large pieces that are unlikely
-//! to matter go first, so that later tries run faster.
+//! Shrinks a failing run by removing groups of events (pieces) for as long as the same oracle still fails. Large pieces
+//! that are unlikely to matter are removed first, so that later tries run faster.
 
 mod pieces;
 mod search;
@@ -26,10 +26,11 @@ const BUDGET: u64 = 8_000_000;
 /// The fixed cost of each try, in inputs: even a run that fails at once takes some time to set up.
 const SETUP: u64 = 200;
 
-/// How much later than before a violation may come in a smaller run, in microseconds.
+/// How much later than in the current run the violation may occur in a smaller run, in microseconds.
 const LATER: u64 = 1_000_000;
 
-/// If more than `MANY` events remain, the shrinker retries with other delays, at most `OTHER_DELAYS` times.
+/// If more than `MANY` events remain, the shrinker retries with other random message delays, at most `OTHER_DELAYS`
+/// times.
 const MANY: usize = 12;
 const OTHER_DELAYS: u64 = 12;
 
@@ -177,7 +178,8 @@ impl Shrinker {
     fn with_other_delays(&mut self) -> bool {
         while self.best.len() > MANY && self.others < OTHER_DELAYS && !self.is_spent() {
             self.others += 1;
-            // Keep the seed's low bits, because some choices depend on them.
+            // Keep the seed's low bits, because some choices in a run are made directly from them, such as whether it
+            // ends with a trial.
             let seed = self.seed.wrapping_add(self.others << 20);
             if self.change(|run| run.setup.seed = seed) {
                 return true;
@@ -233,7 +235,8 @@ impl Shrinker {
         }
     }
 
-    /// Removes decisions and quirks, in the groups that `together` defines.
+    /// Tries to remove decisions (planned faults and requests) and quirks (single random mishaps), in the groups that
+    /// `together` defines.
     fn without_events(&mut self, together: Together) {
         let mut pieces: BTreeMap<_, (BTreeSet<usize>, bool)> = BTreeMap::new();
         let run = &self.best;
@@ -308,8 +311,8 @@ impl Shrinker {
         );
     }
 
-    /// Removes pairs of decisions that cannot go alone: a cut and its end, a crash and the restart, a start and its
-    /// stop.
+    /// Tries to remove pairs of decisions that can only be removed together: a cut and its end, a crash and the
+    /// restart, a start and its stop.
     fn without_two(&mut self) {
         let mut one = 0;
         while one < self.best.decisions.len() && self.best.decisions.len() <= FEW {

@@ -42,7 +42,7 @@ impl Together {
         }
     }
 
-    /// The group key of the quirk at index `at`.
+    /// The key of the group that the quirk (a single random mishap) at index `at` belongs to.
     pub(super) fn quirk(self, run: &Decisions, at: usize) -> (u8, u64, u64) {
         let quirk = &run.quirks[at];
         let (what, host) = (100 + quirk.what as u8, quirk.host as u64);
@@ -93,14 +93,14 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
     }
 }
 
-/// Removes these children from all decisions and quirks.
+/// Removes the children in `out` from all decisions and recorded random faults (quirks).
 pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
     run.decisions.retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
     let names: BTreeSet<String> = out.iter().map(|child| format!("c{child}")).collect();
     run.quirks.retain(|quirk| !names.contains(quirk.of.as_str()));
 }
 
-/// Removes a host from all decisions and quirks.
+/// Removes a host from all decisions and recorded random faults (quirks).
 pub(super) fn without_host(run: &mut Decisions, host: HostId) {
     for decision in &mut run.decisions {
         match &mut decision.act {

@@ -1,11 +1,11 @@
-//! Finds the pieces that a failure needs in few tries. Each piece has a probability of being needed. A try removes the
-//! set with the highest expected gain, and its result updates the probabilities. Follows Wang et al., *Probabilistic
-//! Delta Debugging* (2021), in integer arithmetic.
+//! Finds out, in few tries, which pieces (groups of events) are needed to reproduce a failure. Each piece has a
+//! probability of being needed. A try removes the set of pieces that is expected to shrink the run most, and its result
+//! updates the probabilities. Follows Wang et al., *Probabilistic Delta Debugging* (2021), in integer arithmetic.
 
 /// Probability 1 in fixed point.
 const SURE: u64 = 1 << 30;
 
-/// The pieces that are still undecided.
+/// The pieces of a run that are not yet known to be either needed for the failure or removable.
 #[derive(Debug)]
 pub(super) struct Likely {
     /// Each piece's index and its probability of being needed.
@@ -55,7 +55,8 @@ impl Likely {
 mod tests {
     use super::*;
 
-    /// Returns the remaining pieces and the number of tries.
+    /// Shrinks a mock run of `pieces` pieces that fails only if it has all of `needed`. Returns the remaining pieces
+    /// and the number of tries.
     fn reduce(pieces: usize, needed: &[usize]) -> (Vec<usize>, usize) {
         let mut left: Vec<usize> = (0..pieces).collect();
         let (mut likely, mut tries) = (Likely::new(pieces, |_| false), 0);

@@ -11,11 +11,12 @@ use crate::plan::decisions::{ClockSetup, Decisions};
 use crate::run::Stage;
 use crate::world::act::Act;
 
-/// Limits the passes that try each decision separately to this many decisions.
+/// The maximum number of decisions that a pass handles if it tries each decision separately.
 const FEW: usize = 60;
 
 impl Shrinker {
-    /// For a violation after the faults: tries to remove the final phase free of faults, or else to shorten it.
+    /// If the violation occurs after the faults have ended, tries to remove that fault-free phase of the run, or else
+    /// to shorten it.
     pub(super) fn without_heal(&mut self) {
         if self.stage > Stage::Faults {
             let time = self.violation.time;
@@ -77,7 +78,8 @@ impl Shrinker {
         });
     }
 
-    /// Tries each set of three nodes under a quorum of two. A large quorum prevents removing nodes one by one.
+    /// Tries to reduce the run to each possible set of three nodes, with a quorum of two. A larger quorum would prevent
+    /// removing nodes one by one.
     pub(super) fn smaller_quorum(&mut self) {
         let (nodes, mut hub) = (self.best.setup.nodes, HubConfig::new(hub_id()));
         let rule = self.best.setup.hub.get("partition").filter(|_| nodes > 3 && self.best.len() <= FEW);
@@ -109,7 +111,8 @@ impl Shrinker {
     }
 
     /// Tries to move each quirk (a single mishap, such as a failed start) to the first occasion on which it can occur,
-    /// and to drop earlier requests. Otherwise a quirk of a child's third stop keeps two stops before it in the run.
+    /// and to drop earlier requests. Otherwise a quirk that hits a child's third stop would force the run to keep the
+    /// two earlier stops.
     pub(super) fn earlier_quirks(&mut self) {
         for quirk in 0..self.best.quirks.len().min(FEW) {
             for from in (1..self.best.decisions.len().min(FEW)).rev() {

@@ -41,13 +41,14 @@ pub struct Decision {
 #[serde(tag = "act", rename_all = "snake_case")]
 #[expect(missing_docs, reason = "the names of the fields say it all, and one variant a line is easier to read")]
 pub enum Act {
-    /// A host starts a new incarnation. If `lower`, its boot number is below the previous one.
+    /// A host starts its node's process. If `lower`, the boot number, which normally grows with each start, is below
+    /// the previous one.
     Boot {
         #[serde(with = "host_name")]
         host: HostId,
         lower: bool,
     },
-    /// The process of a host ends at once; its sockets close unless the machine falls `silent`.
+    /// A host's process ends at once. Its sockets close, unless `silent` is set, as when the machine loses power.
     Crash {
         #[serde(with = "host_name")]
         host: HostId,
@@ -63,8 +64,8 @@ pub enum Act {
         #[serde(with = "host_name")]
         host: HostId,
     },
-    /// A host switches to the encoding at this offset from the initial one. It restarts if that is a change or if it is
-    /// down.
+    /// A host switches to another wire encoding; `encoding` is the offset from the initial version. The host restarts
+    /// if its encoding changes or if it is down.
     Upgrade {
         #[serde(with = "host_name")]
         host: HostId,
@@ -145,7 +146,7 @@ pub enum Act {
         #[serde(with = "host_name")]
         to: HostId,
     },
-    /// The queue of a direction is full for a while.
+    /// The send queue from one host to another is full for a while.
     Congest {
         #[serde(with = "host_name")]
         from: HostId,
@@ -160,7 +161,8 @@ pub enum Act {
         deadline: u64,
         hub_only: bool,
     },
-    /// A node leaves the cluster once no quorum depends on it, as on SIGTERM. Otherwise it stays.
+    /// A node leaves the cluster as soon as the quorum can do without it, as on SIGTERM. If that does not happen in
+    /// time, the node stays.
     TryLeave {
         #[serde(with = "host_name")]
         host: HostId,
@@ -203,12 +205,12 @@ pub enum Act {
     GetOrStart {
         #[serde(with = "host_name")]
         host: HostId,
-        /// Its `version` has to be unique only among get-or-starts.
+        /// The child to start. Its `version` only has to differ from those of other get-or-start requests.
         declared: Declared,
         other_kind: bool,
         timeout: u64,
     },
-    /// The caller of the latest open get-or-start of a child gives up.
+    /// The caller cancels the latest unanswered get-or-start request for a child.
     Cancel {
         #[serde(with = "host_name")]
         host: HostId,
@@ -258,7 +260,7 @@ pub enum Act {
         host: HostId,
         weight: u32,
     },
-    /// An operator gives a node the first `labels` of the simulator's labels.
+    /// An operator sets a node's labels to the first `labels` entries of `LABELS`.
     Labels {
         #[serde(with = "host_name")]
         host: HostId,
@@ -391,7 +393,7 @@ impl Act {
                 }
             }
             Act::Pause { host, span } => world.pause(host, world.now + span),
-            // After the faults, a cut needs a third node that can relay between the two.
+            // After the faults have ended, ignore a cut unless a third node remains to relay between the two hosts.
             Act::Cut { .. } if world.healed && world.watch.truth.core.len() < 3 => {}
             Act::Cut { from, to } => {
                 if world.healed {

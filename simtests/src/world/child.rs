@@ -31,22 +31,23 @@ pub(crate) struct ChildFaults {
     pub(crate) ends_content: u32,
     pub(crate) hangs_on_stop: u32,
     pub(crate) call_fails: u32,
-    /// An alter handler changes the spec.
+    /// An alter handler (a user's hook that runs before a child starts) changes the child's spec.
     pub(crate) altered: u32,
-    /// An alter handler that changes the spec returns one with another child's id.
+    /// An alter handler (a hook that may change a starting child's spec) returns a spec with another child's id.
     pub(crate) altered_badly: u32,
-    /// An alter handler never returns.
+    /// An alter handler (a hook that may change a starting child's spec) never returns.
     pub(crate) alter_lost: u32,
-    /// A copy refuses to snapshot its state. The next three: it never answers, is slow, or returns a large state.
+    /// A copy refuses to snapshot its state. With the next three faults it instead never answers, answers slowly, or
+    /// returns a large state.
     pub(crate) state_refused: u32,
     pub(crate) state_hangs: u32,
     pub(crate) state_slow: u32,
     pub(crate) state_big: u32,
     /// The share of children that are nearly always slow to snapshot or adopt a state.
     pub(crate) slow_states: u32,
-    /// A copy delivers its snapshot although it has been resumed in the meantime.
+    /// A copy that was frozen for a handover delivers its snapshot although it has been resumed in the meantime.
     pub(crate) state_stale: u32,
-    /// A copy refuses a state that is handed over. `take_hangs`: it never answers.
+    /// A copy refuses a state that is handed over to it. With `take_hangs` it never answers instead.
     pub(crate) take_refused: u32,
     pub(crate) take_hangs: u32,
     /// A copy is slow to adopt a state.
@@ -82,7 +83,8 @@ impl World {
         self.queue.push(self.now + takes, Event::Child { host, life, sequence, step });
     }
 
-    /// Lets the children that hang in their start come up, or fail if `starts_fail` is set.
+    /// Lets the children on `host` that hang while starting finish their start. They fail instead if the host's
+    /// `starts_fail` is set.
     pub(crate) fn end_hangs(&mut self, host: HostId) {
         let fails = self.hosts[host].starts_fail;
         let Some(life) = &self.hosts[host].life else { return };
@@ -145,7 +147,7 @@ impl World {
 
     pub(crate) fn child_step(&mut self, host: HostId, life: u32, sequence: u64, step: ChildStep) {
         let Some(this) = self.hosts[host].life.as_mut().filter(|this| this.number == life) else { return };
-        // A pause stops the host's children as well as its node.
+        // While the host is stalled, postpone the step: a stall freezes the host's children as well as its node.
         if self.watch.truth.hosts[host].stalled {
             // Check again within 10 ms, because the pause may end early.
             let until = self.hosts[host].busy_until.clamp(self.now + 1, self.now + 10_000);
@@ -216,7 +218,8 @@ impl World {
         self.say(host, Arrival::Child { hub, sequence, event: ChildEvent::Started });
     }
 
-    /// Rolls the dice for an instance's next `occasion`. `None` if the instance does not exist.
+    /// Returns the random draw (`Roll`) that decides the faults at an instance's next `occasion`, or `None` if the
+    /// instance does not exist.
     pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, sequence: u64) -> Option<Roll> {
         let running = self.hosts[host].life.as_ref()?.instances.get(&sequence)?;
         Some(self.dice.roll(occasion, host, running.id.as_str()))
@@ -230,7 +233,8 @@ impl World {
     fn child_gone(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let Some(this) = &mut self.hosts[host].life else { return };
         let Some(running) = this.instances.remove(&sequence) else { return };
-        // The current message is not returned: a real instance may have begun to handle it.
+        // Report the queued messages as unhandled, except for the one in progress: a real instance may have begun to
+        // handle it.
         let queued: Vec<_> = running.mailbox.into_iter().skip(usize::from(running.in_hand)).collect();
         if !queued.is_empty() {
             let event = ChildEvent::Unhandled { queued };

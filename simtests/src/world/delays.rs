@@ -1,5 +1,5 @@
-//! Delays in the driver: frames that are spaced apart, very late acknowledgements, and child events that reach the node
-//! after it has made another decision.
+//! Delays that the simulated driver adds: gaps between frames, very late acknowledgements, and child events that reach
+//! the node only after it has made another decision.
 
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
 
@@ -11,8 +11,8 @@ use super::net::Letter;
 use crate::base::HostId;
 use crate::base::names::node_name;
 
-/// The longest delay of an acknowledgement, in microseconds. It exceeds the time for which the peer keeps the matching
-/// state.
+/// The longest delay of an acknowledgement, in microseconds. It is long enough that the peer has discarded its record
+/// of the acknowledged message by then.
 const LONGEST: u64 = 20_000_000;
 /// The longest delay of a child event in the driver, in microseconds.
 const LATE: u64 = 300_000;
@@ -72,7 +72,8 @@ impl World {
         }
     }
 
-    /// The latest arrival time that spacing frames `apart` may cause, so that they stay within the delay bound.
+    /// The latest time to which the minimum gap between frames (`apart`) may postpone a frame's arrival. This limit
+    /// keeps the frame within the maximum network delay that the checks assume.
     pub(super) fn latest(&self) -> u64 {
         if self.apart == 0 { 0 } else { self.now + self.config.bounds.delay / 2 }
     }

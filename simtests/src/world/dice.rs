@@ -1,5 +1,5 @@
-//! Random faults of the network and the children. Each draw has a separate key, so removing one fault does not change
-//! the others. Faults are recorded, so a run can be replayed with all or some of them.
+//! Random faults of the network and the children. Each draw uses its own random stream, so removing one fault does not
+//! change the others. Faults are recorded, so a run can be replayed with all or some of them.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -45,7 +45,8 @@ pub(crate) enum Oddity {
     SaveFails,
 }
 
-/// A point at which a random fault can occur. Each type is counted separately.
+/// A kind of point at which a random fault can occur, such as a child's start. The occasions of each kind are numbered
+/// separately.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Occasion {
     Start,
@@ -80,7 +81,7 @@ pub(crate) struct Quirk {
     pub(crate) host: HostId,
     /// The name of the child or peer concerned.
     pub(crate) of: SmolStr,
-    /// The index of the occasion for this host and name, from 0.
+    /// The occasion on which the fault occurred, counted from 0 for this `host` and this child or peer (`of`).
     pub(crate) nth: u32,
 }
 
@@ -158,8 +159,8 @@ impl Dice {
         std::mem::take(&mut self.mishap)
     }
 
-    /// Rolls for a rare fault, and returns the roll if the fault occurs. Runs in which it cannot occur do not count the
-    /// occasion.
+    /// Draws whether a rare fault occurs on this occasion, and returns the roll if it does. In runs where the fault
+    /// cannot occur at all, the occasion is not counted.
     pub(crate) fn roll_for(
         &mut self,
         what: Oddity,
@@ -176,7 +177,8 @@ impl Dice {
         self.is_odd(&roll, what, rate).then_some(roll)
     }
 
-    /// Counts an occasion and returns its roll.
+    /// Counts one more occasion of this kind for `host` and the child or peer named `of`, and returns its random stream
+    /// (`Roll`).
     pub(crate) fn roll(&mut self, occasion: Occasion, host: HostId, of: &str) -> Roll {
         let of = SmolStr::new(of);
         let count = self.counts.entry((occasion, host, of.clone())).or_default();
@@ -192,7 +194,8 @@ impl Dice {
         rate > 0 && Random::keyed(self.seed, Purpose::Quirks, [u64::MAX, stable_hash(of.as_bytes())]).chance(rate)
     }
 
-    /// Whether the fault occurs on this roll: at `rate` in a million, or in a replay if it was recorded.
+    /// Whether the fault `what` occurs on this roll. Its probability is `rate` in a million; in a replay it occurs only
+    /// if it was recorded.
     pub(crate) fn is_odd(&mut self, roll: &Roll, what: Oddity, rate: u32) -> bool {
         let quirk = || Quirk { what, host: roll.host, of: roll.of.clone(), nth: roll.nth };
         let odd = match &mut self.source {

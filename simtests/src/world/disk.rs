@@ -14,7 +14,7 @@ use crate::oracles::seen::Seen;
 
 /// The range of times to write one part or to commit the save, in microseconds. It allows for a busy disk.
 const WRITES: (u64, u64) = (1_000, 1_000_000);
-/// How long a part takes to be restored.
+/// The range of times to restore one part of a save, in microseconds.
 const READS: (u64, u64) = (10, 5_000);
 
 /// A save in progress. It replaces the previous save only once it is complete.
@@ -56,7 +56,7 @@ impl World {
             self.count("saves_already");
             return false;
         }
-        // A full or failing disk keeps the previous save.
+        // Sometimes fail the save, as a full or failing disk would. The disk then keeps the previous save.
         let rate = self.disk_fails / 4;
         if !self.healed && self.dice.roll_for(Oddity::SaveFails, rate, Occasion::Save, host, "").is_some() {
             self.count("save_failed");
@@ -124,14 +124,15 @@ impl World {
         self.count("saved");
         self.tell(&Seen::Saved { host });
         if self.slow_disks && self.want_moments {
-            // Offer this moment for a crash. The parts of this save date from different times, and the node should
-            // restore from it before the next save replaces it.
+            // Let a waiting fault crash the host now. The parts of this save date from different times, and the run
+            // should test a restore from such a save before the next save replaces it.
             self.moments.push((host, Moment::Part));
         }
         false
     }
 
-    /// Before a node starts: if its disk has failed, it starts empty.
+    /// Called before a node starts. Draws whether the host's disk has failed, and if so erases it, so that the node
+    /// starts without saved data.
     pub(super) fn check_disk(&mut self, host: HostId) {
         if self.has_failed(host) {
             self.wipe(host);
@@ -163,8 +164,8 @@ impl World {
             let (hub, is_last) = (self.hub_id().clone(), part.is_last());
             let request = Request::Restore { hub, part };
             self.count("restored");
-            // Restore gradually only if disks are both slow and allowed to be out of date. Otherwise a process saves
-            // when it ends, which requires that its restore is complete.
+            // Restore gradually only if disks are both slow and allowed to be out of date. If disks must be up to date,
+            // a process saves whenever it ends, and it can do so only once its restore is complete.
             if !self.slow_disks || !self.disks_lag {
                 self.request(host, request);
                 continue;

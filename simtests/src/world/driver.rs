@@ -47,7 +47,8 @@ impl World {
                 self.check_spec(host, &id);
                 changed.push(id);
             }
-            // Nothing to do: after `HubClosed`, the reply that follows ends the process.
+            // Neither effect needs an action. After `HubClosed`, the node replies to the leave request, and that reply
+            // ends the process.
             Effect::ViewChanged { .. } | Effect::HubClosed { .. } => {}
             // The simulated drivers send no datagrams, so only a corrupted frame can cause this effect.
             Effect::Datagram { .. } => {}
@@ -86,7 +87,7 @@ impl World {
         }
     }
 
-    /// Queues an arrival that the host handles after the current step.
+    /// Queues an incoming event (`Arrival`) in the host's inbox, to be handled after the current step.
     pub(crate) fn defer(&mut self, host: HostId, arrival: Arrival) {
         self.hosts[host].inbox.push_back(arrival);
         let at = self.hosts[host].busy_until.max(self.now);
@@ -128,7 +129,8 @@ impl World {
         if !self.reads(host, &letter) {
             return self.lose(letter.number, "it was in another encoding");
         }
-        // This may run an extra step, so it comes before the history records the arrival.
+        // Sometimes deliver a misaddressed copy first. That runs an extra step, so it must happen before the history
+        // records the real message's arrival.
         self.misdeliver(host, &from, &letter.message);
         if let Some(history) = &mut self.history {
             history.arriving(letter.number);
@@ -157,7 +159,8 @@ impl World {
         }
     }
 
-    /// Passes an arrival to the host's node, unless it is stale.
+    /// Passes an incoming event to the host's node, unless the event is stale, such as a frame on a link that has been
+    /// replaced.
     pub(crate) fn take(&mut self, host: HostId, arrival: Arrival) {
         match arrival {
             Arrival::Frame { link, dir, letter } => {
@@ -171,7 +174,7 @@ impl World {
             Arrival::Fin { link, dir } => self.end_of_link(host, link, dir),
             Arrival::DialFailed { dial, reason } => self.dial_failed(host, dial, reason),
             Arrival::Late { from, letter } => {
-                // A late message arrives on the current link to the relay.
+                // Deliver a delayed relayed message over the current link to the node that relayed it (`from`).
                 let Some(link) = self.net.slot(host, from) else { return };
                 let Some(member) = self.net.links.get(&link).map(|link| {
                     let dir = usize::from(link.ends[0].host != from);
@@ -206,7 +209,8 @@ impl World {
         }
     }
 
-    /// The member at the sending end of a direction, if `host` holds that link open at the other end.
+    /// The member that sends in direction `dir` of `link`, provided that `host` is the receiver and still has that link
+    /// open.
     fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
         let ends = &self.net.links.get(&link)?.ends;
         let held = self.net.slot(host, ends[dir].host) == Some(link);

@@ -1,4 +1,5 @@
-//! The durable state on a simulated disk. A write takes time and may fail, and a crash may or may not keep it.
+//! Simulates the file that holds a hub's `DurableState`, such as operators' decisions. A write takes time and may fail.
+//! If the host crashes during a write, the write may or may not reach the disk.
 
 use process_hub_core::driver::Input;
 use process_hub_core::saved::DurableState;
@@ -15,7 +16,8 @@ const WRITES: (u64, u64) = (200, 10_000);
 const SLOW_WRITES: (u64, u64) = (1_000, 300_000);
 /// The delay before a failed write is repeated, as in the real driver.
 const RETRY_DELAY: u64 = 200_000;
-/// The key that separates the dice rolls for these writes from those for saves of the declared children.
+/// The key of the random draws for writes of the state file. It keeps them independent of the draws for saves of the
+/// declared children.
 const ROLLS: &str = "state";
 
 /// A host's state file, and the writes that have not reached it.
@@ -25,12 +27,13 @@ pub(crate) struct StateFile {
     pub(crate) stored: Option<Vec<u8>>,
     /// The write in progress, with its number.
     writing: Option<(u64, Vec<u8>)>,
-    /// The latest write that was requested meanwhile.
+    /// The latest write that was requested while another was in progress.
     next: Option<(u64, Vec<u8>)>,
 }
 
 impl World {
-    /// Announces the disk to a node that is about to open its hub.
+    /// Passes the state that is stored on the host's disk, if any, to a node that is about to open its hub. Does
+    /// nothing in runs without disks.
     pub(super) fn mount(&mut self, host: HostId) {
         self.watch.truth.saves_states = self.disks;
         if !self.disks {

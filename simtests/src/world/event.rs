@@ -14,9 +14,9 @@ pub(crate) enum Event {
     Tick { host: HostId },
     /// A host that was busy or paused processes its inbox.
     Wake { host: HostId },
-    /// The first frame of a lane reaches the other end.
+    /// The frame at the head of one of a link's send queues (`lane`) reaches the other end.
     Frame { link: u32, dir: usize, lane: Lane },
-    /// The close of one end of a link reaches the other end.
+    /// One end of a link learns that the other end has closed it.
     Fin { link: u32, dir: usize },
     /// A connection attempt reaches the dialled host.
     Syn { dial: u32 },
@@ -61,7 +61,7 @@ pub(crate) enum ChildStep {
     Prepared { attempt: u32 },
     /// The instance has adopted a handed-over state.
     Took,
-    /// The alter handlers have returned the instance's spec.
+    /// The alter handlers (hooks that may change a spec before the start) have returned the instance's spec.
     Altered,
 }
 

@@ -1,4 +1,5 @@
-//! Cancels get-or-starts, and counts their cases to show that a sweep reaches them.
+//! Cancels get-or-start requests, and counts their outcomes and races, to show that a sweep over many seeds covers each
+//! case.
 
 use process_hub_core::driver::{Effect, Packet, Reply};
 use process_hub_core::id::ChildId;
@@ -10,7 +11,7 @@ use super::host::Arrival;
 use crate::base::HostId;
 
 impl World {
-    /// Cancels the host's latest open get-or-start of a child, if there is one.
+    /// Cancels the host's latest unanswered get-or-start request for `child`, if there is one.
     pub(super) fn cancel_getter(&mut self, host: HostId, child: &ChildId) {
         if let Some(id) = self.watch.truth.ledger.last_getter(host, child) {
             self.count("getter_cancelled");
@@ -18,7 +19,8 @@ impl World {
         }
     }
 
-    /// Counts a get-or-start for a child that its node does not know, while another node waits for the same child.
+    /// Counts a race: `host` receives a get-or-start request for a child that it does not know, while another host has
+    /// an unanswered one for the same child.
     pub(super) fn count_race(&mut self, host: HostId, id: &ChildId) {
         let ledger = &self.watch.truth.ledger;
         let races = (0..self.hosts.len()).any(|other| other != host && ledger.has_getter(other, id));
@@ -30,7 +32,8 @@ impl World {
         self.count(if was_stopped { "getters_race_after_stop" } else { "getters_race" });
     }
 
-    /// Counts the replies to get-or-starts, and the starts that they forward.
+    /// Counts the replies to get-or-start requests by outcome, and the starts that these requests forward to another
+    /// node.
     pub(super) fn count_getter(&mut self, host: HostId, effect: &Effect) {
         let name = match effect {
             Effect::Reply { reply: Reply::GetOrStart(outcome), .. } => match outcome {

@@ -1,4 +1,4 @@
-//! The mailboxes and states of simulated children, their handovers, and the faults of both.
+//! Simulates the mailboxes, states and handovers of children, including failed calls and failed handovers.
 
 use bytes::Bytes;
 use process_hub_core::driver::ChildEvent;

@@ -12,7 +12,7 @@ use crate::oracles::seen::{Seen, Violation};
 #[derive(Debug)]
 pub(crate) struct Tap(Recorder);
 
-/// The viewer lane of a host, which has the same index.
+/// The number of the lane (a node's timeline in the viewer) that shows a host. It equals the host's index.
 fn lane(host: HostId) -> u32 {
     u32::try_from(host).unwrap_or(u32::MAX)
 }
@@ -22,7 +22,7 @@ impl Tap {
         Self(Recorder::new(about))
     }
 
-    /// Records an event outside the nodes' steps.
+    /// Records an event that is not a node's input or effect, such as a crash or a cut link.
     pub(crate) fn see(&mut self, now: u64, seen: &Seen<'_>) {
         let tap = &mut self.0;
         match *seen {
@@ -51,7 +51,7 @@ impl Tap {
         }
     }
 
-    /// Adds a lane for a new host.
+    /// Adds a lane (a node's timeline in the viewer) for a new host.
     pub(crate) fn join(&mut self, name: &str) {
         self.0.join(name);
     }

@@ -1,4 +1,5 @@
-//! Hook handlers that send a request while they handle an event. The node receives it right after that step.
+//! Simulates hook handlers that send a request while they handle an event. The node receives the request right after
+//! the step that emitted the event.
 
 use process_hub_core::config::Distribution;
 use process_hub_core::hook::HookEvent;
@@ -10,7 +11,8 @@ use super::dice::{Occasion, Oddity};
 use super::host::Arrival;
 use crate::base::HostId;
 
-/// The first version number for starts from hook handlers. Ordinary callers never reach it.
+/// The lowest version (the number that identifies a start) that hook handlers give their starts. The versions of
+/// ordinary callers stay below it.
 const VERSIONS: u64 = 1 << 48;
 
 /// The timeout of a hook handler's request, in microseconds.
@@ -34,8 +36,8 @@ fn child(event: &HookEvent) -> Option<&ChildId> {
 }
 
 impl World {
-    /// Simulates a hook handler, which may start, stop or explain the event's child or the child with the adjacent
-    /// number.
+    /// Simulates a hook handler that sometimes sends a start, stop or explain request. The request names either the
+    /// event's child or a child with an adjacent number, such as `c5` for `c4`.
     pub(super) fn ask_in_hook(&mut self, host: HostId, event: &HookEvent) {
         let rate = self.child_faults.hook_asks;
         let Some(id) = child(event) else { return };

@@ -180,7 +180,8 @@ pub(crate) struct Life {
     pub(crate) instances: BTreeMap<u64, Running>,
     /// The cluster size that the hub last reported.
     pub(crate) size: u32,
-    /// The specs that pending alter handlers will return, by instance.
+    /// For each instance whose alter handler (user code that may change a spec before the start) is still running, the
+    /// spec that the handler will return.
     pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
@@ -189,7 +190,7 @@ pub(crate) struct Life {
     /// Delayed child events. The last one is delivered at `told_until`.
     pub(crate) told: VecDeque<Arrival>,
     pub(crate) told_until: u64,
-    /// Parts saved by earlier incarnations that are yet to be restored.
+    /// The parts of an earlier incarnation's saved data that this incarnation has yet to restore.
     pub(crate) to_restore: VecDeque<Vec<u8>>,
 }
 
@@ -204,17 +205,19 @@ pub(crate) struct Host {
     pub(crate) has_left: bool,
     /// Whether the incarnation before this one left gracefully. Its leave message may arrive late.
     pub(crate) left_before: bool,
-    /// Whether the machine answers at all when its process does not run.
+    /// Whether the machine is switched on. If so, it refuses connections while its process is down; otherwise it does
+    /// not answer at all.
     pub(crate) powered: bool,
     /// Whether this host's hub has different settings from the other hosts.
     pub(crate) skewed: bool,
     /// Which per-node setting is changed on this host, if any.
     pub(crate) setting: Option<u8>,
-    /// The host's encoding, as an offset from the one that all hosts start with.
+    /// The version of the wire encoding that this host uses, relative to the version that all hosts start with.
     pub(crate) encoding: i8,
     /// The highest protocol version of each of the host's incarnations.
     pub(crate) protocols: Vec<u16>,
-    /// The last incarnation with changed child types, and the version of each child that it found unreadable.
+    /// The last incarnation whose child types cannot read some children's arguments. The map holds each child that it
+    /// has reported as unreadable, with the version of that child's start.
     pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
     /// The time at which the host's name server works again, if it has failed during this incarnation.
     pub(crate) resolves_from: Option<u64>,
@@ -222,7 +225,7 @@ pub(crate) struct Host {
     pub(crate) starts_fail: bool,
     /// The boot numbers of all incarnations so far, so that none is reused.
     pub(crate) boots: Vec<Boot>,
-    /// The encoded parts of the last complete save.
+    /// The contents of the disk: the encoded parts of the last save that was completed.
     pub(crate) disk: Vec<Vec<u8>>,
     /// The incarnation that saved last, and the fingerprint of that save.
     pub(crate) saved: Option<(u32, u64)>,
@@ -279,7 +282,8 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
     match &mut hub.partition {
         Partition::DynamicQuorum { quorum_size, .. } if *quorum_size > 50 => *quorum_size -= own.min(50),
         Partition::DynamicQuorum { quorum_size, .. } => *quorum_size += own.min(50),
-        // With leases, these timing settings are shared.
+        // With leases, all nodes must agree on these timing settings, so changing any one of them makes this host
+        // differ.
         partition if partition.is_leased() => match which / 8 % 4 {
             0 => hub.stop_timeout += tick * own,
             1 => hub.pause_bound += tick * own,
@@ -292,7 +296,8 @@ pub(crate) fn change_shared_settings(hub: &mut HubConfig, which: u64, host: Host
         0 if hub.distribution == Distribution::ConsistentHashing => {
             hub.distribution = Distribution::CentralizedLoadBalancer(LoadBalancer::default());
         }
-        // Leave a guided hub's number of copies alone: its callers name a node for each copy.
+        // Do not change the number of copies under the guided distribution, because callers there name one node for
+        // each copy.
         1 if hub.distribution != Distribution::Guided => match &mut hub.redundancy {
             Redundancy::Replication { factor: Factor::Copies(copies), .. } => *copies += own,
             Redundancy::Singularity if !hub.migration.hands_over() => hub.redundancy = Redundancy::replication(1 + own),

@@ -1,5 +1,6 @@
-//! A malicious member. Some of its outgoing messages are corrupted, or replaced by messages that it received earlier,
-//! under its name or another's. It uses its real links, so receivers trust the messages.
+//! Simulates a malicious member, the *insider*. It corrupts some of its outgoing messages, or replaces them with
+//! messages that it received earlier, and sends them under its own name or another member's. It uses its real links, so
+//! receivers trust the messages.
 
 use process_hub_core::internals::{HubMessage, Message, WireContext};
 
@@ -60,7 +61,8 @@ impl World {
     }
 
     /// Whether the insider may forge this message. Receivers cannot verify data that is forwarded for other members, so
-    /// it is forged only in `in_all_names` runs, where the oracles check less.
+    /// such data is forged only in runs where the insider impersonates others (`in_all_names`). Those runs check fewer
+    /// guarantees.
     fn may_forge(&self, body: &HubMessage) -> bool {
         self.watch.truth.in_all_names || !speaks_for_others(body)
     }
@@ -71,7 +73,8 @@ impl World {
     }
 }
 
-/// Flips a few bits of a message. `None` unless the result is a different, permitted hub message.
+/// Flips a few bits of a message. Returns `None` unless the result decodes to a different hub message. Also returns
+/// `None` if the result carries data on behalf of other members and the original did not.
 fn changed(message: &Message, roll: &mut Roll) -> Option<Message> {
     let changed = super::codec::changed(message, |bytes| {
         for _ in 0..=roll.some(3) {

@@ -70,13 +70,15 @@ impl World {
             // The receiver has closed the connection and its FIN is sent, so later frames are dropped.
             let frame = this.dirs[dir].lanes[index].pop_front();
             if let Some(Frame::Message(letter)) = &frame {
-                // Check that the next incarnation would reject the frame if its encoding differs.
+                // The frame is dropped anyway. If the receiving host now uses another wire encoding, `reads` checks
+                // that its decoder would have rejected the frame.
                 self.reads(to, letter);
             }
             return self.lose_frames(Vec::from_iter(frame), "its link was closed");
         }
         if gone {
-            // A running machine resets the unknown connection; a silent one does not answer.
+            // The receiving process is gone. If its machine is still on, it resets the connection; otherwise it does
+            // not answer.
             let silent = !self.hosts[to].powered;
             return self.close_end(link, to, silent);
         }
@@ -102,8 +104,9 @@ impl World {
         }
     }
 
-    /// Draws whether a frame is corrupted: bits flipped, truncated or reordered. Decoding may fail, but must do so
-    /// cleanly. The transport's checksums would catch corruption that still decodes.
+    /// Decides at random whether a frame is corrupted: bits flipped, truncated or reordered. If so, checks that
+    /// decoding it either succeeds or returns a proper error. The frame is dropped in both cases, as the real
+    /// transport's checksums would catch the corruption.
     fn is_corrupted(&mut self, from: HostId, to: HostId, letter: &Letter) -> bool {
         let rate = if self.healed { 0 } else { self.net_faults.corrupted };
         let of = node_name(from);
@@ -199,7 +202,8 @@ impl World {
         match to {
             Some(to) if to == host => self.defer(host, Arrival::DialFailed { dial, reason: DialFailure::Myself }),
             Some(to) => {
-                // The handshake takes three trips: hello, hello back, proof.
+                // The handshake takes three one-way trips: the dialler's hello, the peer's hello, and the dialler's
+                // proof that it knows the cluster's secret.
                 let at = self.now + self.way(host, to) + self.way(to, host) + self.way(host, to);
                 self.queue.push(at, Event::Syn { dial });
             }
@@ -240,7 +244,8 @@ impl World {
         if std::mem::replace(&mut this.done, true) || !current {
             return;
         }
-        // A peer that rejects a duplicate link has identified itself.
+        // A peer that rejects the link as a duplicate has already identified itself in the handshake, so the failure
+        // can name that node.
         let answered = this.to.filter(|_| reason == DialFailure::Duplicate);
         let (addr, node) = (this.addr.clone(), answered.map(node_name));
         self.step(host, Input::Link(LinkEvent::Failed { addr, reason, node }));
@@ -281,14 +286,16 @@ impl World {
         self.install(host, from, link, member, known_here, None);
     }
 
-    /// Whether the driver of `host` keeps the link that it holds to `peer` rather than a new one to `member`.
+    /// Whether the driver of `host` keeps its existing link to `peer`, and rejects a new link to `member`, an
+    /// incarnation of that peer.
     fn keeps_older(&self, host: HostId, peer: HostId, member: &Member, preferred: bool) -> bool {
         let Some(link) = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link)) else { return false };
         let end = usize::from(link.ends[0].host != peer);
         link.ends[end].member == *member && (link.is_preferred() || !preferred)
     }
 
-    /// Whether `peer` dialled the link that `host` holds to it. If so, a new dial shows that `peer` has lost that link.
+    /// Whether `peer` dialled the existing link between it and `host`. If so, a new dial from `peer` shows that `peer`
+    /// has lost that link.
     fn dialled_by(&self, host: HostId, peer: HostId) -> bool {
         let link = self.net.slot(host, peer).and_then(|link| self.net.links.get(&link));
         link.is_some_and(|link| link.ends[0].host == peer)
@@ -464,14 +471,14 @@ impl World {
         }
     }
 
-    /// Ends one cut of a direction. Frames flow again once no cut remains.
+    /// Ends one cut of the traffic from `from` to `to`. Cuts may overlap, and frames flow again only once none remains.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) {
         if self.net.uncut(from, to) {
             self.flow(from, to);
         }
     }
 
-    /// Ends all cuts of a direction.
+    /// Ends all cuts of the traffic from `from` to `to`.
     pub(crate) fn mend(&mut self, from: HostId, to: HostId) {
         if self.net.open(from, to) {
             self.flow(from, to);
@@ -502,7 +509,7 @@ impl World {
         }
     }
 
-    /// Makes the queue of a direction full until `until`.
+    /// Simulates a full send queue on the link from `from` to `to`, until the time `until`.
     pub(crate) fn congest(&mut self, from: HostId, to: HostId, until: u64) {
         let Some(link) = self.net.slot(from, to) else { return };
         let Some(this) = self.net.links.get_mut(&link) else { return };

@@ -14,7 +14,8 @@ impl World {
         self.hosts[host].resolves_from = Some(self.now + span);
     }
 
-    /// Notifies a node that has just booted that the look-ups of its seeds are under way, if they are going to fail.
+    /// If the name server of a host that has just booted is failing, notifies its node that the look-ups of its join
+    /// addresses are under way.
     pub(super) fn begin_look_ups(&mut self, host: HostId) {
         let this = &mut self.hosts[host];
         this.resolves_from = this.resolves_from.filter(|from| *from > self.now);

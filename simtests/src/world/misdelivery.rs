@@ -1,6 +1,6 @@
-//! Misaddressed messages, which must not change any state. Sessions keep frames from reaching the wrong node, so the
-//! core can see only three kinds: a message for an unknown hub, a relay request for an earlier incarnation of this
-//! node, and a relayed message from this node itself.
+//! Simulates misaddressed messages, which must not change any state. The transport keeps frames from reaching the wrong
+//! node, so the core can see only three kinds: a message for an unknown hub, a request to relay a message to an earlier
+//! incarnation of the receiver, and a relayed message that names the receiver as its sender.
 
 use process_hub_core::Hub;
 use process_hub_core::driver::{Input, Packet};

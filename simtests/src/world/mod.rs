@@ -63,7 +63,7 @@ use crate::oracles::truth::Bounds;
 pub(crate) struct NetFaults {
     /// The maximum extra latency of a frame, in millionths of its delay.
     pub(crate) jitter: u64,
-    /// The shares of relayed frames that are duplicated and (`relayed_late`) delayed, in millionths.
+    /// The share of relayed frames that arrive twice, in millionths. `relayed_late` is the share that arrive late.
     pub(crate) relayed_twice: u32,
     pub(crate) relayed_late: u32,
     /// The share of frames that arrive with bits flipped, in millionths.
@@ -78,7 +78,8 @@ pub(crate) struct NetFaults {
     pub(crate) codec: bool,
 }
 
-/// How long arrivals may delay an expired timer, in microseconds. The real driver uses the same limit.
+/// How long a host may keep handling queued events before it handles an expired timer, in microseconds. The real driver
+/// uses the same limit.
 const TURN: u64 = 5_000;
 /// The number of steps between audits of a registry's counters.
 const AUDIT: u64 = 1_024;
@@ -94,7 +95,8 @@ pub(crate) struct WorldConfig {
     pub(crate) delay: u64,
     pub(crate) dial_timeout: u64,
     pub(crate) bounds: Bounds,
-    /// The hub settings and bounds that apply after a reconfiguration, if the run has one.
+    /// The hub settings that apply after `World::reconfigure`, and the limits that the oracles (the simulator's checks)
+    /// then enforce. `None` if no reconfiguration is pending.
     pub(crate) later: Option<Box<(HubConfig, Bounds)>>,
 }
 
@@ -126,9 +128,10 @@ pub(crate) struct World {
     pub(crate) two_releases: bool,
     /// How many messages a child's mailbox holds.
     pub(crate) mailbox: usize,
-    /// The minimum gap between two frames in a lane of a link, in microseconds.
+    /// The minimum time between the arrivals of two frames in the same lane (a link's probe queue or bulk queue), in
+    /// microseconds.
     pub(crate) apart: u64,
-    /// Whether drains, cordons and pauses outlast the faults.
+    /// Whether operators' drains, cordons and pauses stay in effect after the faults have ended.
     pub(crate) steered: bool,
     /// Whether the current step handles a misaddressed message. The oracles do not count it as received.
     pub(crate) astray: bool,

@@ -13,14 +13,14 @@ pub(crate) enum Moment {
     Answer,
     Boot,
     Leave,
-    /// A node sends a new start to a member. Only faults that target starts are timed to hit this step.
+    /// A node sends a newly declared start to a member. Only faults that target starts are timed to hit this step.
     Declaration,
-    /// An operation with several parts has done, sent or written some of them, but not all.
+    /// A node is midway through an operation with several parts, such as a save or a state transfer.
     Part,
     /// A step of a handover: a node has reported that it took a state, has committed the move, or has let the new copy
     /// serve.
     Receipt,
-    /// `Commit` is on its way to this node's standby.
+    /// The `Commit` message of a handover is on its way to this node, whose standby copy is about to take over.
     Commit,
 }
 

@@ -21,8 +21,9 @@ pub(super) fn lister(input: &Input) -> Option<Member> {
 }
 
 impl World {
-    /// Records a [`Moment::Part`] after a step: for `host` if it sent one of several parts, and for `lister` if `host`
-    /// asks it for the next part of a listing.
+    /// After a step, records a [`Moment::Part`] for each host that is midway through a transfer. That applies to `host`
+    /// if it has sent one of several parts, and to `lister` (a member that is sending its registry entries) if `host`
+    /// has asked it for the next part.
     pub(super) fn look_for_parts(&mut self, host: HostId, lister: Option<&Member>, effects: &Effects) {
         let mut told: Vec<&Member> = Vec::new();
         let (mut says, mut asks) = (false, false);
@@ -40,7 +41,7 @@ impl World {
                 _ => {}
             }
         }
-        // The node has sent a batch and has more work due at once.
+        // A node that has sent a batch and has a timer due at once also counts as midway through a transfer.
         let goes_on = |node: &Node| node.next_timeout().is_some_and(|at| at <= self.hosts[host].clock.at(self.now));
         if says || !told.is_empty() && self.node(host).is_some_and(goes_on) {
             self.moments.push((host, Moment::Part));

@@ -22,7 +22,7 @@ pub(crate) struct Letter {
     /// The message's number in the run's history, if one is kept.
     pub(crate) number: u64,
     pub(crate) message: Message,
-    /// The sender's [`Host::encoding`](super::host::Host::encoding).
+    /// The version of the sender's wire encoding: its [`Host::encoding`](super::host::Host::encoding).
     pub(crate) encoding: i8,
 }
 
@@ -42,9 +42,10 @@ pub(crate) struct End {
 #[derive(Debug, Default)]
 pub(crate) struct Direction {
     pub(crate) lanes: [VecDeque<Frame>; 2],
-    /// The arrival time of each lane's last frame. Later frames cannot arrive before it.
+    /// For each lane (the probe queue and the bulk queue), the arrival time of its last frame. Later frames cannot
+    /// arrive before that time.
     pub(crate) last: [u64; 2],
-    /// For each lane, the number of frames that were due while the direction was cut.
+    /// For each lane (probe and bulk), how many frames should already have arrived but are held back by a cut.
     pub(crate) stalled: [u32; 2],
     /// The sender has closed this direction.
     pub(crate) fin: bool,
@@ -142,14 +143,14 @@ impl Net {
         self.cuts[self.at(from, to)] > 0
     }
 
-    /// Adds a cut to the direction. Returns true if it was open.
+    /// Adds a cut of the traffic from `from` to `to`. Returns true if that direction had no cut before.
     pub(crate) fn cut(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         self.cuts[at] += 1;
         self.cuts[at] == 1
     }
 
-    /// Removes one cut from the direction. Returns true if that opened it.
+    /// Removes one cut of the traffic from `from` to `to`. Returns true if it was the last one.
     pub(crate) fn uncut(&mut self, from: HostId, to: HostId) -> bool {
         let at = self.at(from, to);
         let was = self.cuts[at];
@@ -179,7 +180,7 @@ impl Net {
         self.delay[at].saturating_mul(self.slow[at])
     }
 
-    /// Counts a latency draw for the direction, and returns the previous count.
+    /// Increments the number of random latencies drawn for frames from `from` to `to`, and returns the previous number.
     pub(crate) fn count_way(&mut self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
         self.ways[at] += 1;

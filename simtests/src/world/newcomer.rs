@@ -30,7 +30,8 @@ impl World {
         host
     }
 
-    /// Whether any of these hosts still counts more live members than `hosts` has.
+    /// Whether any of these hosts still considers a departed member alive, that is, sees more live members than there
+    /// are hosts in `hosts`.
     pub(crate) fn counts_departed_member(&self, hosts: &[HostId]) -> bool {
         let is_up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         let lives = hosts.iter().filter_map(|host| self.hosts[*host].life.as_ref());
@@ -52,7 +53,8 @@ impl World {
     /// members that its incarnation has met, except those that announced a leave. A host that meets a member learns of
     /// all nodes which that member knows.
     pub(crate) fn can_meet(&self, hosts: &[HostId]) -> bool {
-        // If one host knows that a member has left, it informs those that considered the member lost.
+        // A member counts as having left as soon as one host knows that it has, because that host informs the hosts
+        // that only consider it lost.
         let has_left = |host: HostId| {
             let lives = hosts.iter().filter_map(|one| self.hosts[*one].life.as_ref());
             let mut infos = lives.flat_map(|life| life.node.members());

@@ -1,4 +1,4 @@
-//! Shows the oracles a node's state after each step and before a stop request.
+//! Passes a node's state to the oracles (the simulator's checks) after each step and before each stop request.
 
 use process_hub_core::id::{ChildId, NodeId, RequestId};
 
@@ -41,7 +41,8 @@ impl World {
         this.spins.1
     }
 
-    /// Shows the oracles the view that a step's effects are based on, if it has changed. Returns whether it has.
+    /// If a host's view has changed, passes it to the oracles, since the step's effects are based on it. Returns
+    /// whether it has changed.
     pub(super) fn look_at_view(&mut self, host: HostId) -> bool {
         let Some(life) = self.hosts[host].life.as_mut() else { return false };
         let Some(hub) = life.node.hub(&self.config.hub.id) else { return false };

@@ -48,7 +48,7 @@ impl World {
         };
         this.boots.push(boot);
         if this.lives > 0 {
-            // A driver's clock begins with its process.
+            // A real driver's clock starts near zero with its process, so reset the clock on a restart.
             (this.clock.began, this.clock.offset) = (self.now, 1);
         }
         this.lives += 1;
@@ -98,7 +98,7 @@ impl World {
         self.open_neighbour(host, second, options);
         let has_all = self.disks && !self.disks_lag && !self.watch.truth.older_release;
         self.restore(host);
-        // `restore` discards a disk that has failed.
+        // Look at the disk only after `restore`, which empties a disk that has failed.
         self.tell(&Seen::Recalled { host, all: has_all && !self.hosts[host].disk.is_empty() });
         if self.want_moments {
             self.moments.push((host, Moment::Boot));

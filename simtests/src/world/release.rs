@@ -1,4 +1,5 @@
-//! Two releases in one cluster: nodes of older protocol versions, and nodes whose children have other types.
+//! Simulates two releases in one cluster: some nodes use an older protocol version, or have child types that cannot
+//! read some children's arguments.
 
 use process_hub_core::config::HubOptions;
 use process_hub_core::hashing::stable_hash;
@@ -12,13 +13,14 @@ use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::ledger;
 
-/// For how long restarted nodes get the same release, in microseconds: about as long as a roll-out takes.
+/// The length of a period in which all restarted nodes get the same release, in microseconds. It is about as long as a
+/// rolling restart takes.
 const DEPLOYMENT: u64 = 12_000_000;
 
 impl World {
-    /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. First
-    /// incarnations are mixed; later ones get the release that is being deployed, so every restart may roll forward or
-    /// back.
+    /// Chooses the protocol version of a node that has just booted, and returns the options for its hubs. On its first
+    /// boot each node gets a random version. A restarted node gets the release that is currently being deployed, which
+    /// may be newer or older than its previous one.
     pub(super) fn install_release(&mut self, host: HostId) -> HubOptions {
         let former = self.hosts[host].protocols.last().copied();
         let key = if former.is_some() { [u64::MAX, self.now / DEPLOYMENT] } else { [u64::MAX - 1, host as u64] };
@@ -51,7 +53,8 @@ impl World {
         let mut bytes = Vec::new();
         let written = encode_in(version, &message, &mut bytes).map_err(|error| error.to_string());
         let read = written.and_then(|()| decode(&bytes).map_err(|error| error.to_string()));
-        // An insider may claim any version.
+        // The error is a violation only if the run has no malicious member, because such a member may claim to support
+        // any version.
         if let (Err(error), None) = (&read, self.insider) {
             self.watch.fail("CFG", self.now, format!("a link of version {version} is given {message:?}: {error}"));
         }
@@ -91,7 +94,8 @@ impl World {
         self.is_retyped(host) && stable_hash(child.as_str().as_bytes()) >> 40 & 1 == 0
     }
 
-    /// The driver checks the spec of a child whose registry entry has changed, once for each start.
+    /// Simulates the driver's check of a child's spec after its registry entry has changed. If the host cannot read the
+    /// spec, notifies the node, once for each start of the child.
     pub(super) fn check_spec(&mut self, host: HostId, child: &ChildId) {
         let hub = self.hub(host).filter(|_| self.cannot_read(host, child));
         let Some(start) = hub.and_then(|hub| hub.registry().lookup(child)?.spec).map(|spec| ledger::version(&spec))

@@ -9,7 +9,8 @@ use process_hub_core::driver::Request;
 use super::World;
 use crate::base::HostId;
 
-/// How long the operator waits for a node to leave, or to be ready, before giving up on the rest.
+/// How long the operator waits for a node to leave or to become ready, in microseconds. After that the operator
+/// abandons the rolling restart.
 const STEP_TIMEOUT: u64 = 120_000_000;
 
 /// Nodes that are yet to be restarted.
@@ -106,7 +107,8 @@ pub(crate) fn change_own_setting(hub: &mut HubConfig, which: u8) {
         1 => hub.restart_window += tick,
         2 => hub.restart_backoff += tick,
         3 => hub.concurrent_moves += 1,
-        // Lower the limit instead of raising it: restarts beyond the configured limit would count as a violation.
+        // Lower `max_restarts` instead of raising it: the oracles use the original limit, and would report extra
+        // restarts as a violation.
         _ => hub.max_restarts = (hub.max_restarts - 1).max(1),
     }
 }

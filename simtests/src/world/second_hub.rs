@@ -45,12 +45,14 @@ impl World {
         self.start_neighbours_children(host);
     }
 
-    /// Starts the second hub's children. The hub rejects the request if it is locked or guided.
+    /// Starts the second hub's children. The hub rejects the request if it is locked (it has no quorum), or if it uses
+    /// the guided distribution, where a start must name its nodes.
     pub(crate) fn start_neighbours_children(&mut self, host: HostId) {
         if !self.has_neighbour {
             return;
         }
-        // Do not check for existing children: a lost node may have announced only some of them.
+        // Start all children even if some exist already: a node that was lost during an earlier start may have
+        // announced only some of them.
         let options = StartOptions { wait: false, check_existing: false, ..StartOptions::default() };
         self.ask_neighbour(host, Request::Start { hub: name(), children: children(), options });
     }
@@ -113,7 +115,7 @@ impl World {
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.carry(host, life, effect, &mut Vec::new());
             }
-            // The second hub's children have no mailboxes and receive no calls.
+            // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
         self.count("second_hub");
@@ -128,7 +130,8 @@ impl World {
         let hubs: Option<Vec<&Hub>> = core.iter().map(|host| self.neighbour(*host)).collect();
         let Some(hubs) = hubs else { return Some("some node does not have it".to_owned()) };
         let first = hubs.first()?;
-        // The second hub may stay locked: no operator resets its cluster size after the quorum's state is lost.
+        // Accept a second hub that stays locked (without a quorum): if its nodes lose their saved quorum state, no
+        // operator resets its cluster size.
         if hubs.iter().any(|hub| hub.is_locked()) {
             return None;
         }
@@ -144,7 +147,8 @@ impl World {
         }
         let wanted: usize = first.registry().iter().map(|(id, _)| first.owners(id).len()).sum();
         let runs: usize = hubs.iter().map(|hub| hub.local_len()).sum();
-        // No children are declared if the hub was locked or guided at every start request.
+        // Zero declared children is valid too: the hub rejects every start request while it has no quorum or uses the
+        // guided distribution.
         let declared = first.registry().iter().count();
         let at_rest = hubs.iter().all(|hub| hub.is_settled());
         let right = at_rest && runs == wanted && (declared == 0 || declared == CHILDREN);

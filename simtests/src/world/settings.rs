@@ -1,6 +1,6 @@
-//! Changes of shared settings, by node configuration (a *wish*) or by an operator. While several settings are in
-//! effect, the oracles check only the guarantees common to all. Once the cluster settles on one, they check all of its
-//! guarantees.
+//! Simulates changes of the settings that all nodes share. A change comes from an operator or from a node's own
+//! configuration (its *wish*). While nodes use different settings, the oracles check only the guarantees that all of
+//! those settings give. Once all nodes use the same settings, the oracles check their full guarantees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,13 +17,14 @@ use crate::oracles::truth::Bounds;
 /// Tracks settings that differ from the world's initial ones.
 #[derive(Debug, Default)]
 pub(crate) struct Settings {
-    /// The initial bounds, set once any node may have other settings. Until then settings are not tracked.
+    /// The oracles' limits under the initial settings. `None` until some node may have other settings, and until then
+    /// settings are not tracked.
     base: Option<Bounds>,
     /// For each host, the settings that its next process starts with, as if given by command-line flags.
     flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
     last: BTreeMap<HostId, HubConfig>,
-    /// The digests of the settings that the oracles allow for.
+    /// The hashes of all shared settings that the oracles' current limits take into account.
     covered: BTreeSet<u64>,
     /// Whether a host has stalled. If the setup has no leases, the stall may have exceeded `pause_bound`.
     stalled: bool,
@@ -47,8 +48,8 @@ impl World {
         self.steer(host, Steer::Set { name: field.into(), value: value.into() });
     }
 
-    /// Prepares the oracles for a value that may take effect later, even after the faults. If the value enables leases,
-    /// a quorum must remain when the faults end.
+    /// Prepares the oracles for a setting's new value, which may take effect later, even after the faults have ended.
+    /// If the value enables leases, enough nodes for a quorum must remain when the faults end.
     fn expect(&mut self, field: &str, value: &str) {
         self.watch_settings();
         let mut config = self.config.hub.clone();
@@ -57,15 +58,16 @@ impl World {
         }
     }
 
-    /// Makes every host wish for the settings that are in effect, now and after a restart, so that the settings do not
-    /// change again.
+    /// Makes each host's own configuration match the settings that are in effect, now and after a restart, so that the
+    /// settings do not change again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
         let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();
             let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
             fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
         };
-        // Read each value again: one change may make the remaining wishes equal, and these then take effect.
+        // Read the value in effect again for each field: setting one field may make all nodes' configurations equal,
+        // and their values for the other fields then take effect.
         for field in in_effect(self).keys() {
             if let Some(value) = in_effect(self).get(field).filter(|_| self.settings_differ()) {
                 self.set(host, field, value);
@@ -90,7 +92,8 @@ impl World {
         }
     }
 
-    /// Notes the configuration that a process starts with, and widens the time bounds if it differs from the setup.
+    /// Takes account of the configuration that a process starts with. If it differs from the run's initial
+    /// configuration, widens the oracles' time limits to cover it.
     pub(super) fn note_wish(&mut self, host: HostId, wish: &HubConfig) {
         self.settings.last.remove(&host);
         let may_differ = self.hosts[host].skewed || self.settings.flags.contains_key(&host);
@@ -101,7 +104,8 @@ impl World {
         }
     }
 
-    /// Notes that a host is paused or slow. Such faults stay within `pause_bound` only if the setup has leases.
+    /// Records that a host is paused or slow. The simulator keeps such stalls within `pause_bound` only if the run's
+    /// initial settings use leases.
     pub(crate) fn note_stall(&mut self) {
         self.settings.stalled = true;
         if self.settings.base.is_some_and(|base| !base.mutex) {
@@ -117,7 +121,8 @@ impl World {
         }
     }
 
-    /// Updates the oracles' record of a host's settings after a step. Settings change only with the view.
+    /// Updates the oracles' record of a host's settings after a step. The settings can change only together with the
+    /// view, so they are read only if `viewed` is set.
     pub(super) fn look_at_settings(&mut self, host: HostId, viewed: bool) {
         let Some(hub) = self.settings.base.and_then(|_| self.hub(host)) else { return };
         let (is_settled, takes_part) = (hub.is_settled(), hub.phase() != Phase::Joining);
@@ -154,7 +159,8 @@ impl World {
         let mut instances = truth.live.values().flatten().map(|key| &truth.instances[key]);
         let is_calm = hubs.iter().all(rests) && instances.all(|copy| copy.serves() && copy.stopping.is_none());
         let digests: BTreeSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
-        // Grants and rows are still in flight for a moment after the last view change.
+        // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
+        // in flight.
         let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
         if digests.len() != 1 || !(should_rest || is_calm && is_old) {
             return;
@@ -181,13 +187,13 @@ impl World {
         let (nodes, membership) = (self.config.nodes.len(), MembershipConfig::default());
         let plain = |config| bounds(config, &membership, nodes, base.delay / 2, self.config.dial_timeout);
         let mut bounds = plain(config);
-        // Add the setup's extra time for disks and handlers.
+        // Add the extra convergence time that the run's initial limits allow for disks and handlers.
         bounds.converge += base.converge.saturating_sub(plain(&self.config.hub).converge);
         bounds.mutex &= base.mutex || !self.settings.stalled;
         bounds
     }
 
-    /// The configuration that the hosts follow: that of the setup, unless it was changed.
+    /// The hub configuration that the hosts currently use: the run's initial one, unless it has been changed.
     pub(crate) fn hub_in_effect(&self) -> &HubConfig {
         let takes_part = |host: &HostId| self.hub(*host).filter(|hub| hub.phase() != Phase::Joining);
         self.up().iter().find_map(takes_part).map_or(&self.config.hub, Hub::config)
@@ -202,14 +208,15 @@ impl World {
         self.settings.base.is_some()
     }
 
-    /// Whether the running hosts differ in their effective or wished settings.
+    /// Whether the running hosts disagree about the shared settings, counting both the settings in effect and those in
+    /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
         let hubs = self.settings.base.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
         hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
     }
 
-    /// Describes a settings error on converged hosts: their settings differ, or a wish is pending without a valid
-    /// reason.
+    /// Describes a settings error on hosts that have converged, if there is one: their settings differ, or a node's
+    /// configured settings have not taken effect although no valid reason prevents it.
     pub(crate) fn settings_lack(&self, core: &[HostId]) -> Option<String> {
         let hubs: Vec<&Hub> = core.iter().filter_map(|host| self.hub(*host)).collect();
         let first = self.settings.base.and(hubs.first())?;

@@ -1,4 +1,4 @@
-//! Sends operators' steering commands, and undoes them.
+//! Sends operators' commands, such as drain, cordon and pause, and undoes them.
 
 use process_hub_core::driver::Request;
 use process_hub_core::steering::Steer;

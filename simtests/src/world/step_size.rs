@@ -1,11 +1,12 @@
-//! Counts the children in a step's input and replies. The oracles bound the step's work by these counts.
+//! Counts the children in a step's input and replies. The oracles (the simulator's checks) use these counts to limit
+//! how much work the step may do.
 
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{StartOutcome, StopOutcome};
 
-/// The size allowed for a request that asks which children would move if a node left. It exceeds the number of segments
-/// on any simulated cluster's hash ring.
+/// The number of children that a plan request (which lists the moves that a change would cause) counts as. It exceeds
+/// the number of segments on any simulated cluster's hash ring.
 const PLAN: usize = 10_000;
 
 /// The number of children that an input concerns.
@@ -34,8 +35,8 @@ pub(super) fn of_input(input: &Input) -> usize {
     }
 }
 
-/// The number of children in a reply, which covers its whole request even on a timeout. Messages to members count as
-/// zero, because they are always built in bounded slices.
+/// The number of children in a start or stop reply. A reply lists all children of its request, even after a timeout.
+/// Messages to members count as zero, because they are always built in portions of limited size.
 pub(super) fn of_effect(effect: &Effect) -> usize {
     match effect {
         Effect::Reply { reply: Reply::Start(Ok(StartOutcome::Done(result))), .. } => {

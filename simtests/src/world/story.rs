@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use crate::oracles::seen::Violation;
 
-/// The maximum number of lines in a story.
+/// How many trace lines are kept for the report of a violation.
 const LINES: usize = 60;
 
-/// Keeps the last lines about the violation's child or, if it names none, its host.
+/// Keeps the last trace lines that mention the violation's child or, if the violation names no child, its host.
 #[derive(Debug, Default)]
 pub(crate) struct Story {
     child: Option<String>,

@@ -37,7 +37,8 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
     (missing, spare)
 }
 
-/// A node stops the next copy only when an earlier one serves elsewhere. So two nodes move at most two children each.
+/// With `concurrent_moves` at 2, a node stops a further child only once a child that it stopped earlier serves
+/// elsewhere. So the two old nodes have at most four children in transit.
 #[test]
 fn cold_swap_limits_concurrent_moves() {
     let (missing, _) = growth(&Migration::cold_swap(), 2);

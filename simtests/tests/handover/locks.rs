@@ -56,8 +56,8 @@ fn absent_node_keeps_its_states_unless_they_were_taken_over() {
     let mut c = five(Migration::hot_swap());
     let stalled: Vec<bool> = names().iter().map(|child| c.host_of(child) == "n5").collect();
     for (value, seconds) in (2..).zip([4, 7, 20]) {
-        // A stall that outlasts the wait before a takeover would break the quorum's assumptions, so simulate the long
-        // absence with a cut.
+        // A quorum assumes that no node stalls for longer than the others wait before they take over its children. So
+        // simulate the long absence with a partition instead of a pause.
         if seconds > 9 {
             c.partition(&[&ALL[..4], &ALL[4..]]);
         } else {

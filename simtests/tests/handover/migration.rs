@@ -186,8 +186,8 @@ fn a_large_state_comes_in_parts() {
     c.assert_converged();
 }
 
-/// A child keeps serving on its old node while the snapshot or its adoption fails or hangs. It moves
-/// once the fault ends.
+/// A child keeps serving on its old node while taking its snapshot, or loading it on the new node, fails or hangs. The
+/// child moves once the fault ends.
 #[test]
 fn child_keeps_serving_while_handover_fails() {
     let faults: [fn(&mut Cluster, bool); 4] =
@@ -227,7 +227,8 @@ fn state_survives_crash_of_its_target() {
     c.takers_hang(false);
     c.settle();
     let hosts = hosts(&c, &children);
-    // The states of n2's own children are lost with n2, but n1 still delivers the states that it kept.
+    // The states of n2's own children are lost with n2. But n1 has kept the states that it was handing over to n2, and
+    // delivers them to n3.
     assert!(hosts.values().all(|host| host == "n3"));
     let kept = c.hooks("n1").filter_map(|event| match event {
         HookEvent::HandoverDelivered { children, .. } => Some(children.len()),
@@ -303,9 +304,9 @@ fn a_copy_that_lost_is_merged_once() {
     c.assert_converged();
 }
 
-/// Both sides of a partition have run all children, and a third node is to get some. One side's copy must end before
-/// the other's can move. The sides must not use up `concurrent_moves` with moves that wait for each other, or states
-/// are dropped.
+/// During a partition, n1 and n2 each run all children. After the heal some children belong on n3, but each can move
+/// only once its duplicate has ended. Moves that wait for each other must not use up `concurrent_moves` on both nodes,
+/// or states are dropped.
 #[test]
 fn full_move_budgets_do_not_deadlock() {
     for way in [cold, hot] {
@@ -327,7 +328,7 @@ fn full_move_budgets_do_not_deadlock() {
         c.heal();
         c.run_for_secs(10);
         c.settle();
-        // n3 may have run some children too, before it learnt where they already ran.
+        // There may be more than 60 merges: n3 may have run some children too, before it learnt where they already ran.
         assert!(c.counted("state_merged") >= 60, "each child ran on both sides, and one copy lost");
         c.assert_converged();
         assert_counters_continue(&mut c, "n3", &children, 1);
@@ -353,8 +354,8 @@ fn autonomous_nodes_converge() {
     c.assert_converged();
 }
 
-/// Chooses by the child's name: hot handover for `h…`, cold handover for `s…`, and the invalid answer
-/// `Autonomous` for the others.
+/// A custom migration strategy that chooses by the child's name: hot handover for `h…`, cold handover for `s…`, and for
+/// all other names `Autonomous`, which is not a valid choice for a single child.
 struct ByName;
 
 impl Migrate for ByName {

@@ -2,8 +2,8 @@
 
 use process_hub_simtests::decisions::*;
 
-/// Invariant L9 in `simtests/README.md`: a node joins minutes after an operator has moved a child. That move must not
-/// block the second copy.
+/// An operator moves a child, and minutes later a node joins, so the child needs a second copy. The finished move must
+/// not keep that copy from starting (invariant L9 in `simtests/README.md`).
 #[test]
 fn finished_move_does_not_block_a_joiner() {
     let mut script = Script::new(2089, 3);

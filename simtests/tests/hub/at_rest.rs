@@ -71,7 +71,8 @@ fn child_waits_while_its_label_is_missing() {
     }
 }
 
-/// After the heal only one of two copies may stay, even if all nodes drain and none can take the child.
+/// A partition leaves two copies of a child. After the heal only one may stay, even if all nodes are draining and so
+/// none can take the child.
 #[test]
 fn one_copy_stays_when_all_nodes_drain() {
     for distribution in [Distribution::ConsistentHashing, balancer()] {
@@ -105,8 +106,8 @@ fn children_keep_running_without_eligible_owners() {
     assert!(["a", "b", "c"].iter().all(|child| c.call("n2", child).is_ok()));
 }
 
-/// While rebalancing is paused, a new owner gets no copy. Such owners must not block a promotion or
-/// wait for each other.
+/// While rebalancing is paused, a node that a child is moved to becomes an owner but starts no copy. When the active
+/// copy is lost, such owners must not block the promotion of a passive copy, or wait for each other.
 #[test]
 fn pins_do_not_block_promotion_while_paused() {
     for copies in [2, 3] {
@@ -134,7 +135,8 @@ fn pins_do_not_block_promotion_while_paused() {
     }
 }
 
-/// n2 joins during a pause and gets no copies. It must start them when n1 drains, or n1 would wait for ever.
+/// n2 joins while rebalancing is paused, so it gets no copies. When n1 drains, n2 must start copies despite the pause,
+/// or the drain would never end.
 #[test]
 fn drain_completes_while_rebalancing_is_paused() {
     let mut c = Cluster::with(3, |hub| {
@@ -162,7 +164,8 @@ fn others(than: &str) -> BTreeSet<String> {
     ["n1", "n2", "n3"].into_iter().filter(|node| *node != than).map(str::to_owned).collect()
 }
 
-/// No copy may wait for a cordoned owner to serve.
+/// A cordoned node starts no new copies, even of children that it owns. Old copies must not keep running while they
+/// wait for it to serve.
 #[test]
 fn cordoned_owner_leaves_no_surplus_copies() {
     let mut c = Cluster::with(6, |hub| {

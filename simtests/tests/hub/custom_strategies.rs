@@ -1,5 +1,5 @@
-//! Custom distributions, redundancies and partition rules: the hub follows valid answers and survives invalid ones. A
-//! strategy that panics gets the fallback: no owner, one copy, no quorum.
+//! Custom distributions, redundancies and partition rules: the hub follows their valid results and survives invalid
+//! ones. If a strategy panics, the hub falls back to no owner, one copy or no quorum, respectively.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -58,12 +58,12 @@ fn turned(child: &ChildSpec, members: &[Candidate]) -> Vec<NodeId> {
     [&nodes[at..], &nodes[..at]].concat()
 }
 
-/// The first `copies` members of the rotated list.
+/// The first `copies` members of the list that `turned` returns.
 fn in_turn(child: &ChildSpec, members: &[Candidate], copies: usize) -> Vec<NodeId> {
     turned(child, members).into_iter().take(copies).collect()
 }
 
-/// An invalid answer: two unknown nodes, then each member twice.
+/// Returns an invalid list of owners: two unknown nodes, then each member twice.
 fn nonsense(child: &ChildSpec, members: &[Candidate], _: usize) -> Vec<NodeId> {
     let strangers = ["nobody", "n99"].into_iter().filter_map(|name| NodeId::new(name).ok());
     let twice = turned(child, members).into_iter().flat_map(|node| [node.clone(), node]);
@@ -208,7 +208,7 @@ fn custom_copy_count_is_clamped() {
     }
 }
 
-/// A partition rule with a constant verdict.
+/// A partition rule that always reports a quorum (`true`) or never does (`false`).
 struct Always(bool);
 
 impl Tolerate for Always {
@@ -225,7 +225,8 @@ fn ruled(holds: bool) -> Cluster {
     Cluster::with(5, move |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(Always(holds))))
 }
 
-/// If the rule never holds, nothing runs, callers get `Locked`, and each node emits `QuorumLost` once.
+/// If the partition rule never reports a quorum, nothing runs, callers get `Locked`, and each node emits `QuorumLost`
+/// once.
 #[test]
 fn never_holding_rule_locks_all_nodes() {
     let mut c = ruled(false);

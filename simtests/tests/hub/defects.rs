@@ -68,9 +68,9 @@ fn d2_child_survives_two_owner_crashes() {
     c.assert_converged();
 }
 
-/// Defect 8 in `simtests/CONFORMANCE.md`: delayed comparisons and listings lack the children that were started after
-/// they were sent. They must not remove those children from any registry, and a crash right after a start must lose no
-/// child.
+/// Defect 8 in `simtests/CONFORMANCE.md`: a delayed message that compares or lists a registry lacks the children that
+/// were started after it was sent. Such a message must not remove those children from any registry, and a crash right
+/// after a start must lose no child.
 #[test]
 fn d8_stale_listings_remove_nothing() {
     let mut c = Cluster::new(4);

@@ -33,7 +33,8 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
     assert_eq!((started.status, started.started.len()), (Status::Ok, MANY));
     c.settle();
     c.assert_converged();
-    // Each child takes one input to come up, and one message carries many children.
+    // Expect about one input per child, which reports that it is up, and far fewer messages, because one message
+    // carries many children.
     let (inputs, messages) = (per_mille(c.inputs(), inputs, MANY), per_mille(c.messages(), messages, MANY));
     println!("start: {inputs} inputs and {messages} messages a thousand children");
     assert!(inputs < 2_000 && messages < 500, "{inputs} inputs, {messages} messages");
@@ -99,8 +100,8 @@ fn a_step_never_goes_through_all_children() {
     assert_eq!(c.declared("n1"), 0);
 }
 
-/// Steps stay bounded during large requests: a start during which nodes leave and join and a link breaks, a start that
-/// fails and is rolled back, and an operator's move of many children.
+/// The work of each step stays bounded during three large requests: a start during which nodes leave and join and a
+/// link breaks, a start that fails and is rolled back, and an operator's move of many children.
 #[test]
 #[ignore = "long"]
 fn large_requests_run_in_bounded_steps() {

@@ -68,8 +68,8 @@ fn missed_changes_are_repaired() {
     }
 }
 
-/// Scenario I7 in `simtests/CONFORMANCE.md`: children that fail are restarted under new pids, and every registry has
-/// them.
+/// Scenario I7 in `simtests/CONFORMANCE.md`: children that fail are restarted under new pids, and every node's registry
+/// shows the new pids.
 #[test]
 fn failed_children_are_restarted() {
     let mut c = Cluster::new(6);
@@ -175,8 +175,8 @@ fn instances_of_crashed_nodes_are_unregistered() {
     c.assert_converged();
 }
 
-/// Scenario I9 in `simtests/CONFORMANCE.md`: each child runs once, on its owner on the ring, and every node gets a
-/// share.
+/// Scenario I9 in `simtests/CONFORMANCE.md`: each child runs once, on the node that the hash ring assigns it to, and
+/// every node gets a share of the children.
 #[test]
 fn each_child_runs_once() {
     let mut c = Cluster::new(6);
@@ -326,7 +326,8 @@ fn a_leaving_node_hands_its_children_over() {
     c.assert_converged();
 }
 
-/// The last node has no peer left to acknowledge that its children have stopped, and must not wait for that.
+/// The last node to leave has no peer that could acknowledge that its children have stopped, so it must not wait for an
+/// acknowledgement.
 #[test]
 fn nodes_that_leave_together_are_gone_at_once() {
     for nodes in [&["n1"][..], &["n1", "n2"], &["n1", "n2", "n3"]] {
@@ -483,8 +484,8 @@ fn slow_node_stays_without_delaying_others() {
     c.assert_converged();
 }
 
-/// Nodes of an incompatible version do not form a second cluster. A node rejoins once it is rolled back to the old
-/// version.
+/// Two nodes are upgraded to an incompatible version. They must not form a second cluster, and they rejoin the others
+/// once they are rolled back to the old version.
 #[test]
 fn nodes_rejoin_after_upgrade_rollback() {
     let mut c = Cluster::new(4);

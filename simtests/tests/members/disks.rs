@@ -2,8 +2,9 @@
 
 use process_hub_simtests::decisions::*;
 
-/// A node restarts with too low a boot number, raises it above the one that its peer knows, and dies before saving. Its
-/// next incarnation does the same, and must not end up with the same number.
+/// A node restarts with a boot number (the id of an incarnation) that is too low. It raises the number above the one
+/// that its peer knows, and dies before saving it. Its next incarnation does the same, and must not end up with the
+/// same number.
 #[test]
 fn raised_boot_numbers_do_not_collide() {
     let mut script = Script::new(107, 2);
@@ -16,8 +17,8 @@ fn raised_boot_numbers_do_not_collide() {
     script.assert_holds();
 }
 
-/// A node that waits for the others after a restore owns no child yet. A `brief` run, which ends early once the nodes
-/// agree, must not mistake that for convergence.
+/// After restoring from disk, a node waits for the other nodes and runs no child yet. A `brief` simulation, which ends
+/// early once the nodes agree, must not mistake this wait for convergence.
 #[test]
 fn a_brief_run_waits_for_a_lone_restored_node() {
     let mut script = Script::new(1, 2);

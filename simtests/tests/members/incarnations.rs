@@ -24,7 +24,8 @@ fn restart_and_declare(c: &mut Cluster, node: &str, at: usize) {
     assert_eq!(c.stop("n1", &[&child]).status, Status::Ok);
 }
 
-/// Once all nodes agree, the past incarnations of a node are compacted to one number. Their children stay declared.
+/// Once all nodes agree, each registry replaces its entries for a node's past incarnations with a single number. The
+/// children that those incarnations declared stay declared.
 #[test]
 fn past_incarnations_compact_to_one_number() {
     let mut c = compacting_cluster(3);
@@ -35,7 +36,7 @@ fn past_incarnations_compact_to_one_number() {
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
-        // The three current incarnations, and the one that declared `kept`.
+        // Expect at most four incarnations in the registry: the three current ones, and the one that declared `kept`.
         assert!(c.lives(&node) <= 4, "{node}: {} lives", c.lives(&node));
         assert_eq!(c.declared(&node), 1);
     }
@@ -55,7 +56,8 @@ fn past_incarnations_compact_to_one_number() {
     c.assert_converged();
 }
 
-/// The last `past_lives` incarnations of each node stay uncompacted, for the sake of nodes that are still unknown.
+/// The last `past_lives` incarnations of each node stay uncompacted, because a node that the cluster has not met yet
+/// may know children that they declared.
 #[test]
 fn recent_incarnations_are_not_compacted() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 3);
@@ -64,7 +66,8 @@ fn recent_incarnations_are_not_compacted() {
     }
     c.run_for_secs(ROUNDS);
     for node in c.up() {
-        // Three past incarnations of n3, its current one, and possibly one of another node.
+        // Expect four or five incarnations in the registry: three past ones of n3, its current one, and possibly one of
+        // another node.
         assert!((4..=5).contains(&c.lives(&node)), "{node}: {} lives", c.lives(&node));
     }
     c.assert_converged();
@@ -88,7 +91,8 @@ fn nothing_is_compacted_before_all_have_acknowledged_it() {
     c.assert_converged();
 }
 
-/// An operator's `forget` replaces the acknowledgement of a node that will not return.
+/// Compaction needs an acknowledgement from every node. Once an operator calls `forget` for a node that will not
+/// return, compaction proceeds without it.
 #[test]
 fn forgotten_node_does_not_block_compaction() {
     let mut c = compacting_cluster(3);
@@ -111,7 +115,8 @@ fn forgotten_node_does_not_block_compaction() {
     c.assert_converged();
 }
 
-/// A forgotten node that was only unreachable emits `NameForgotten`, and is ignored until it restarts.
+/// An operator forgets a node that is unreachable but still running. After the heal that node emits `NameForgotten`,
+/// and the others ignore it until it restarts.
 #[test]
 fn running_forgotten_node_is_rejected() {
     let mut c = Cluster::new(3);
@@ -137,8 +142,9 @@ fn running_forgotten_node_is_rejected() {
     c.assert_converged();
 }
 
-/// An incarnation whose clock was set back keeps the children that it declares before it meets the others, although
-/// earlier incarnations are compacted. The core's tests cover a boot number below a compacted one.
+/// A node restarts with its clock set back, and declares children before it meets the others. It must keep those
+/// children, although its earlier incarnations are compacted. The core's own tests cover the case that its boot number
+/// is below that of a compacted incarnation.
 #[test]
 fn incarnation_with_older_clock_loses_nothing() {
     let mut c = compacting_cluster(3);
@@ -166,8 +172,8 @@ fn incarnation_with_older_clock_loses_nothing() {
     c.assert_converged();
 }
 
-/// Invariant L10 in `simtests/README.md`: after 10,000 children have come and gone (100,000 with `SIM_LONG=1`), the
-/// state is at most 1.2 times as large.
+/// Invariant L10 in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
+/// `SIM_LONG=1`), each hub's state is at most 1.2 times as large as before.
 #[test]
 fn churn_leaves_nothing_behind() {
     let mut c = Cluster::new(3);
@@ -230,7 +236,7 @@ fn assert_runs_without(c: &mut Cluster, forgotten: &str, view: &[&str]) {
     c.assert_converged();
 }
 
-/// A newcomer meets the node before it learns that the node is forgotten.
+/// A new node connects to n3 before it learns that an operator has forgotten n3. It must then drop n3 from its view.
 #[test]
 fn newcomer_ignores_a_forgotten_node() {
     let mut c = Cluster::unbooted(4, |_| {});

@@ -65,7 +65,7 @@ fn old_disk_restores_no_stopped_child() {
     assert_eq!(c.declared("n3"), 4);
     assert!(c.lookup("n3", "a").is_none() && c.lookup("n3", "g").is_some());
     c.assert_converged();
-    // That also holds if only one newer disk records the stop.
+    // A stopped child also stays stopped if all nodes restart and only one disk, n2's, records the stop.
     c.stop("n1", &["c"]);
     c.save("n2");
     all_come_back(&mut c);
@@ -73,7 +73,8 @@ fn old_disk_restores_no_stopped_child() {
     c.assert_converged();
 }
 
-/// An old disk restores no stopped child, even if its incarnation was compacted and the clock was set back.
+/// An old disk restores no stopped child, even if the registries have compacted the incarnation that wrote it (dropped
+/// its details), and the node's clock was set back.
 #[test]
 fn disk_of_compacted_incarnation_is_harmless() {
     let mut c = Cluster::with(3, |hub| hub.past_lives = 0);
@@ -96,7 +97,7 @@ fn disk_of_compacted_incarnation_is_harmless() {
     c.assert_converged();
 }
 
-/// The first node to restart waits for the others during the recovery grace, and only then starts all children itself.
+/// The first node to restart waits `recovery_grace` for the others, and only then starts all children itself.
 #[test]
 fn a_lone_node_waits_for_the_others() {
     let mut c = saved();
@@ -112,7 +113,7 @@ fn a_lone_node_waits_for_the_others() {
     c.assert_converged();
 }
 
-/// A restarted node skips the recovery grace if it finds a running member.
+/// A restarted node does not wait out `recovery_grace` if it finds a running member.
 #[test]
 fn running_member_ends_the_recovery_grace() {
     let mut c = saved();

@@ -28,8 +28,8 @@ fn rolling_restart_loses_no_child() {
     (2..=5).for_each(|nodes| survives(nodes, |_| {}, None));
 }
 
-/// The usual setup: the first node has no address to join, and the others join the first. `process-hub` makes such a
-/// node dial its own address, so that it waits for the others to find it.
+/// The usual setup: the first node has no address to join, and the others join the first. The `process-hub` program
+/// gives such a node its own address as a join address, so that it waits for the others to find it.
 #[test]
 fn restart_of_seedless_node_loses_nothing() {
     let first_only = |c: &mut Cluster| {

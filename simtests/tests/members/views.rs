@@ -3,8 +3,9 @@
 use process_hub_simtests::decisions::*;
 
 /// The quorum rule allows five nodes, and four run. Two restart, and so forget the leases that they granted. An
-/// operator then resets the cluster size. The two must apply that reset, although they learn its epoch from the answers
-/// to their lease requests before the reset itself arrives (L5 in `simtests/README.md`).
+/// operator then resets the cluster size, which begins a new epoch. The two restarted nodes learn the new epoch from
+/// the answers to their lease requests, before the reset itself arrives. They must still apply the reset (L5 in
+/// `simtests/README.md`).
 #[test]
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
@@ -28,8 +29,8 @@ fn reset_applies_after_its_epoch_arrived() {
     script.assert_holds();
 }
 
-/// Invariant S3 in `simtests/README.md`: two nodes that each ran the child meet again. A silent third must not keep
-/// them from comparing their pins.
+/// Invariant S3 in `simtests/README.md`: two nodes that each ran the child meet again. A third node that does not
+/// answer must not keep them from comparing their pins (the nodes that each has assigned the child to).
 #[test]
 fn silent_member_does_not_block_comparisons() {
     let mut script = Script::new(2105, 4);

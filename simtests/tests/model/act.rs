@@ -16,7 +16,8 @@ use crate::state::{Instance, Knows, Letter, Life, NODES, Side, State};
 /// One transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
-    /// The oldest message on a link arrives. For a past incarnation, `from` is the node's index plus [`NODES`].
+    /// The oldest message on a link arrives. If a past incarnation sent it, `from` is the sender's index plus
+    /// [`NODES`].
     Deliver { from: usize, to: usize },
     /// The oldest due action moves to the back of the queue, `State::agenda`.
     Delay,
@@ -48,7 +49,8 @@ pub(crate) enum Action {
     Meet { at: usize, with: usize },
 }
 
-/// The hub delays its broadcasts briefly to batch them. The model fires timers that are due this soon at once.
+/// The model fires a timer at once if it is due within this time. The hub uses such short timers to batch its
+/// broadcasts.
 const SOON: Duration = Duration::from_millis(2);
 
 impl Cluster {
@@ -56,7 +58,8 @@ impl Cluster {
     pub(crate) fn apply(&self, state: &mut State, action: Action) {
         match action {
             Action::Deliver { from, to } => {
-                // Requeue this link, so that its next message comes last on the agenda.
+                // Remove this delivery from the agenda (the queue of due actions), so that the link's next message
+                // joins at the back.
                 state.agenda.retain(|next| *next != action);
                 if let Some(letter) = take(state, (from, to), 0) {
                     self.deliver(state, from, to, &letter);
@@ -172,7 +175,8 @@ impl Cluster {
         for other in (0..NODES).filter(|other| *other != at) {
             (state.linked[at][other], state.linked[other][at]) = (true, true);
             state.knows[at][other] = Knows::Down;
-            // Peers that still know the previous incarnation will meet the new one.
+            // Set the node to `Down` at each peer, so that peers that still know its previous incarnation will meet the
+            // new one.
             state.knows[other][at] = Knows::Down;
             state.wires.remove(&(other, at));
             // The previous incarnation's last messages get a separate queue, so they may arrive at any time.

@@ -32,7 +32,8 @@ impl Ask {
     }
 }
 
-/// A named condition that must hold in some state. Otherwise the scenario does not test its subject.
+/// A named condition that at least one reachable state must satisfy. It shows that the scenario really reaches the case
+/// that it is meant to test.
 pub(crate) type Sometimes = (&'static str, fn(&Cluster, &State) -> bool);
 
 /// The cluster, the requests and the faults to explore.
@@ -59,7 +60,8 @@ impl Scenario {
     pub(crate) fn new() -> Self {
         let mut config = HubConfig::new(HubId::new("h").unwrap());
         config.first_start = true;
-        // Hellos trigger registry comparisons. Disable the periodic comparisons, since they would never end.
+        // Disable the periodic registry comparisons, since they would never end. Nodes still compare their registries
+        // when they exchange hello messages.
         config.synchronization = Synchronization::PubSub { sync_interval: Duration::from_secs(300 * 24 * 3_600) };
         Self {
             config,
@@ -181,8 +183,8 @@ impl Cluster {
         }
     }
 
-    /// Adds the actions that are neither faults nor requests: all of them, or under a delay bound the
-    /// first on the agenda.
+    /// Adds the enabled actions that are neither faults nor requests. If `scenario.delays` limits reordering, adds only
+    /// the first action on the agenda, the deliveries from past incarnations, and `Delay` while its budget lasts.
     fn course(&self, state: &State, actions: &mut Vec<Action>) {
         if self.scenario.delays.is_none() {
             actions.extend(state.wires.keys().map(|&(from, to)| Action::Deliver { from, to }));
@@ -288,7 +290,8 @@ impl Model for Cluster {
     }
 
     fn actions(&self, state: &State, actions: &mut Vec<Action>) {
-        // Do not explore past a violation. (With `within_boundary`, the checker would skip the violating state.)
+        // Do not explore past a violation. The checker's `within_boundary` is not used for this, because it would skip
+        // the violating state itself.
         if !state.broken.is_empty() {
             return;
         }

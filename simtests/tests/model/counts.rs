@@ -65,8 +65,8 @@ where
     }
 }
 
-/// Compares a model's number of states with `counts.txt` in the directory of a test target, or records it there. The
-/// larger spaces have no recorded counts.
+/// Compares a model's number of states with the count in the test target's `counts.txt`, or records it there if
+/// `MODEL_COUNTS=write` is set. Does nothing under `MODEL=large`, whose larger models have no recorded counts.
 pub(crate) fn compare(target: &str, name: &str, count: usize) {
     if large() {
         return;

@@ -8,7 +8,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 /// The model never fires a timer that is further away than this, so its exact time does not matter.
 pub(crate) const HORIZON: Duration = Duration::from_secs(60);
-/// A hub never looks further into the past than this, in microseconds.
+/// The greatest age of a timestamp that can still affect a hub's behaviour, in microseconds.
 const LOOK_BACK: i64 = 60_000_000;
 
 /// The fingerprint of a hub at `now`. It is equal for states that differ only by a shift of the clock.

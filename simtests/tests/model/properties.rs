@@ -49,7 +49,7 @@ pub(crate) fn all_agree(state: &State) -> bool {
     hashes.len() == 1 && state.alive().all(|(_, side)| side.hub.is_settled())
 }
 
-/// Whether no message, request, start, stop or membership event is pending. Timers may be.
+/// Whether no message, request, start, stop or membership event is pending. Pending timers are ignored.
 pub(crate) fn is_quiet(state: &State) -> bool {
     let told = pairs().all(|(a, b)| state.sides[a].is_none() || state.knows[a][b] != Knows::Broken);
     let done = |side: &Side| {
@@ -62,7 +62,7 @@ pub(crate) fn is_quiet(state: &State) -> bool {
 /// Whether the registries agree with each other, and the running instances match the declared children.
 fn is_right(cluster: &Cluster, state: &State) -> bool {
     let digests: BTreeSet<u64> = state.alive().map(|(_, side)| side.hub.registry().declared_digest()).collect();
-    // The registries may still differ until the next periodic comparison.
+    // Differing registries are not a violation: they may differ until the next periodic comparison.
     if digests.len() > 1 {
         return true;
     }

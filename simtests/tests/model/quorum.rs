@@ -1,7 +1,7 @@
 //! Checks the quorum rules on every connection graph of up to five nodes.
 //!
-//! The core's rules turn counts into a verdict. Their safety depends on which nodes are counted, so each way of
-//! counting is tried on every graph.
+//! The core's rules decide from a count of nodes whether there is a quorum. Their safety depends on which nodes are
+//! counted, so each way of counting is tried on every graph.
 
 use std::time::Duration;
 
@@ -68,7 +68,7 @@ fn rules(nodes: u32) -> Vec<Partition> {
     (1..=nodes).map(fixed).chain([Partition::Divergence, majority]).chain(dynamic).collect()
 }
 
-/// Whether two quorums of a rule have a member in common in a cluster of this size.
+/// Whether any two quorums under `rule` must share a member, in a cluster of `nodes` nodes.
 fn is_safe(rule: &Partition, nodes: u32) -> bool {
     most_names(rule, nodes).is_some_and(|most| nodes <= most)
 }
@@ -80,7 +80,8 @@ fn holds(rule: &Partition, connected: u32, nodes: u32) -> bool {
     held
 }
 
-/// If nodes count their connected component, as a view does, at most one component has a quorum under a safe rule.
+/// If each node counts all nodes that it can reach over any path, as a view does, at most one component of the graph
+/// has a quorum. This holds for every rule that `is_safe` accepts.
 #[test]
 fn at_most_one_component_has_quorum() {
     let (mut graphs, mut unsafe_seen) = (0, false);
@@ -120,8 +121,9 @@ fn counting_direct_neighbours_is_unsafe() {
     assert_eq!([1, 2, 3, 4, 5].map(fails), [0, 0, 3, 3 + 6, 597]);
 }
 
-/// A lease needs a round trip, so a one-way link grants nothing. On every directed graph, any two leases under a safe
-/// quorum share a granter, which makes one holder wait for the other.
+/// A lease needs a round trip, so it cannot be granted over a one-way link. On every directed graph, if the rule's
+/// quorums always overlap, any two leases share a granting node. That node makes one holder wait until the other's
+/// lease has expired.
 #[test]
 fn any_two_leases_share_a_granter() {
     let mut leases = 0_u64;

@@ -27,7 +27,8 @@ fn forgotten_removals_bring_a_stopped_child_back() {
 
 #[test]
 fn checker_finds_ring_in_join_order() {
-    // The others meet the restarted node last, while it meets them in the order of their names.
+    // The restart makes the nodes meet in different orders, which exposes the defect: the others meet the restarted
+    // node last, while it meets them in the order of their names.
     let scenario = Scenario { crashable: vec![0], before: vec![Ask::Start(1, THEIRS)], ..crash_and_restart() };
     let (property, steps) = finds(Sabotage::RingInJoinOrder, scenario);
     assert!(property.starts_with("L1") && steps <= 15, "{property} {steps}");

@@ -35,7 +35,7 @@ fn check(name: &str, scenario: Scenario) {
     }
 }
 
-/// The delay bound: `small`, or one more in the large run.
+/// How often the scheduler may postpone a due action: `small` times, or once more under `MODEL=large`.
 fn delays(small: u8) -> Option<u8> {
     Some(small + u8::from(large()))
 }

@@ -113,7 +113,7 @@ pub(crate) struct Left {
     pub(crate) restarts: u8,
     /// Nodes that are cut off.
     pub(crate) cuts: u8,
-    /// Departures of the scheduler from first come, first served order.
+    /// How many more times the scheduler may postpone the oldest due action.
     pub(crate) delays: u8,
 }
 
@@ -131,9 +131,9 @@ pub(crate) struct State {
     /// How many of the client's requests were made, and how often each was answered.
     pub(crate) asked: usize,
     pub(crate) answers: BTreeMap<u64, u8>,
-    /// The due actions, oldest first. Used only under a delay bound.
+    /// The due actions, oldest first. Used only if `Scenario::delays` limits how often they may be reordered.
     pub(crate) agenda: VecDeque<Action>,
-    /// The oracles that a transition has violated.
+    /// The names of the invariants, such as `S7`, that a transition has violated.
     pub(crate) broken: BTreeSet<&'static str>,
 }
 

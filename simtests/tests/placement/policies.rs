@@ -47,7 +47,7 @@ impl Distribute for InTurn {
     }
 }
 
-/// A custom redundancy: one copy on every second node, of which one is active.
+/// A custom redundancy with half as many copies as there are members. One copy is active.
 struct Half;
 
 impl Replicate for Half {

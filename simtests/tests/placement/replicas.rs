@@ -35,8 +35,8 @@ fn active(c: &Cluster, child: &str) -> Vec<String> {
     c.roles(child).into_iter().filter(|(_, role)| *role == Role::Active).map(|(node, _)| node).collect()
 }
 
-/// Scenario I8 in `simtests/CONFORMANCE.md`: every node runs an active copy. An awaited start reports all copies, and
-/// every node registers each.
+/// Scenario I8 in `simtests/CONFORMANCE.md`: every node runs an active copy. A start that waits for its outcome reports
+/// all copies, and every node registers every copy.
 #[test]
 fn i8_a_copy_on_every_node() {
     let mut c = Cluster::with(6, copies(Factor::ClusterSize, Model::ActiveActive));
@@ -211,7 +211,8 @@ fn heal_demotes_one_of_two_active_copies() {
     c.assert_converged();
 }
 
-/// A failed copy is restarted. Afterwards exactly one copy is active: this one, or another that took over.
+/// A failed copy is restarted. Afterwards exactly one copy is active: either the restarted copy or another that took
+/// over.
 #[test]
 fn a_failed_copy_comes_back() {
     let mut c = Cluster::with(3, copies(Factor::ClusterSize, Model::ActivePassive));
@@ -244,8 +245,8 @@ fn a_leaver_is_replaced() {
     c.assert_converged();
 }
 
-/// If one copy fails to start, the result names its node and the other copies stay. If all fail, the
-/// child is undeclared.
+/// If one copy fails to start, the result names its node and the other copies keep running. If all copies fail, the
+/// child is removed from the registry.
 #[test]
 fn failed_copies_are_reported_separately() {
     let mut c = Cluster::with(3, copies(Factor::ClusterSize, Model::ActiveActive));

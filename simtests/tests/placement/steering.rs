@@ -16,8 +16,8 @@ fn migrate(child: &str, to: &str) -> Request {
     Request::Steer { hub, act: Steer::Migrate { id, to, timeout: Duration::from_secs(30) } }
 }
 
-/// Members acknowledge a move to the operator's node, not to the target. So the target may not know of a running copy
-/// yet, and must not start a second one.
+/// Members acknowledge a move to the node that received the operator's request, not to the move's target node. So the
+/// target may not know yet that a copy is running, and it must still not start a second one.
 #[test]
 fn move_target_waits_for_all_claims() {
     let mut c = Cluster::new(3);
@@ -29,7 +29,7 @@ fn move_target_waits_for_all_claims() {
     c.run_for(Duration::from_millis(20));
     assert_eq!(c.placed()["a"].len(), 1, "it runs at its owner, unknown to the target");
     let moved = c.ask(mover, migrate("a", heir));
-    // Oracle S14 fails the test if the two copies overlap.
+    // The simulator's check S14 (see `simtests/README.md`) fails the test if the two copies run at the same time.
     c.run_for(Duration::from_millis(200));
     c.heal();
     assert!(matches!(c.answer(mover, moved), Reply::Steered(Ok(Steered::Migrated(pid))) if pid.node.as_str() == heir));
@@ -62,8 +62,8 @@ fn meets_while_paused(migration: Migration, hub: &HubId) -> Cluster {
     c
 }
 
-/// One of the two copies wins by node name and the other by token. They must not both stay (S3 in
-/// `simtests/README.md`).
+/// Comparing the two copies by node name favours one, and comparing them by fencing token favours the other. Still,
+/// only one copy may stay (S3 in `simtests/README.md`).
 #[test]
 fn surplus_copy_ends_while_paused() {
     let hub = HubId::new("hub").expect("a name");

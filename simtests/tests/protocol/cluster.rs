@@ -1,4 +1,4 @@
-//! The cluster: its nodes, the streams between them, and the faults that may still come.
+//! The model's cluster: its nodes, the ordered message streams between them, and the faults that may still occur.
 
 use crate::handover::Partner;
 use crate::hub::Hub;
@@ -64,7 +64,8 @@ impl Cluster {
 
     pub(crate) fn step(&mut self, hub: &Hub, at: usize, event: Event) {
         let effects = self.nodes[at].step(hub, self.now, event);
-        // A node that drops a member acts on that in the same step.
+        // Record which nodes are still in touch before applying the effects: a node that drops a member may act on the
+        // loss in the same step.
         self.truth.part(&self.nodes);
         for effect in effects {
             match effect {
@@ -87,7 +88,8 @@ impl Cluster {
         let boot = self.nodes[from].boot;
         let begins = |body: &Body| matches!(body, Body::Listing(..) | Body::Hello { .. });
         let begins_before = || self.wires[from][to].iter().any(|message| matches!(message.body, Body::Listing(..)));
-        // Messages of a stream that the receiver has dropped are lost.
+        // If the receiver has dropped the sender, the message is lost, unless it begins a new stream or follows a
+        // `Listing` in flight that begins one.
         let is_followed = begins(&body) || self.nodes[to].peers[from] == boot || begins_before();
         if !self.cut[from][to] && self.nodes[to].is_up() && is_followed {
             self.wires[from][to].push(Message { boot, body });
@@ -99,8 +101,9 @@ impl Cluster {
         self.step(hub, to, Event::Message { from, message });
     }
 
-    /// Whether `node` needs anti-entropy with `other`: `other` knows a change that no message in flight carries, or
-    /// claims a start that `node`, the child's home, has not seen.
+    /// Whether `node` needs anti-entropy with `other`. It does if `other` knows a change that neither `node` nor any
+    /// message on its way to `node` has. It also does if `node` is a child's home (the node that decides where the
+    /// child runs), and `other` reports an instance of a start that `node` has not seen.
     pub(crate) fn lags(&self, hub: &Hub, node: &Node, other: &Node) -> bool {
         (0..hub.children).filter(|child| node.declared[*child] != other.declared[*child]).any(|child| {
             let mut known = node.declared[child];
@@ -118,7 +121,7 @@ impl Cluster {
         })
     }
 
-    /// Sends a hello, so that `other` begins its stream.
+    /// Sends a hello from `at` to `other`, which asks `other` to begin its stream of messages to `at`.
     pub(crate) fn greet(&mut self, at: usize, other: usize) {
         let node = &self.nodes[at];
         let body = Body::Hello { joining: node.joining, acted: node.own().acted };

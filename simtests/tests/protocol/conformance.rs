@@ -12,7 +12,8 @@ use crate::trace::Seen::{self, Ended, Promoted, Serves, Starts, Stops};
 use crate::trace::Trace;
 use crate::words::Steer;
 
-/// Asserts that the model allows every seeded run, that the runs differ, and that one has the `expected` event.
+/// Runs the scenario on real hubs with several seeds. Asserts that the model allows every run, that the runs are not
+/// all alike, and that at least one contains the `expected` event.
 fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     let beginning = Real::new(scenario);
     let seeds = 0..counts::size(10, 40, 1000);
@@ -26,7 +27,8 @@ fn conforms(scenario: &Scenario, expected: (usize, Seen)) {
     assert!(traces.len() > 1 && traces.keys().any(|trace| trace.events.contains(&expected)), "{traces:?}");
 }
 
-/// One move, while the home or the target may crash.
+/// Adds one move to the scenario, during which the move's target or the child's home (the node that decides where it
+/// runs) may crash.
 fn move_and_crash(scenario: Scenario) -> Scenario {
     let left = Left { crashes: 1, ..Left::default() };
     Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1)], left, crashable: vec![1, 2], ..scenario }

@@ -1,14 +1,16 @@
-//! `decide`: the next grants for a child, from the claims of all members and from its targets.
+//! `decide` computes a child's next grants (orders to members). Its inputs are all members' claims (the instances that
+//! they report) and the child's targets (the nodes that should have a copy).
 
 use std::cmp::Reverse;
 
 use crate::hub::{Hub, Rule};
 use crate::words::{Act, Claim, Phase};
 
-/// At most one act for each member.
+/// The orders of one decision, as pairs of a member and its act. Each member has at most one.
 pub(crate) type Acts = Vec<(usize, Act)>;
 
-/// **`decide`.** Members may carry out the acts of one decision in any order, and may skip any of them.
+/// **`decide`.** Returns the acts that bring a child's copies closer to `targets`. Members may carry out the acts of
+/// one decision in any order, and may skip any of them.
 pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &[usize]) -> Acts {
     let mut decision = Decision { hub, start, claims, targets, acts: Acts::new() };
     if hub.hands_over() {
@@ -22,14 +24,16 @@ pub(crate) fn decide(hub: &Hub, start: u8, claims: &[(usize, Claim)], targets: &
     decision.acts
 }
 
-/// Ranks a claim. Of two claims that are equally well placed, the one with the higher rank stays.
+/// Ranks a claim (a member's reported instance). If two instances are equally well placed, the one with the higher rank
+/// stays.
 pub(crate) fn rank((node, claim): &(usize, Claim)) -> (bool, u8, usize) {
     (claim.active, claim.token, *node)
 }
 
 struct Decision<'a> {
     hub: &'a Hub,
-    /// The winning start. Members end claims of other starts on their own, but until then those count as copies.
+    /// The start that wins among the child's concurrent starts. Members end the instances of other starts without being
+    /// ordered to, but until then those instances count as copies.
     start: u8,
     claims: &'a [(usize, Claim)],
     targets: &'a [usize],
@@ -50,14 +54,15 @@ impl Decision<'_> {
         self.fill(missing, if replaced > 0 { Act::Replace } else { Act::Run });
     }
 
-    /// With handover: grants one step at a time, so that the state always has a single destination.
+    /// Placement with handover: orders one step of a move at a time, so that the state always has a single destination.
     fn place_with_state(&mut self) {
         if self.claims.iter().any(|(_, claim)| claim.start != self.start || claim.is_ending()) {
             return;
         }
         let (mut serving, standbys) = (self.all(Phase::Serving), self.all(Phase::Standby));
         if self.hub.leases {
-            // At the end of a move both claims are `Serving`. Under leases states never merge, so keep the later one.
+            // At the end of a move, the old and the new copy are both reported as `Serving`. Under leases states are
+            // never merged, so keep the newer copy, which ranks higher.
             serving.sort_by_key(|claim| Reverse(rank(claim)));
         }
         self.end(&self.misplaced(Phase::Waiting));
@@ -74,7 +79,8 @@ impl Decision<'_> {
         }
     }
 
-    /// Handles the case that no copy serves. This is the only case in which the home lets a standby serve.
+    /// Handles the case that no copy serves. Only in this case does the home (the node that decides about the child)
+    /// order a standby to serve.
     fn start_without_state(&mut self, standbys: &[(usize, Claim)]) {
         match (standbys, self.all(Phase::Waiting).is_empty()) {
             ([], _) => self.fill(1, Act::Run),
@@ -113,7 +119,8 @@ impl Decision<'_> {
         }
     }
 
-    /// The winning start's claims in one phase: first those at targets, in target order, then the others by rank.
+    /// The claims (reported instances) that belong to the winning start and are in `phase`. Those on target nodes come
+    /// first, in the order of the targets; the others follow by rank.
     fn all(&self, phase: Phase) -> Vec<(usize, Claim)> {
         let mut claims = self.claims.to_vec();
         claims.retain(|(_, claim)| claim.start == self.start && claim.phase == phase);
@@ -130,7 +137,7 @@ impl Decision<'_> {
         self.claims.iter().find(|(at, _)| *at == node).map(|(_, claim)| *claim)
     }
 
-    /// Grants a new copy to the first targets without a claim.
+    /// Orders `act`, which starts a copy, on the first `count` target nodes that report no instance.
     fn fill(&mut self, count: usize, act: Act) {
         let free: Vec<usize> = self.targets.iter().copied().filter(|node| self.claim(*node).is_none()).collect();
         free.into_iter().take(count).for_each(|node| self.grant(node, act));

@@ -1,5 +1,5 @@
-//! The declared set: the starts of a child and their pins. Any member writes it, and merging in any
-//! order gives one result.
+//! The declared set: the starts of a child and their pins (the nodes that each start is assigned to). Any member may
+//! change it, and merging the changes in any order gives the same result.
 
 use crate::hub::{Hub, Rule};
 
@@ -36,7 +36,8 @@ impl Starts {
         Self { seen: 1 << start, ..Self::default() }
     }
 
-    /// The change that removes the starts seen here. Unknown starts are concurrent, and must survive the stop.
+    /// The change that stops the child: it removes all starts that this node has seen. Any other start is concurrent
+    /// with the stop, and must survive it.
     pub(crate) fn stop(&self) -> Self {
         Self { seen: self.seen, removed: self.seen, ..Self::default() }
     }
@@ -71,7 +72,8 @@ impl Starts {
         self.removed & (1 << start) != 0
     }
 
-    /// The start that is carried out: of several concurrent ones all nodes choose the lowest.
+    /// The start that takes effect, if any. Of several concurrent starts, all nodes choose the one with the lowest
+    /// number.
     pub(crate) fn winner(&self) -> Option<u8> {
         let left = self.seen & !self.removed;
         (left != 0).then(|| left.trailing_zeros() as u8)

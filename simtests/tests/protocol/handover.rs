@@ -1,7 +1,9 @@
-//! A hot move with handover: source and standby commit between themselves, and the home sees only their claims.
+//! A hot move with handover. The old copy (the source) commits the move directly to the new copy (the standby). The
+//! home, which decides where the child runs, sees only the claims in which their nodes report them.
 //!
-//! The source freezes, transfers its state and commits in one step here. The commit arrives at any later time, outside
-//! the streams. The core's source also turns down a standby whose token is not above its own. The model's does not.
+//! In this model the source freezes, transfers its state and commits in one step. The commit arrives at any later time,
+//! independently of the ordered message streams. Unlike the model, the real core's source also rejects a standby whose
+//! fencing token is not above its own.
 
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
@@ -16,7 +18,8 @@ pub(crate) struct Partner {
 }
 
 impl Node {
-    /// Commits the handover: the source stops serving. Its claim stays `Serving`, so no home starts another copy.
+    /// Commits the handover: the source stops serving. Its node still reports it as `Serving`, so that no other node
+    /// orders another copy to start.
     pub(crate) fn commit(&mut self, child: usize, node: usize, sequence: u8, effects: &mut Vec<Effect>) {
         let heir = Partner { node, boot: self.peers[node], sequence };
         self.instances[child].heir = Some(heir);
@@ -45,8 +48,8 @@ impl Node {
         self.claims(child).all(|(node, claim)| claim.phase == Phase::Standby || is_source(node)).then_some(source)
     }
 
-    /// Lets a standby serve if it has the state. Otherwise ends it, since it started too early to see its predecessor's
-    /// work.
+    /// Lets a standby serve if it has received the state. Otherwise ends the standby, since it started too early to
+    /// have seen its predecessor's work.
     pub(crate) fn succeed(&mut self, child: usize, effects: &mut Vec<Effect>) {
         match (self.instances[child].source.take(), &mut self.own_mut().claims[child]) {
             (Some(_), Some(claim)) => {
@@ -60,7 +63,7 @@ impl Node {
         }
     }
 
-    /// Gives this node's claim a token above all tokens that the node has seen.
+    /// Gives this node's instance of the child a fencing token above all tokens that the node has seen.
     pub(crate) fn renew_token(&mut self, child: usize) {
         self.token += 1;
         if let Some(claim) = &mut self.reports[self.at].claims[child] {
@@ -75,8 +78,8 @@ impl Node {
         self.succeed(child, effects);
     }
 
-    /// Whether another copy serves. The predecessor's claim is `Serving` too, but counts only with a new token, which
-    /// shows that it has resumed.
+    /// Whether a copy on another node serves. The copy that handed over to this node is still reported as `Serving`,
+    /// but it counts only if it has a new fencing token, which shows that it has resumed.
     pub(crate) fn has_rival(&self, child: usize) -> bool {
         let is_frozen = |node: usize| {
             self.instances[child].predecessor.is_some_and(|(source, token)| {
@@ -86,8 +89,9 @@ impl Node {
         self.claims(child).any(|(node, claim)| node != self.at && claim.phase == Phase::Serving && !is_frozen(node))
     }
 
-    /// A commit outlasts its grant. The source ends when it sees its heir serve, and serves again when
-    /// the heir is gone.
+    /// Resolves a committed handover at the source. The source ends when it sees its heir (the standby that it
+    /// committed to) serve, and serves again when the heir is gone. The commit stays in force even after the order for
+    /// the handover has lapsed.
     pub(crate) fn follow_heir(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         let (Some(heir), Some(mine)) = (self.instances[child].heir, self.own().claims[child]) else { return };
         let succeeds = |(_, claim): (usize, Claim)| {
@@ -96,7 +100,8 @@ impl Node {
         let resumes = match self.partner(child, heir).map(|claim| claim.phase) {
             Some(Phase::Serving) => return self.end(child),
             Some(_) => !hub.keeps(Rule::LastingCommits) && self.received[child].is_none(),
-            // With leases a lost heir may serve until the view is complete.
+            // With leases, a standby on a lost node may still be serving, so resume only once the view is complete (all
+            // members have confirmed it).
             None if self.peers[heir.node] != heir.boot => self.complete || !hub.leases || !hub.keeps(Rule::LostHeirs),
             None if !self.is_mine(hub, &self.reports[heir.node].mark) => false,
             None if self.claims(child).any(succeeds) => return self.end(child),

@@ -1,11 +1,12 @@
-//! Homes: which node decides about a child, and when.
+//! The home of a child is the node that decides where the child runs. This module models how and when it decides.
 
 use crate::decide::decide;
 use crate::hub::{Hub, Rule};
 use crate::node::{Effect, Node};
 use crate::words::{Act, Body, CHILDREN, Claim, Grant, Nodes, Phase};
 
-/// A grant that its member may still carry out, or has carried out without the home knowing yet.
+/// A grant (an order to a member) that the member may still carry out, or has carried out without the issuing node
+/// knowing yet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Pending {
     grant: Grant,
@@ -14,10 +15,12 @@ pub(crate) struct Pending {
 }
 
 impl Node {
-    /// **H2.** The home of a child decides on the claims of all members, also while grants are pending. It acts on the
-    /// decision when its view is complete and all pending grants are part of the decision.
+    /// **H2.** If this node is the child's home (the node that decides where it runs), computes a decision from the
+    /// instances that all members report, even while earlier grants (orders) are pending. It acts on the decision once
+    /// all members have confirmed its view and all pending grants are part of the decision.
     ///
-    /// **H3.** It carries out a grant to itself in the same step. Other grants go into its stream, once.
+    /// **H3.** The home carries out a grant to itself in the same step. It sends each other grant to its member only
+    /// once.
     pub(crate) fn govern(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         if hub.home(child, &self.view) != Some(self.at) || self.lease.locked {
             return;
@@ -73,22 +76,25 @@ impl Node {
         is_clear
     }
 
-    /// A member's claims precede its acknowledgement, so this node now knows the outcome of the withdrawn grant.
+    /// Handles a member's acknowledgement of a withdrawal. The member reports its instances before it acknowledges, so
+    /// this node now knows whether the withdrawn grant was carried out.
     pub(crate) fn acknowledged(&mut self, hub: &Hub, by: usize, number: u8) {
         let is_meant = |withdrawn: u8| withdrawn == number || !hub.keeps(Rule::WithdrawalNumbers);
         self.pending.retain(|pending| pending.grant.to != by || !pending.withdrawn.is_some_and(is_meant));
     }
 
-    /// Drops the grants to member `of` whose named claim has changed. The member drops them by the same rule.
+    /// Drops the pending grants to member `of` that are outdated: the member's claim (its reported instance) is no
+    /// longer the one that the grant was based on. The member drops them by the same rule.
     pub(crate) fn drop_outdated_grants(&mut self, of: usize) {
         let report = &self.reports[of];
         self.pending.retain(|Pending { grant, .. }| grant.to != of || grant.claim == report.stamp(grant.child));
     }
 
-    /// **H4. Continuity.** In a view that is not complete, a home may start a child on itself. It must have been the
-    /// child's home in its last complete view and in every view since. Then no other member can have decided about the
-    /// child, because it would have needed this node's mark of a view in which that member is the home. So neither a
-    /// join nor a slow member delays a child that runs on its home.
+    /// **H4. Continuity.** Whether the child's home (the node that decides where it runs) may start the child on itself
+    /// although the view is not complete, that is, not yet confirmed by all members. It may if it was the home in its
+    /// last complete view and in every view since. No other member can then have decided about the child, because this
+    /// node would have had to confirm a view in which that member is the home. So neither a join nor a slow member
+    /// delays a child that runs on its home.
     fn has_continuity(&self, hub: &Hub, grant: &Grant) -> bool {
         grant.act == Act::Run
             && (grant.to == self.at || !hub.keeps(Rule::OnItself))
@@ -96,8 +102,9 @@ impl Node {
             && !self.unseen[grant.child]
     }
 
-    /// Ends continuity until the view is complete again. Called when this node meets a peer that has acted without it
-    /// or had dropped it, since another home may have started the child on that peer.
+    /// Stops this node from starting children until all members have confirmed its view again. Called when this node
+    /// meets a peer that has acted without it or had dropped it, since another node may have started a child on that
+    /// peer.
     pub(crate) fn doubt(&mut self, hub: &Hub) {
         self.complete = false;
         if hub.keeps(Rule::Doubt) {
@@ -105,8 +112,9 @@ impl Node {
         }
     }
 
-    /// Ends all grants when their view ends. A pending grant may have added a claim that becomes visible only once all
-    /// members have marked the new view. A grant that names an existing claim adds none, so it preserves continuity.
+    /// Ends all grants (orders to members) when their view ends. A pending grant may have started an instance that this
+    /// node will see only once all members have confirmed the new view, so its child is flagged as `unseen`. A grant
+    /// about an existing instance starts none, and sets no flag.
     pub(crate) fn end_grants(&mut self, hub: &Hub) {
         for Pending { grant, .. } in std::mem::take(&mut self.pending) {
             self.unseen[grant.child] |= grant.claim.is_none() && hub.keeps(Rule::PendingGrants);

@@ -6,56 +6,67 @@ use crate::words::{CHILDREN, NODES, View};
 /// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of `docs/placement.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
-    /// V1: a view has an epoch. Without it, a view is its set of members.
+    /// V1: a view has an epoch, a number that only grows. Without this rule, a view is identified by its members alone.
     Epochs,
-    /// V3: a home decides once all members have marked its view.
+    /// V3: a child's home (the node that places it) decides only once all members have marked its view, that is,
+    /// announced that they have installed it.
     Barrier,
     /// V1: drains, cordons and pauses are part of the view.
     SteeringInView,
-    /// V1: a new stream between the two ends of a grant raises the epoch.
+    /// V1: if the message stream between the issuer and the receiver of a grant restarts, the view's epoch rises, which
+    /// ends all grants.
     NewStreams,
-    /// H2: a home grants nothing while a withdrawal is under way.
+    /// H2: the node that decides about a child issues no grant (order) for it while the withdrawal of an earlier grant
+    /// is unacknowledged.
     AwaitWithdrawals,
     /// H2: an acknowledgement counts only for the withdrawal whose number it carries.
     WithdrawalNumbers,
-    /// H4: a grant that may add a claim, and is pending as the view changes, ends continuity.
+    /// H4: if a grant that may start an instance is pending when the view changes, the child's home loses continuity
+    /// (the right to start the child before all members confirm the view).
     PendingGrants,
-    /// H4: in an incomplete view a home starts a child only if it has been its home since the last complete view.
+    /// H4: until all members have confirmed the view, a node starts a child only if it has been the child's home (its
+    /// deciding node) ever since the last view that they all confirmed.
     Continuity,
-    /// H4: continuity ends when the home meets a member that has acted without it.
+    /// H4: a node that meets a member that has acted without it starts no child until all members have confirmed the
+    /// view.
     Doubt,
-    /// H4: in an incomplete view a home starts a child on itself only.
+    /// H4: until all members have confirmed the view, the node that decides about a child may start it only on itself.
     OnItself,
     /// M1: a grant is valid only in the view in which it was issued.
     GrantViews,
-    /// M1: a member drops a grant when the claim that it names changes.
+    /// M1: a member drops a grant when its claim (the instance that it reports) is no longer the one that the grant was
+    /// based on.
     NamedClaims,
-    /// M1: a restarted instance has a new claim.
+    /// M1: a restarted instance has a new sequence number, so grants for the previous instance do not apply to it.
     Sequences,
-    /// M1: a member carries out a grant only for the start that it knows as the winner.
+    /// M1: a member carries out a grant only if it knows the grant's start as the winner among the child's concurrent
+    /// starts.
     KnownStart,
-    /// Pins: of two concurrent pins, all nodes keep the same one.
+    /// Pins: if two nodes concurrently pin (assign) a child to nodes, all nodes keep the same one of the two pins.
     HighestPin,
-    /// Handover: a commit outlasts its grant.
+    /// Handover: a committed handover stays in force even after the grant that ordered it has ended.
     LastingCommits,
     /// Handover: the home lets a standby serve if its predecessor is gone.
     Succession,
-    /// Handover: a copy does not yield to the source that has committed to it.
+    /// Handover: the new copy does not end in favour of the old copy that has committed the handover to it.
     KeepSuccessor,
     /// Handover: a standby ends when it is offered a second state.
     UsedStandbys,
-    /// Handover, with leases: a source whose heir is lost waits for a complete view.
+    /// Handover, with leases: if the new copy's node is lost after the commit, the old copy resumes only once all
+    /// members have confirmed the view.
     LostHeirs,
-    /// M2: a claim lasts through the back-off before a restart.
+    /// M2: a failed instance keeps its claim, and so still counts as a copy, during the back-off before its restart.
     LastingClaims,
-    /// V2, with leases: a node marks a view only after the leases of non-members have expired.
+    /// V2, with leases: a node marks a view (announces that it has installed it) only after the leases that it granted
+    /// to non-members have expired.
     Fence,
-    /// V3, with leases: a view is complete once all members were in it at one moment.
+    /// V3, with leases: a view is complete, so that decisions may rely on it, only once all members have had it
+    /// installed at the same moment.
     Confirmation,
-    /// H4, with leases: a lost member's instances may still serve.
+    /// H4, with leases: a lost member's instances may still serve, so they are not replaced at once.
     LostClaims,
-    /// With leases: a restarted node counts at once, but first waits until the leases that it has granted, according to
-    /// its disk, have expired.
+    /// With leases: a restarted node counts towards the quorum at once. But it confirms a view only after the leases
+    /// that its disk records as granted to non-members have expired.
     SavedGrants,
 }
 
@@ -69,7 +80,7 @@ pub(crate) struct Hub {
     pub(crate) hot: bool,
     /// Two of three nodes are a quorum, and a node serves only with a lease.
     pub(crate) leases: bool,
-    /// The nodes in the order of each child's ring.
+    /// For each child, the nodes in the order in which the hash ring prefers them.
     pub(crate) rings: [[usize; NODES]; CHILDREN],
     /// For each start, the node that it is mapped to, if any.
     pub(crate) mapping: [Option<usize>; STARTS],
@@ -81,7 +92,7 @@ impl Hub {
         self.without != Some(rule)
     }
 
-    /// Whether the state moves with a child. Only a single copy hands it over.
+    /// Whether a child's state moves with it. That is the case only for hot moves of a child that has a single copy.
     pub(crate) fn hands_over(&self) -> bool {
         self.hot && self.copies == 1
     }
@@ -91,9 +102,9 @@ impl Hub {
         self.rings[child].into_iter().filter(|node| view.owns(*node))
     }
 
-    /// **H1.** The member that decides about a child in a view: the first on its ring. So the home of a child without a
-    /// pin is also its owner, and starts it without a message. If all members drain, the home is the member with the
-    /// lowest index.
+    /// **H1.** The child's home: the member that decides about it in a view. This is the first member on the child's
+    /// hash ring. So unless the child is pinned (assigned) to another node, its home is also its owner, and starts it
+    /// without a message. If all members are draining, the home is the member with the lowest index.
     pub(crate) fn home(&self, child: usize, view: &View) -> Option<usize> {
         self.ring(child, view).chain(view.nodes()).next()
     }

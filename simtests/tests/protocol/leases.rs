@@ -16,7 +16,7 @@ pub(crate) struct Lease {
     /// When this node last granted a lease to each other node, or 0 if it never did.
     granted: [u8; NODES],
     pub(crate) round: Round,
-    /// A round has found all members in the installed view.
+    /// Whether a round of lease requests has found that all members have installed this node's current view.
     pub(crate) confirmed: bool,
 }
 
@@ -25,9 +25,10 @@ pub(crate) struct Lease {
 pub(crate) struct Round {
     asked: u8,
     granted: Nodes,
-    /// The granters that had installed and marked this node's view when they granted.
+    /// The granting nodes that had installed this node's view, and marked (announced) it, when they granted the lease.
     in_my_view: Nodes,
-    /// All members had marked the view before the round began, so their answers confirm it.
+    /// Whether all members had marked the view (announced that they had installed it) before this round began. Only
+    /// then can their answers confirm the view.
     pub(crate) confirms: bool,
 }
 
@@ -39,7 +40,8 @@ impl Lease {
         Self { until: now + LEASE, locked: false, granted: [now; NODES], round, confirmed: true }
     }
 
-    /// The state after a restart at `now`. The disk names the nodes that this one had granted a lease, but no times.
+    /// The state after a restart at `now`. The disk records which nodes were granted a lease, but not when, so those
+    /// leases count as granted at `now`.
     pub(crate) fn restored(&self, hub: &Hub, now: u8) -> Self {
         let granted = self.granted.map(|at| if at != 0 && hub.keeps(Rule::SavedGrants) { now } else { 0 });
         Self { locked: hub.leases, granted, ..Self::default() }
@@ -66,7 +68,8 @@ impl Node {
         self.lease.round = Round { asked: now, granted: me, in_my_view: me, confirms: self.is_marked(hub) };
     }
 
-    /// Grants another node its lease. Returns whether this node has installed and marked the requester's view.
+    /// Grants another node a lease. Returns whether this node has installed the requester's view and marked (announced)
+    /// it.
     pub(crate) fn grant_lease(&mut self, to: usize, now: u8, theirs: &View) -> bool {
         self.lease.granted[to] = now;
         self.own().mark == *theirs && self.view == *theirs
@@ -98,8 +101,8 @@ impl Node {
         (0..CHILDREN).for_each(|child| self.unclaim(child));
     }
 
-    /// **H4**, with leases: a lost member's instances may serve until its lease expires, so homes must
-    /// not replace them yet.
+    /// **H4**, with leases: flags the children of a lost member as `unseen`. Its instances may serve until its lease
+    /// expires, so they must not be replaced yet.
     pub(crate) fn doubt_claims_of(&mut self, hub: &Hub, lost: usize) {
         let claims = self.reports[lost].claims;
         for (unseen, claim) in self.unseen.iter_mut().zip(claims) {

@@ -11,12 +11,12 @@
 //! | pins | where operators want a child | `declared` |
 //! | handover | how source and standby commit | `handover` |
 //!
-//! Three model nodes form a `cluster`. A `scenario` lists requests and faults, and the checker tries
-//! them in every order. `truth` tracks the instances that really run, and `properties` has the
-//! invariants. `without` omits each rule in turn and shows the violation. `conformance` runs scenarios
-//! on `real` hubs, and searches the model for each `trace`.
+//! The modules: `cluster` holds three model nodes. `scenario` lists requests and faults, which the checker tries in
+//! every order. `truth` tracks the instances that really run, and `properties` has the invariants. `without` omits each
+//! rule in turn and shows the resulting violation. `conformance` runs scenarios on real hubs (`real`), and checks that
+//! the model can produce each recorded run (`trace`).
 //!
-//! `roster` is a separate, smaller model of the names that count in a quorum.
+//! `roster` is a separate, smaller model of which nodes count towards a quorum.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 

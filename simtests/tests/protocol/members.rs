@@ -1,4 +1,4 @@
-//! Members: how a node carries out grants, and when it acts without one.
+//! How a member carries out grants (orders from the node that decides about a child), and when it acts without a grant.
 //!
 //! **M4.** Limits on concurrent moves are local: a member at its limit lets the grant wait. So receiving a grant and
 //! carrying it out are two steps here, and the checker may put any action between them.
@@ -8,8 +8,9 @@ use crate::node::{Effect, Node};
 use crate::words::{Act, Body, Claim, Grant, Phase, View};
 
 impl Node {
-    /// **M1.** A member accepts a grant from the home in its installed view. The grant is valid until the view changes,
-    /// the claim named in the grant changes, or the home withdraws the grant. The member does not acknowledge it.
+    /// **M1.** A member accepts a grant (an order about a child) only from the child's home, its deciding node in the
+    /// member's current view. The grant is valid until the view changes, the instance that the grant is based on
+    /// changes, or the home withdraws the grant. The member does not acknowledge it.
     pub(crate) fn accept(&mut self, hub: &Hub, from: usize, view: &View, grant: Grant) {
         if self.is_from_home(hub, from, view, grant.child) || !hub.keeps(Rule::GrantViews) {
             self.parties.add(from);
@@ -17,7 +18,8 @@ impl Node {
         }
     }
 
-    /// A member acknowledges a withdrawal after it has sent its claims, in any view.
+    /// Handles the withdrawal of a grant, and returns the acknowledgement. The member acknowledges even a withdrawal
+    /// from another view, and always reports its instances first.
     pub(crate) fn withdraw(&mut self, hub: &Hub, from: usize, view: View, child: usize, number: u8) -> Effect {
         self.instances[child].published = None;
         if self.is_from_home(hub, from, &view, child) {
@@ -31,16 +33,16 @@ impl Node {
         self.is_mine(hub, view) && hub.home(child, &self.view) == Some(from)
     }
 
-    /// **M1.** The grant that this member may carry out now. The member's view must be complete, and it must know the
-    /// grant's start as the winner.
+    /// **M1.** The grant that this member may carry out now, if any. All members must have confirmed this member's
+    /// view, and the grant must be for the start that this member knows as the child's winning start.
     pub(crate) fn due(&self, hub: &Hub, child: usize) -> Option<Grant> {
         let grant = self.received[child]?;
         let is_known = self.declared[child].winner() == Some(grant.start) || !hub.keeps(Rule::KnownStart);
         (self.complete && is_known && !self.lease.locked && self.can_carry_out(hub, &grant)).then_some(grant)
     }
 
-    /// A source that has committed carries out no grant. A source commits only to a standby whose claim
-    /// it has received.
+    /// Whether the state of a handover allows this grant. An instance that has committed a handover carries out no
+    /// grant, and it commits only to a standby that the standby's node has reported.
     pub(crate) fn can_carry_out(&self, hub: &Hub, grant: &Grant) -> bool {
         let phase = |to, sequence| self.claim_of(grant.child, to, sequence).map(|claim| claim.phase);
         self.instances[grant.child].heir.is_none()
@@ -64,7 +66,8 @@ impl Node {
             }
             (Act::Run | Act::Replace | Act::StandBy, Some(_)) | (_, None) => {}
             (Act::End | Act::Yield, Some(_)) => self.end(child),
-            // A commit does not change the claim, so the grant stays pending.
+            // Return early to keep the grant pending, because a commit does not change the claim (the instance as this
+            // node reports it).
             (Act::HandOver { to, sequence }, Some(_)) => return self.commit(child, to, sequence, effects),
             (Act::Serve, Some(_)) => self.succeed(child, effects),
             (Act::Demote, Some(claim)) => claim.active = false,
@@ -76,7 +79,7 @@ impl Node {
         self.received[child] = None;
     }
 
-    /// Claims a child for a new instance.
+    /// Creates this node's claim on a child: the record that shows other members that it has a new instance.
     fn claim(&mut self, hub: &Hub, child: usize, start: u8, phase: Phase) {
         self.sequences[child] += u8::from(hub.keeps(Rule::Sequences));
         let sequence = self.sequences[child];
@@ -86,9 +89,10 @@ impl Node {
         }
     }
 
-    /// **M3.** Without a grant a member ends an instance whose start was removed or has lost, or whose heir serves. It
-    /// may also give up a restart. The home decides everything else, since two nodes that decided locally could both
-    /// end their copies.
+    /// **M3.** Ends the instances that a member may end without an order: one whose start was removed or has lost to a
+    /// concurrent start, and one whose successor in a handover serves. The member may also give up a restart. The
+    /// child's home (its deciding node) decides everything else, since two nodes that decided locally could both end
+    /// their copies.
     pub(crate) fn supervise(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         if let Some(claim) = self.own().claims[child]
             && (Some(claim.start) != self.declared[child].winner()
@@ -101,7 +105,8 @@ impl Node {
         self.received[child].take_if(|grant| grant.claim != claim && hub.keeps(Rule::NamedClaims));
     }
 
-    /// Asks the instance to stop. A claim without an instance is removed at once.
+    /// Asks the instance to stop. If it has failed and is only waiting to restart, removes its claim (the record of it)
+    /// at once.
     pub(crate) fn end(&mut self, child: usize) {
         let serves = self.may_serve(child);
         match self.own().claims[child] {
@@ -120,7 +125,8 @@ impl Node {
         self.instances[child] = Default::default();
     }
 
-    /// **M2.** The claim of a failed instance passes to the next one, which starts after a back-off without a grant.
+    /// **M2.** Handles the failure of an instance. If the child may stay here, the node keeps its claim on the child,
+    /// and starts the next instance after a back-off without needing a grant.
     pub(crate) fn fail(&mut self, hub: &Hub, child: usize) {
         match self.own().claims[child] {
             Some(Claim { start, .. }) if self.may_serve(child) && self.may_keep_claim(hub, child) => {
@@ -130,7 +136,8 @@ impl Node {
         }
     }
 
-    /// Whether the child belongs here, and other members claim fewer copies than are wanted.
+    /// Whether this node may keep its claim on a failed child, to restart it: this node is an owner, and the other
+    /// members report fewer copies than are wanted.
     fn may_keep_claim(&self, hub: &Hub, child: usize) -> bool {
         self.wanted(hub, child).is_some_and(|wanted| wanted.owners.contains(&self.at))
             && self.claims(child).filter(|(node, _)| *node != self.at).count() < hub.copies

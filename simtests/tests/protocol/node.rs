@@ -13,11 +13,12 @@ pub(crate) struct Node {
     pub(crate) at: usize,
     /// The current incarnation, or 0 if the node is down.
     pub(crate) boot: Boot,
-    /// The node has not received the declared set yet, and takes no part until it has.
+    /// The node has not yet received the declared set (the known starts of all children), and takes no part in
+    /// placement until it has.
     pub(crate) joining: bool,
     /// The incarnation of each node that this node considers up, including itself.
     pub(crate) peers: [Boot; NODES],
-    /// The peers to which this node has begun a stream.
+    /// The peers to which this node has begun a stream: a full listing of its state, followed by each change.
     pub(crate) streams: Nodes,
     /// The installed view.
     pub(crate) view: View,
@@ -28,38 +29,40 @@ pub(crate) struct Node {
     pub(crate) lease: Lease,
     /// The members that this node has sent a grant to, or accepted one from, in this view.
     pub(crate) parties: Nodes,
-    /// For each child, whether a copy might be running although this node sees no claim for it. Cleared when the view
-    /// becomes complete.
+    /// For each child, whether a copy might be running although no member has reported it to this node. Cleared once
+    /// all members have confirmed the view.
     pub(crate) unseen: [bool; CHILDREN],
     /// The highest token that this node has seen or issued.
     pub(crate) token: u8,
 
-    // As a member:
+    // State for the role of a member, which carries out grants (orders about a child):
     /// The accepted grant for each child, until it is carried out or dropped.
     pub(crate) received: [Option<Grant>; CHILDREN],
     /// The sequence number of this node's last instance of each child.
     pub(crate) sequences: [u8; CHILDREN],
     pub(crate) instances: [Instance; CHILDREN],
 
-    // As a home:
+    // State for the role of a home, which decides where a child runs and issues grants:
     pub(crate) pending: Vec<Pending>,
-    /// The number of this node's last withdrawal in this view.
+    /// The sequence number of the last withdrawal of a grant that this node has sent in this view.
     pub(crate) withdrawals: u8,
-    /// For each child: this node has been its home since the last complete view, so no other home can have started it.
+    /// For each child, whether this node has been its home (its deciding node) ever since the last view that all
+    /// members confirmed. If so, no other node can have started the child.
     pub(crate) continuity: [bool; CHILDREN],
 }
 
 /// The state of an instance that is private to its node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Instance {
-    /// The claim that peers still see while the instance is ending. Only a withdrawal or a listing
-    /// publishes that phase.
+    /// While the instance is ending, its claim (its published record) from before, which peers still see. Peers learn
+    /// of the `Ending` phase only when this node acknowledges a withdrawal or sends a full listing.
     pub(crate) published: Option<Claim>,
-    /// The standby that this instance has committed to.
+    /// The standby to which this instance has committed a handover.
     pub(crate) heir: Option<Partner>,
     /// The instance whose state this standby has taken.
     pub(crate) source: Option<Partner>,
-    /// The source that has committed to this instance, and this instance's token as a standby.
+    /// The instance that has committed a handover to this one, and the fencing token that this instance had as a
+    /// standby.
     pub(crate) predecessor: Option<(Partner, u8)>,
     /// The epoch in which this instance became a standby. To serve in a later epoch it needs a new token.
     pub(crate) standby_epoch: Option<u8>,
@@ -72,8 +75,8 @@ pub(crate) enum Event {
         from: usize,
         message: Message,
     },
-    /// A peer is considered down. **V4**: a peer that does not mark the view in time is also considered down, until its
-    /// next hello.
+    /// A peer is considered down. **V4**: a peer that does not announce in time that it has installed the view is also
+    /// considered down, until its next hello.
     Lost {
         node: usize,
     },
@@ -81,7 +84,7 @@ pub(crate) enum Event {
     Gap {
         to: usize,
     },
-    /// A joining node finds no member to get the declared set from.
+    /// A joining node finds no member from which it could fetch the declared children.
     Alone,
     /// An instance has failed.
     Failed {
@@ -180,7 +183,7 @@ impl Node {
         &mut self.reports[self.at]
     }
 
-    /// The claims of all members, as far as this node has received them.
+    /// Each member's claim (its reported instance) for a child, as far as this node has received the reports.
     pub(crate) fn claims(&self, child: usize) -> impl Iterator<Item = (usize, Claim)> {
         (0..NODES).filter_map(move |node| Some((node, self.reports[node].claims[child]?)))
     }
@@ -214,7 +217,8 @@ impl Node {
         effects
     }
 
-    /// Acts on a child as its home and then as a member, until this node's instance no longer changes.
+    /// Applies the rules to a child until this node's instance no longer changes: first the rules of the child's home,
+    /// which decides, and then those of a member.
     fn reconcile(&mut self, hub: &Hub, child: usize, effects: &mut Vec<Effect>) {
         loop {
             let before = (self.own().claims[child], self.instances[child]);
@@ -272,14 +276,15 @@ impl Node {
         let in_stream = known && self.reports[from].mark.epoch != 0;
         match message.body {
             Body::Hello { .. } if self.joining => {}
-            // A joiner gets the declared set first. It sends another hello once it has that.
+            // A joining node first gets the declared children. It sends another hello once it has them.
             Body::Hello { joining: true, .. } => {
                 effects.push(Effect::Send { to: from, body: Body::Listing(self.published(), self.declared) })
             }
             Body::Hello { acted, .. } => {
                 let has_dropped_me = known && self.streams.has(from);
                 if has_dropped_me || !known && acted {
-                    // The peer's last mark no longer counts.
+                    // The peer has acted without this node or had dropped it, so its last mark (its confirmation of a
+                    // view) no longer counts.
                     self.reports[from].mark.members = [0; NODES];
                     self.doubt(hub);
                 }
@@ -290,7 +295,8 @@ impl Node {
                 begins.add(from);
             }
             Body::Listing(report, declared) => {
-                // The sender has restarted its stream, so it may have dropped this node meanwhile.
+                // A second listing means that the sender has restarted its stream, so it may have dropped this node
+                // meanwhile.
                 if in_stream || !known && report.acted && !self.joining {
                     self.doubt(hub);
                 }
@@ -340,8 +346,8 @@ impl Node {
         Report { claims, ..*self.own() }
     }
 
-    /// Orders the messages of a step: a listing, changes of the declared set, claims and mark, then grants and
-    /// acknowledgements.
+    /// Adds the messages that report this step's changes, and sorts all messages of the step. The order is: a listing,
+    /// changes of the declared set, this node's updated report, then grants and acknowledgements.
     fn send_changes(&mut self, begins: Nodes, before: &Report, effects: &mut Vec<Effect>) {
         if begins.len() > 0 {
             self.instances.iter_mut().for_each(|instance| instance.published = None);

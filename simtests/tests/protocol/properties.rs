@@ -18,7 +18,7 @@ pub(crate) fn all() -> Vec<Property<Scenario>> {
     vec![
         Property::always(ONE, |_, cluster: &Cluster| !cluster.truth.too_many),
         Property::always(REST, |scenario: &Scenario, cluster: &Cluster| {
-            // Under a one-way cut, two nodes never settle on a common view.
+            // Skip the check under a one-way cut, where two nodes never settle on a common view.
             let one_way = pairs().any(|(a, b)| cluster.cut[a][b] != cluster.cut[b][a]);
             scenario.hub.leases || one_way || !is_at_rest(scenario, cluster) || is_right(scenario, cluster)
         }),
@@ -69,7 +69,7 @@ pub(crate) fn is_at_rest(scenario: &Scenario, cluster: &Cluster) -> bool {
 /// Whether the nodes of each part of the cluster agree, and each declared child has the wanted number of serving
 /// copies, on the right nodes.
 fn is_right(scenario: &Scenario, cluster: &Cluster) -> bool {
-    // A joiner that reaches no member takes no part yet.
+    // Skip nodes that are still joining: they have reached no member, and take no part in placement yet.
     cluster.up().filter(|node| !node.joining).all(|node| {
         let part: Vec<&Node> = node.view.nodes().map(|at| &cluster.nodes[at]).collect();
         let agrees = |other: &&Node| node.is_mine(&scenario.hub, &other.view) && other.declared == node.declared;

@@ -24,7 +24,7 @@ use crate::scenario::{Action, Ask, Scenario};
 use crate::trace::{Seen, Trace};
 use crate::words::{NODES, Phase, Steer};
 
-/// A run is over after this long without an event. No back-off here is longer.
+/// A run is over after this long without an event. No back-off in these scenarios is longer.
 const QUIET: Duration = Duration::from_secs(2);
 
 fn member(at: usize) -> Member {
@@ -50,7 +50,7 @@ fn config(scenario: &Scenario) -> HubConfig {
     config
 }
 
-/// A child whose ring is that of the model's first child.
+/// Finds a child id for which the real hash ring orders the nodes as the model does for its first child.
 fn child(scenario: &Scenario) -> ChildId {
     let ring = Ring::new((0..NODES).map(|at| (member(at).node, process_hub_core::Attributes::default().weight)));
     let fits = |id: &String| ring.owners(stable_hash(id.as_bytes()), NODES).map(index).eq(scenario.hub.rings[0]);
@@ -62,7 +62,7 @@ pub(crate) struct Real<'a> {
     scenario: &'a Scenario,
     child: ChildId,
     now: Time,
-    /// `None` after a crash.
+    /// Each node's hub, or `None` once the node has crashed.
     hubs: [Option<Hub>; NODES],
     /// Messages and membership events in flight, by sender and receiver.
     wires: [[VecDeque<HubInput>; NODES]; NODES],
@@ -102,7 +102,8 @@ impl<'a> Real<'a> {
     /// Runs until the cluster is at rest.
     pub(crate) fn run(&mut self, seed: u64) -> Trace {
         let mut random = ChaCha8Rng::seed_from_u64(seed);
-        // Some links are far slower than others, so that whole exchanges overtake one message.
+        // Make some links far slower than others, so that a whole exchange of messages on fast links can finish before
+        // one message on a slow link arrives.
         let speeds = [[(); NODES]; NODES].map(|links| links.map(|()| [1, 8, 32][random.next_u32() as usize % 3]));
         let weight = |action: Action| if let Action::Deliver(from, to) = action { speeds[from][to] } else { 2 };
         let mut last_event = self.now;
@@ -135,7 +136,8 @@ impl<'a> Real<'a> {
         true
     }
 
-    /// `explain` also succeeds for an undeclared child that still has a claim, so check that the child has owners.
+    /// Whether the child is declared on this hub. `explain` also succeeds for an undeclared child of which a member
+    /// still reports an instance, so this checks that the child has owners.
     fn is_declared(&self, hub: &Hub) -> bool {
         hub.explain(&self.child).is_ok_and(|explanation| !explanation.owners.is_empty())
     }
@@ -235,7 +237,8 @@ impl<'a> Real<'a> {
         answers.into_iter().for_each(|(_, sequence, event)| self.input(at, HubInput::Child { sequence, event }));
     }
 
-    /// Returns the instance's answer, if it answers at once. A stop is answered later, by [`Action::Ended`].
+    /// Carries out an effect of a hub. Returns the event with which the instance answers, if it answers at once. A stop
+    /// is answered later, by [`Action::Ended`].
     fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(HubId, u64, ChildEvent)> {
         let (before, due) = (self.phase(at), self.instances[at].apply(&effect));
         self.seen.extend(self.phase(at).and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));

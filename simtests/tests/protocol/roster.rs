@@ -24,11 +24,12 @@ fn subsets(of: Set) -> impl Iterator<Item = Set> {
 enum Rule {
     /// A newcomer votes only once a quorum knows its name.
     Witnesses,
-    /// A step waits until the members of the view know the previous step.
+    /// A node begins a new epoch only once all members of its view know the previous one.
     AwaitMembers,
     /// A node that finds its name dropped must join again.
     JoinAgain,
-    /// One step never makes the size smaller than the number of names before and after it, taken together.
+    /// A node that moves to the next epoch keeps the cluster size at least as large as the union of its old and new
+    /// sets of names.
     KeepGrowth,
 }
 
@@ -53,10 +54,11 @@ struct Node {
     witnesses: u8,
     /// The number of the last view that this node confirmed.
     view: u8,
-    /// Only at the first member of a view: its members, and those that have yet to learn of the last step.
+    /// Set only on the first member of a view. `leads` holds the view's members, and `unaware` those that have yet to
+    /// learn of the latest epoch.
     leads: Set,
     unaware: Set,
-    /// Whether this node began the current epoch with a step of its own, in this view.
+    /// Whether this node itself began the current epoch, and did so in its current view.
     stepped: bool,
 }
 
@@ -68,7 +70,8 @@ struct Cluster {
     joins: u8,
 }
 
-/// A search: the number of founders, and the budgets for views, steps and joins.
+/// The parameters of a search: the number of initial members, and how many views, steps (new epochs) and joins may
+/// occur.
 #[derive(Clone, Copy, Debug)]
 struct Search {
     founders: u8,
@@ -101,7 +104,7 @@ impl Search {
         self.without != Some(rule)
     }
 
-    /// Node `at` merges another's memory.
+    /// Merges another node's memory (epoch, cluster size and names) into that of node `at`.
     fn learn(&self, node: &mut Node, at: usize, theirs: Memory) {
         let mine = &mut node.memory;
         if theirs.epoch == mine.epoch {
@@ -150,7 +153,7 @@ impl Search {
             if node.witnesses > 0 && voters.count_ones() >= u32::from(node.witnesses) {
                 change(&|next| next.nodes[at].witnesses = 0);
             }
-            // A view of which this node is the first member.
+            // Form each possible view that has a quorum and has this node as its first member.
             let is_view = |view: &Set| view.trailing_zeros() as usize == at && view.count_ones() >= memory.needed();
             for view in subsets(voters).filter(|view| cluster.views < self.views && is_view(view)) {
                 change(&|next| {

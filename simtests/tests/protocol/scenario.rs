@@ -39,7 +39,7 @@ pub(crate) enum Ask {
 #[derive(Clone, Debug)]
 pub(crate) struct Scenario {
     pub(crate) hub: Hub,
-    /// The number of the start under which the first child runs at the beginning, if it does.
+    /// If the first child is already running in the initial state, the number of its start.
     pub(crate) runs: Option<u8>,
     /// Which nodes are up at the beginning. The others may join later, which counts as a restart.
     pub(crate) up: Vec<usize>,
@@ -50,7 +50,8 @@ pub(crate) struct Scenario {
     pub(crate) splittable: Vec<usize>,
 }
 
-/// A transition of the model. Nodes are given by index; of two nodes, the first acts or sends.
+/// A transition of the model. Nodes are given by index. Where a variant names two nodes, the first is the one that acts
+/// or sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Action {
     // Progress, which happens sooner or later:
@@ -63,7 +64,7 @@ pub(crate) enum Action {
     Ended(usize, usize),
     /// A node carries out its grant for a child.
     Obey(usize, usize),
-    /// A node's standby of a child receives the commit.
+    /// A node's standby instance of a child receives the commit of a handover.
     Commit(usize, usize),
     /// A node fetches the declared set of another.
     Compare(usize, usize),
@@ -86,7 +87,7 @@ pub(crate) enum Action {
     GrantLease(usize, usize),
 }
 
-/// Whether a standby would accept a commit that its source still repeats.
+/// Whether the source of a handover is still resending its commit, and the standby would accept that commit.
 fn is_commit_repeated(cluster: &Cluster, standby: &Node, child: usize) -> bool {
     standby.accepts_commit(child).is_some_and(|source| {
         let heir = cluster.nodes[source.node].instances[child].heir;
@@ -173,7 +174,8 @@ impl Scenario {
             }
             for child in 0..self.hub.children {
                 let Some(claim) = node.own().claims[child] else { continue };
-                // A commit that is not repeated any more may still arrive, or never.
+                // A handover commit that its source no longer resends may or may not arrive, so it is offered here with
+                // the faults.
                 if node.accepts_commit(child).is_some() && !is_commit_repeated(cluster, node, child) {
                     actions.push(Action::Commit(at, child));
                 }

@@ -11,8 +11,8 @@ use crate::hub::Hub;
 use crate::scenario::{Ask, Scenario};
 use crate::words::Steer;
 
-/// Start numbers, named after the node that the start is mapped to. `PLAIN` has no mapping, so it belongs to the home,
-/// n3.
+/// Start numbers, named after the node that the start assigns the child to. `PLAIN` assigns no node, so the child runs
+/// on n3, the first node on its hash ring.
 pub(crate) const ON_N2: u8 = 1;
 pub(crate) const ON_N1: u8 = 2;
 pub(crate) const PLAIN: u8 = 3;
@@ -67,7 +67,7 @@ pub(crate) fn steer(at: usize, steer: Steer) -> Ask {
     Ask::Steer { at, steer }
 }
 
-/// 1 in the large run, otherwise 0.
+/// The extra budget for a fault: 1 under `MODEL=large`, otherwise 0.
 fn more() -> u8 {
     u8::from(large())
 }
@@ -153,7 +153,8 @@ fn a_node_is_lost_during_a_hot_move() {
     explore("hot move, crash", scenario);
 }
 
-/// Only the home and one other node run, which keeps the model small enough for many faults at once.
+/// Only two nodes run, one of them the child's home (the node that decides about it). That keeps the model small enough
+/// for many faults at once.
 pub(crate) fn two_nodes() -> Scenario {
     let left = Left { cuts: 1, losses: 1, failures: 1, ends: 1, ..Left::default() };
     Scenario { up: vec![0, 2], runs: Some(PLAIN), script: vec![move_to(2, 0)], left, ..calm() }
@@ -264,7 +265,7 @@ fn replicas_follow_drain_cordon_and_pause() {
     }
 }
 
-/// Repeated moves change the home's decision while its grants are in flight.
+/// Repeated moves make the deciding node change its decision while its earlier orders (grants) are still in flight.
 pub(crate) fn back_and_forth() -> Scenario {
     let script = vec![move_to(2, 0), move_to(2, 2), move_to(2, 0), move_to(2, 2)];
     Scenario { script, left: Left { ends: 1, losses: more(), ..Left::default() }, ..two_nodes() }
@@ -275,7 +276,8 @@ fn reversed_moves_withdraw_grants() {
     explore("two nodes: four moves, end", back_and_forth());
 }
 
-/// The child moves away from its home and back, so the home has reason to start it on itself.
+/// The child moves away from its home (the node that decides about it) and back, so the home has a reason to start the
+/// child on itself.
 pub(crate) fn there_and_back() -> Scenario {
     let left = Left { cuts: 1, failures: 1, ..Left::default() };
     Scenario { script: vec![move_to(2, 0), move_to(2, 2)], left, ..two_nodes() }
@@ -286,7 +288,7 @@ fn reversed_move_survives_a_failing_link() {
     explore("two nodes: two moves, one direction cut, failure", there_and_back());
 }
 
-/// Two nodes write the pin at once.
+/// Two nodes concurrently move the child to different nodes, so their pins (assignments) conflict.
 pub(crate) fn two_pins() -> Scenario {
     Scenario { runs: Some(PLAIN), script: vec![move_to(0, 1), move_to(1, 0)], ..calm() }
 }
@@ -296,7 +298,7 @@ fn of_two_concurrent_pins_one_wins() {
     explore("two moves", two_pins());
 }
 
-/// The copy that should become active runs on another node than the home, and may fail.
+/// The copy that should become active may fail, and does not run on the child's home (the node that decides about it).
 pub(crate) fn failing_copy() -> Scenario {
     let left = Left { failures: 1, losses: 1, ..Left::default() };
     Scenario { up: vec![0, 2], script: vec![start(2, ON_N1)], left, ..two_copies() }
@@ -307,7 +309,7 @@ fn copy_fails_during_its_promotion() {
     explore("two nodes: two copies, start, failure, loss", failing_copy());
 }
 
-/// A hot move whose home is neither source nor standby.
+/// A hot move between two nodes, neither of which is the child's home (the node that decides about it).
 pub(crate) fn hot_between_others() -> Scenario {
     let left = Left { losses: 1, failures: 1, ..Left::default() };
     Scenario { runs: Some(ON_N2), script: vec![move_to(2, 0)], left, ..hot() }
@@ -320,7 +322,8 @@ fn source_and_standby_commit_without_their_home() {
     explore("hot move between others, failure", with(Left { failures: 1, ends: more(), ..Left::default() }));
 }
 
-/// A hot move away from the home is reversed at any point.
+/// A hot move away from the child's home (the node that decides about it), and a move back that may be requested at any
+/// point.
 pub(crate) fn hot_and_back() -> Scenario {
     Scenario { script: vec![move_to(2, 1), move_to(2, 2)], ..hot() }
 }
@@ -340,7 +343,7 @@ fn reversed_hot_move_survives_stream_restart() {
     explore("hot move between others and back, loss", Scenario { runs: Some(ON_N2), script, left, ..hot() });
 }
 
-/// A standby may outlive its source, and be offered the state of the next source.
+/// A standby may outlive the instance whose state it has taken, and then be offered the state of a later instance.
 pub(crate) fn second_source() -> Scenario {
     let left = Left { suspicions: 1, ends: 1, ..Left::default() };
     Scenario { hub: hot().hub, left, ..two_nodes() }

@@ -1,4 +1,5 @@
-//! Where the copies of a child belong: by its pin and the ring, with exceptions for cordons, drains and pauses.
+//! Where the copies of a child belong: on the nodes that it is pinned (assigned) to, then on those of its hash ring,
+//! with exceptions for cordons, drains and pauses.
 
 use std::cmp::Reverse;
 
@@ -7,10 +8,12 @@ use crate::declared::Starts;
 use crate::hub::Hub;
 use crate::words::{Claim, Phase, View};
 
-/// The inputs, other than claims, that decide where the winning start of a child belongs.
+/// The inputs that decide where a child belongs, apart from the instances that members report. They apply to `start`,
+/// the winner among the child's concurrent starts.
 pub(crate) struct Wanted {
     pub(crate) start: u8,
-    /// The owners by pin and ring, best first.
+    /// The nodes that should run the child, best first: those that it is pinned (assigned) to, then those of its hash
+    /// ring.
     pub(crate) owners: Vec<usize>,
     pinned: Vec<usize>,
     ring: Vec<usize>,
@@ -41,7 +44,8 @@ impl Wanted {
         Some(Self { start, owners, pinned, ring, copies: hub.copies, view })
     }
 
-    /// The owners that may have a copy. A cordoned owner qualifies only if it has a copy already or the pin names it.
+    /// The owners that may have a copy. A cordoned owner qualifies only if it already has a copy or the child is pinned
+    /// (explicitly assigned) to it.
     fn open_owners(&self, claims: &[(usize, Claim)]) -> Vec<usize> {
         let has = |node: usize| claims.iter().any(|(at, claim)| *at == node && claim.start == self.start);
         let is_open = |node: &usize| !self.view.seats[*node].cordoned || has(*node) || self.pinned.contains(node);
@@ -71,7 +75,8 @@ impl Wanted {
         targets
     }
 
-    /// The pin that replaces cordoned owners with other nodes: first those with a claim, then the next on the ring.
+    /// A new pin (list of assigned nodes) that replaces cordoned owners with other nodes: first nodes that already have
+    /// a copy, then the next ones on the hash ring. `None` if no owner needs to be or can be replaced.
     pub(crate) fn past_cordons(&self, claims: &[(usize, Claim)]) -> Option<Vec<usize>> {
         let open = self.open_owners(claims);
         let takes = |node: &usize| !self.view.seats[*node].cordoned && !self.owners.contains(node);
@@ -81,7 +86,8 @@ impl Wanted {
         (!others.is_empty()).then(|| [open, others].concat())
     }
 
-    /// The pin of an operator's move.
+    /// The nodes that the child is pinned (assigned) to after an operator moves it to `to`: that node first, then the
+    /// previous owners.
     pub(crate) fn moved_to(&self, to: usize) -> Vec<usize> {
         distinct([to].iter().chain(&self.owners).chain(&self.pinned).copied(), self.copies)
     }

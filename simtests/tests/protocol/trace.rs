@@ -30,7 +30,8 @@ pub(crate) enum Seen {
 }
 
 impl Seen {
-    /// The event that an action causes directly. A move causes none, since the core writes its pin only later.
+    /// The event that an action causes directly, with its node. A request to move a child causes none, since the core
+    /// records the child's new assignment (its pin) only later.
     pub(crate) fn cause(scenario: &Scenario, action: Action) -> Option<(usize, Self)> {
         match action {
             Action::Ask(which, _) if matches!(scenario.script[which], Ask::Move { .. }) => None,
@@ -65,7 +66,7 @@ impl Seen {
 pub(crate) struct Trace {
     /// The events in order, each with its node.
     pub(crate) events: Vec<(usize, Seen)>,
-    /// Where the child belongs in the end.
+    /// The nodes on which the child should run at the end of the run.
     pub(crate) owners: Vec<usize>,
 }
 
@@ -83,8 +84,8 @@ fn events(scenario: &Scenario, before: &Cluster, action: Action, after: &Cluster
 }
 
 impl Trace {
-    /// Searches the model for a run that has exactly these events and then rests with these owners. The error is the
-    /// number of events that the model can follow.
+    /// Searches the model for a run that has exactly this trace's events and then comes to rest with this trace's
+    /// `owners`. If there is none, the error is the number of events that the model could reproduce.
     pub(crate) fn check(&self, scenario: &Scenario) -> Result<(), usize> {
         let mut open: Vec<(Cluster, usize)> = scenario.init_states().into_iter().map(|first| (first, 0)).collect();
         let (mut visited, mut furthest) = (HashSet::new(), 0);
@@ -100,7 +101,7 @@ impl Trace {
                     open.push((next, done + events.len()));
                 }
             }
-            // Steps that show the next event are tried first.
+            // Sort the new states so that those that match the most events of the trace are tried first.
             open[siblings..].sort_by_key(|(_, done)| *done);
         }
         Err(furthest)

@@ -4,19 +4,21 @@ use crate::hub::Hub;
 use crate::node::Node;
 use crate::words::{CHILDREN, NODES, Nodes};
 
-/// For each instance, the nodes that have shared a view with its node ever since it began to serve, or was promoted.
-/// Those nodes must not run a surplus copy. Parts of a cluster that do not see each other may each run their own.
+/// Tracks, for each instance, the nodes that have shared a view (list of members) with the instance's node ever since
+/// the instance began to serve or became active. Those nodes must not run a surplus copy of the child. Parts of a
+/// cluster that do not see each other may each run their own copy.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Truth {
     serving: [[Nodes; CHILDREN]; NODES],
     active: [[Nodes; CHILDREN]; NODES],
     /// Too many copies served, or were active, at once.
     pub(crate) too_many: bool,
-    /// Draining nodes that have no claim left.
+    /// Draining nodes that have no claim (record of an instance) left.
     emptied: Nodes,
-    /// A node in `emptied` got a new claim.
+    /// Whether a node in `emptied` got a new claim, that is, a new instance.
     pub(crate) refilled: bool,
-    /// An instance began to serve on a node that knew its start to be removed.
+    /// Whether an instance began to serve although its node knew that the start which declared the child had been
+    /// removed.
     pub(crate) revived: bool,
 }
 
@@ -27,7 +29,7 @@ fn in_touch(nodes: &[Node; NODES], at: usize) -> Nodes {
 }
 
 impl Truth {
-    /// An instance serves at the beginning, when all nodes see each other.
+    /// Records that an instance serves in the initial state, in which all nodes see each other.
     pub(crate) fn serves_for_all(&mut self, at: usize, child: usize, all: Nodes, active: bool) {
         self.serving[at][child] = all;
         if active {
@@ -42,12 +44,13 @@ impl Truth {
         self.serves_again(hub, nodes, at, child);
     }
 
-    /// Checks an instance that serves, also after a failure. A restart keeps the node sets of the original claim.
+    /// Sets `too_many` if too many copies serve now that this instance does. Also called when a failed instance
+    /// restarts; it then keeps the node sets that were recorded when it first served.
     pub(crate) fn serves_again(&mut self, hub: &Hub, nodes: &[Node; NODES], at: usize, child: usize) {
         let known = |a: usize, b: usize| self.serving[a][child].has(b);
         let others = nodes.iter().filter(|node| node.at != at && node.may_serve(child));
         let others = others.filter(|node| known(at, node.at) && known(node.at, at));
-        // A hot move without handover has the old copy serve beside its replacement.
+        // In a hot swap without handover, the old copy serves alongside its replacement, so allow one extra copy.
         let overlap = usize::from(hub.hot && !hub.hands_over());
         self.too_many |= others.count() >= hub.copies + overlap;
     }

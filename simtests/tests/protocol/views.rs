@@ -1,19 +1,21 @@
-//! Views: how a node installs, marks and completes them.
+//! Views (numbered lists of members): how a node installs a view, marks it (announces that it has installed it), and
+//! finds it complete (marked by all members).
 
 use crate::hub::{Hub, Rule};
 use crate::node::Node;
 use crate::words::{CHILDREN, Nodes, View, boot_of, member};
 
-/// Whether two views are equal but for their epochs.
+/// Whether two views are equal apart from their epochs (sequence numbers).
 fn is_alike(hub: &Hub, a: &View, b: &View) -> bool {
     a.members == b.members && ((a.seats, a.pauses) == (b.seats, b.pauses) || !hub.keeps(Rule::SteeringInView))
 }
 
 impl Node {
-    /// **V1.** A node installs a new view when its members, their drains and cordons, or the pause change. If a member
-    /// has marked that view with an epoch above this node's, the node takes the highest such epoch. Otherwise it takes
-    /// an epoch above all that it knows. It also adopts a higher epoch with which a member marks its current view. So
-    /// nodes soon agree on the epoch, and epochs never decrease.
+    /// **V1.** A node installs a new view when the members, their drains and cordons, or the pause of rebalancing
+    /// change. If a member has already marked (announced) that view with an epoch above this node's, the node takes the
+    /// highest such epoch. Otherwise it takes an epoch above all that it knows. If the view is unchanged but a member
+    /// marks it with a higher epoch, the node adopts that epoch. So nodes soon agree on the epoch, and epochs never
+    /// decrease.
     pub(crate) fn install(&mut self, hub: &Hub) {
         let of =
             |node: usize| if self.peers[node] == 0 { 0 } else { member(self.peers[node], self.reports[node].term) };
@@ -31,8 +33,9 @@ impl Node {
         }
     }
 
-    /// A new stream repeats no grants, and the old one may have lost a grant or the resulting claim. So a node that
-    /// begins a stream to the other party of a grant raises the epoch, which ends all grants.
+    /// Raises the epoch, which ends all grants (orders to start or stop an instance), if this node begins a new stream
+    /// of updates to a node with which it has exchanged a grant. The old stream may have lost the grant or the report
+    /// of its result, and a new stream repeats no grants.
     pub(crate) fn begin_streams(&mut self, hub: &Hub, mut to: Nodes) {
         to.keep(self.parties);
         if to.len() > 0 && hub.keeps(Rule::NewStreams) {
@@ -51,17 +54,20 @@ impl Node {
         child < hub.children && hub.ring(child, &self.view).next() == Some(self.at)
     }
 
-    /// **V2.** A node marks its view after all its claims, in any phase. With leases it first waits until the leases
-    /// that it has granted to non-members have expired, since a home that has all marks may restart their children.
+    /// **V2.** A node marks its view (announces that it has installed it) after it has published all its claims (its
+    /// instances, in any phase). With leases it first waits until the leases that it has granted to non-members have
+    /// expired. This is because a child's home (the node that places it) may restart the non-members' children as soon
+    /// as it has all marks.
     pub(crate) fn mark(&mut self, hub: &Hub, now: u8) {
         if !hub.leases || !hub.keeps(Rule::Fence) || !self.lease.binds_outside(&self.view, now) {
             self.own_mut().mark = self.view;
         }
     }
 
-    /// **V3.** A view is complete at a node when every member's latest mark is of that view. The node then has all
-    /// earlier claims, and grants of earlier views can add no more. With leases, a later lease round must also find all
-    /// members still in the view, since a member may have moved to another view after marking this one.
+    /// **V3.** A view is complete at a node when every member's latest mark (announcement of its installed view) names
+    /// that view. The node then knows all instances that were claimed earlier, and orders from earlier views can start
+    /// no more. With leases, a later round of lease renewals must also find all members still in the view, since a
+    /// member may have moved to another view after marking this one.
     ///
     /// The view stays complete until this node installs another or calls `doubt`, regardless of later marks.
     pub(crate) fn complete_view(&mut self, hub: &Hub) {
@@ -73,7 +79,7 @@ impl Node {
         }
     }
 
-    /// Whether all members have marked the installed view.
+    /// Whether all members have marked this node's current view, that is, announced that they have installed it too.
     pub(crate) fn is_marked(&self, hub: &Hub) -> bool {
         self.own().mark == self.view && self.view.nodes().all(|node| self.is_mine(hub, &self.reports[node].mark))
     }

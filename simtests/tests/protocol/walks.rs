@@ -1,4 +1,4 @@
-//! Random walks where there are far too many orders of events to try all.
+//! Random walks through the model, for scenarios that have far too many orders of events to try them all.
 
 use stateright::{Checker, Expectation, HasDiscoveries, Model, UniformChooser};
 
@@ -34,7 +34,7 @@ fn holds(scenario: Scenario) {
     assert_eq!(walk(scenario, counts::size(5_000, 60_000, 20_000_000)), None);
 }
 
-/// Any fault and any request, at any node.
+/// Extends a scenario so that any fault and any request may occur, at any node.
 pub(crate) fn everything(scenario: Scenario) -> Scenario {
     let steers = [steer(0, Steer::Cordon(true)), steer(1, Steer::Drain(true)), steer(2, Steer::Pause(true))];
     let requests = [start(0, ON_N2), start(1, ON_N1), stop(1), move_to(2, 0), start(2, PLAIN)];
@@ -53,7 +53,7 @@ pub(crate) fn everything(scenario: Scenario) -> Scenario {
     Scenario { runs: None, script, left, crashable: vec![0, 1, 2], splittable: vec![0, 1, 2], ..scenario }
 }
 
-/// Two moves, while nodes lose contact with each other and lose their leases.
+/// A scenario in which a child is moved twice while nodes lose contact with each other and lose their leases.
 pub(crate) fn leases() -> Scenario {
     let plain = calm();
     let hub = Hub { leases: true, ..plain.hub };

@@ -22,7 +22,8 @@ fn without(rule: Rule, scenario: Scenario) -> Scenario {
 fn steps_to(property: &'static str, scenario: Scenario) -> Option<usize> {
     let found = HasDiscoveries::AnyOf(BTreeSet::from([property]));
     let checker = scenario.checker().threads(1).finish_when(found).spawn_bfs().join();
-    // The checker reports the last violation in a batch of states, whose path may lead through an earlier one.
+    // Cut the path at its first violation. The checker reports the last violation in a batch of states, and the path to
+    // it may lead through an earlier violation.
     let holds = checker.model().property(property).condition;
     let steps = checker.discovery(property)?.into_vec().into_iter();
     let steps = steps.take_while(|(cluster, _)| holds(checker.model(), cluster));
@@ -31,7 +32,7 @@ fn steps_to(property: &'static str, scenario: Scenario) -> Option<usize> {
     Some(actions.len())
 }
 
-/// Without each of these rules, its scenario violates the property within a few steps.
+/// Asserts for each case that its scenario violates `property` within a few steps when its rule is turned off.
 fn assert_needed(property: &'static str, cases: &[(Rule, Scenario)]) {
     let steps = cases.iter().map(|(rule, scenario)| (rule, steps_to(property, without(*rule, scenario.clone()))));
     let unneeded: Vec<_> = steps.filter(|(_, steps)| steps.is_none_or(|steps| steps > 21)).collect();
@@ -97,7 +98,8 @@ fn omitted_lease_rules_allow_two_instances() {
     }
 }
 
-/// Both other nodes restart, and are then cut off from the one that serves. Few random walks get that far.
+/// Two nodes restart, and are then cut off from the node that serves. The steps are scripted, because few random walks
+/// get that far.
 #[test]
 fn unsaved_grants_allow_two_instances() {
     let serving = |scenario: Scenario| {
@@ -118,7 +120,8 @@ fn unsaved_grants_allow_two_instances() {
     assert_eq!(serving(without(Rule::SavedGrants, restarts_under_leases())), 2);
 }
 
-/// Few random walks get as far as a commit. Without clock ticks the model is small enough to search completely.
+/// Uses a complete search, because few random walks get as far as the commit of a handover. Without clock ticks the
+/// model is small enough for such a search.
 #[test]
 fn early_resume_allows_two_instances() {
     let (hub, left) = (Hub { leases: true, ..hot().hub }, Left { suspicions: 1, ..Left::default() });

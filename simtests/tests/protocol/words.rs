@@ -6,7 +6,7 @@ use crate::declared::Starts;
 pub(crate) const NODES: usize = 3;
 pub(crate) const CHILDREN: usize = 2;
 
-/// One incarnation of a node, from 1 on. 0 stands for none.
+/// The number of an incarnation (one run of a node, from boot to exit), starting at 1. 0 stands for none.
 pub(crate) type Boot = u8;
 
 /// A node's incarnation and its lease term (how often it has lost its lease), as one number. 0 stands for none.
@@ -15,7 +15,8 @@ pub(crate) type Member = u8;
 /// The exclusive upper bound of incarnation numbers.
 const BOOTS: u8 = 8;
 
-/// A node that loses its lease ends all its instances, as in a restart. So it is a new member in each lease term.
+/// Combines an incarnation and a lease term (how often the node has lost its lease) into a `Member`. A node that loses
+/// its lease ends all its instances, as in a restart, so it counts as a new member in each term.
 pub(crate) fn member(boot: Boot, term: u8) -> Member {
     boot + BOOTS * term
 }
@@ -66,8 +67,8 @@ impl FromIterator<usize> for Nodes {
     }
 }
 
-/// A set of members under an epoch. The same members may form a view twice, so a node's epoch only grows: an old mark
-/// never counts for the current view.
+/// A set of members, numbered by an epoch. The same members may form a view twice, so a node's epoch only grows. Thus a
+/// mark (a member's announcement that it has installed a view) of an old view never counts for the current view.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     pub(crate) epoch: u8,
@@ -78,7 +79,7 @@ pub(crate) struct View {
 }
 
 impl View {
-    /// Whether children can belong to a node.
+    /// Whether `node` can own children: it is a member and is not draining.
     pub(crate) fn owns(&self, node: usize) -> bool {
         self.has(node) && !self.seats[node].draining
     }
@@ -110,7 +111,7 @@ pub(crate) struct Seat {
 pub(crate) enum Phase {
     /// The instance may serve.
     Serving,
-    /// The instance has failed. It restarts after a back-off, without a grant.
+    /// The instance has failed. It restarts after a back-off, and needs no new order (grant) to do so.
     Waiting,
     /// The instance is up but does not serve yet. It will succeed the instance on another node.
     Standby,
@@ -118,7 +119,7 @@ pub(crate) enum Phase {
     Ending { serves: bool },
 }
 
-/// A member's row for a child. It shows that the member has an instance of the child, or is about to start one.
+/// A member's published record that it has an instance of a child, or is about to start one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Claim {
     pub(crate) start: u8,
@@ -137,13 +138,14 @@ impl Claim {
     }
 }
 
-/// The state that a node publishes in its streams.
+/// The state that a node publishes to each of its peers, as a stream of updates.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Report {
-    /// The mark: "I have installed this view, and all my claims come before this." Epoch 0 means that
-    /// none was received.
+    /// The node's mark: it announces that the node has installed this view and has already published all its `claims`.
+    /// Epoch 0 means that no mark was received.
     pub(crate) mark: View,
-    /// The node has completed a view, so it may have issued grants.
+    /// Whether the node has ever had a complete view (one that all members have installed), and so may have issued
+    /// grants (orders to start or stop instances).
     pub(crate) acted: bool,
     /// How often the node has lost its lease.
     pub(crate) term: u8,
@@ -164,7 +166,7 @@ impl Report {
         self.pauses % 2 == 1
     }
 
-    /// The claim as a grant names it: without the token.
+    /// The claim for `child` with its token set to 0, which is the form in which a `Grant` refers to it.
     pub(crate) fn stamp(&self, child: usize) -> Option<Claim> {
         self.claims[child].map(|claim| Claim { token: 0, ..claim })
     }
@@ -208,11 +210,11 @@ pub(crate) enum Steer {
 pub(crate) enum Act {
     /// Start an instance that serves.
     Run,
-    /// Like `Run`, but beside a misplaced instance that ends afterwards.
+    /// Like `Run`, but alongside an instance that runs on the wrong node and is ended afterwards.
     Replace,
     /// Start a standby, which waits for the state of another instance.
     StandBy,
-    /// Transfer the state to this standby, and commit.
+    /// Transfer the state to the standby instance `sequence` on node `to`, and commit the handover.
     HandOver {
         to: usize,
         sequence: u8,
@@ -220,35 +222,36 @@ pub(crate) enum Act {
     /// Let the standby serve, since its predecessor is gone.
     Serve,
     End,
-    /// End, since another copy with a state serves.
+    /// End the instance, because another copy that also has state is serving.
     Yield,
     Promote,
     Demote,
 }
 
-/// A home's order to one member, valid in one view.
+/// An order from a child's home (the node that decides where the child runs) to one member. It is valid in one view
+/// only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Grant {
     pub(crate) child: usize,
     pub(crate) start: u8,
     pub(crate) to: usize,
-    /// The member's claim as the home saw it.
+    /// The member's claim (its record of an instance of the child) as the sender of this grant saw it.
     pub(crate) claim: Option<Claim>,
     pub(crate) act: Act,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Body {
-    /// Asks the receiver to begin its stream to the sender.
+    /// Asks the receiver to begin its stream of updates to the sender.
     Hello {
         joining: bool,
         acted: bool,
     },
-    /// Begins a stream with the sender's report and the whole declared set.
+    /// Begins a stream of updates with the sender's report and all declared children that the sender knows.
     Listing(Report, [Starts; CHILDREN]),
     /// Continues a stream with the sender's new report.
     Update(Report),
-    /// The sender has changed the declared set. Receivers do not forward that.
+    /// The sender has changed the set of declared children. Receivers do not forward this message.
     Declare {
         child: usize,
         change: Starts,
@@ -256,7 +259,7 @@ pub(crate) enum Body {
     Grant {
         view: View,
         grant: Grant,
-        /// The highest token that the home has seen.
+        /// The highest fencing token that the sender has seen.
         token: u8,
     },
     Withdraw {

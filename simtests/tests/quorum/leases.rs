@@ -18,7 +18,8 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("c{number}")).collect()
 }
 
-/// With a quorum of two, a fourth node could form a second quorum. It is rejected, and must not delay stops.
+/// With a quorum of two, four nodes could form two quorums. So the fourth node is rejected, and it must not delay the
+/// stopping of children.
 #[test]
 fn rejected_node_does_not_delay_stops() {
     let mut c = Cluster::unbooted(4, fixed(2));
@@ -35,14 +36,16 @@ fn rejected_node_does_not_delay_stops() {
     }
 }
 
-/// One of three nodes is cut off and locked, and two unknown nodes join it. These three must not form a quorum.
+/// One of three nodes is cut off and locked (it has no quorum), and two new nodes join it. It must not form a second
+/// quorum with them.
 #[test]
 fn newcomers_form_no_second_quorum() {
     for wait in [0, 2, 60] {
         let mut c = Cluster::unbooted(5, |hub| {
             hub.partition = Partition::MajorityQuorum { initial_cluster_size: 3, track_max_size: true };
         });
-        // Only a node's first boot has `first_start`. Use it up while n4 and n5 are isolated.
+        // The simulator sets `first_start`, which lets a node count in a quorum at once, only on a node's first boot.
+        // Boot and crash n4 and n5 in isolation, so that they later join without it.
         c.partition(&[&["n1", "n2", "n3"], &["n4"], &["n5"]]);
         for node in ["n4", "n5"] {
             c.boot(node);
@@ -64,7 +67,7 @@ fn newcomers_form_no_second_quorum() {
     }
 }
 
-/// During a full shutdown, a node that has returned its lease leaves without confirmation from the others.
+/// When all nodes shut down, a node that has given up its lease must leave without waiting for the others to confirm.
 #[test]
 fn staggered_shutdown_finishes_quickly() {
     let all = ["n1", "n2", "n3", "n4", "n5"];
@@ -105,7 +108,8 @@ fn stalled_node_has_older_tokens() {
     assert!(report.checked["S5"] > 20 + 3, "{:?}", report.checked);
 }
 
-/// A node whose view has not changed must not keep issuing tokens below those of the others.
+/// After a reset of the cluster size, every node must issue fencing tokens with the new lineage (the token's most
+/// significant part). Otherwise a node whose view has not changed would keep issuing lower tokens than the other nodes.
 #[test]
 fn reset_starts_new_token_lineage_everywhere() {
     let growing = Partition::MajorityQuorum { initial_cluster_size: 1, track_max_size: true };
@@ -121,7 +125,8 @@ fn reset_starts_new_token_lineage_everywhere() {
     }
 }
 
-/// Boots and crashes these nodes, so that they no longer have `first_start` when they join.
+/// Boots and crashes these nodes, so that they later join without `first_start`. That setting lets a node count in a
+/// quorum at once, and the simulator sets it only on the first boot.
 fn use_up_first_start(c: &mut Cluster, nodes: &[&str]) {
     for node in nodes {
         c.boot(node);
@@ -129,8 +134,8 @@ fn use_up_first_start(c: &mut Cluster, nodes: &[&str]) {
     }
 }
 
-/// Two newcomers compete for the last free place in the quorum. If both got it, no view would complete, and a partition
-/// could leave two quorums.
+/// Two newcomers compete for the last free place: a quorum of three allows at most five members. If both were admitted,
+/// the members would never agree on a view, and a partition could leave two quorums.
 #[test]
 fn last_place_admits_only_one_newcomer() {
     let spans = [1, 10, 100, 3_000, 10_000, 20_000];
@@ -158,8 +163,8 @@ fn last_place_admits_only_one_newcomer() {
     }
 }
 
-/// Two newcomers compete for the last free place in the quorum. Even without `startup_confirm`, the members must agree
-/// on which one gets it, or no view completes.
+/// Two newcomers compete for the last free place: a quorum of three allows at most five members. Even without
+/// `startup_confirm`, the members must admit the same newcomer, or they never agree on a view.
 #[test]
 fn members_agree_on_the_last_newcomer() {
     for millis in [1, 100, 3_000, 20_000] {
@@ -181,8 +186,8 @@ fn members_agree_on_the_last_newcomer() {
     }
 }
 
-/// A node for which the quorum has no place must not advertise itself as a member, or the others would drop a real
-/// member.
+/// A quorum of three allows at most five members. A sixth node must not advertise itself as a member, or the other
+/// nodes would drop a real member.
 #[test]
 fn surplus_node_displaces_no_member() {
     let mut c = Cluster::unbooted(6, |hub| {
@@ -201,7 +206,8 @@ fn surplus_node_displaces_no_member() {
     }
 }
 
-/// A node that leaves before it is counted must not raise the cluster size, or such nodes would use up the majority.
+/// A node that leaves before it is counted as a member must not raise the recorded cluster size. Otherwise a few such
+/// nodes would leave the remaining members without a majority.
 #[test]
 fn early_leaver_does_not_enlarge_quorum() {
     let mut c = Cluster::unbooted(6, |hub| {
@@ -222,7 +228,8 @@ fn early_leaver_does_not_enlarge_quorum() {
     assert_eq!(c.start("n1", &names(5)).status, Status::Ok);
 }
 
-/// A newcomer that leaves must release the last free place, or the members would reject the next newcomer.
+/// A newcomer that was promised the last free place in the cluster must release it when it leaves. Otherwise the
+/// members would reject the next newcomer.
 #[test]
 fn a_newcomer_that_leaves_returns_its_promised_place() {
     let mut c = Cluster::unbooted(6, fixed(3));
@@ -238,8 +245,9 @@ fn a_newcomer_that_leaves_returns_its_promised_place() {
     assert_eq!(c.view("n1"), ["n1", "n2", "n3", "n4", "n5"]);
 }
 
-/// A restart of all nodes must not admit a node for which the quorum has no place. After an operator has reset the
-/// cluster size to too small a value, a restarted node must need the same quorum as the others.
+/// A restart of all nodes must not admit a node beyond the number of members that the quorum allows. Also, after an
+/// operator has reset the cluster size to too small a value, a restarted node must need the same quorum as the other
+/// nodes.
 #[test]
 fn restarts_preserve_members_and_quorum_size() {
     let mut c = Cluster::unbooted(4, |hub| {

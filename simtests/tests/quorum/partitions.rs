@@ -1,5 +1,5 @@
-//! Partition tolerance: the original ProcessHub's scenarios, and known pitfalls of quorums. The oracles S4, S5 and S6
-//! (`simtests/README.md`) check all of them.
+//! Partition tolerance: the scenarios of ProcessHub for Elixir, and known pitfalls of quorums. The oracles (invariant
+//! checks) S4, S5 and S6 of `simtests/README.md` apply in all of them.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -25,7 +25,7 @@ fn names(count: usize) -> Vec<String> {
     (0..count).map(|number| format!("c{number}")).collect()
 }
 
-/// How many of the nodes that are up are locked.
+/// The number of running nodes that are locked, that is, have stopped serving for lack of a quorum.
 fn locked(c: &Cluster) -> usize {
     c.up().iter().filter(|node| c.is_locked(node)).count()
 }
@@ -97,7 +97,7 @@ fn dynamic_quorum_locks_at_more_than_a_fifth() {
     assert_eq!(locked(&c), 7);
 }
 
-/// Losses expire on a timer, without any change of members.
+/// A dynamic quorum stops counting a lost node after `threshold_time`, even if the members do not change meanwhile.
 #[test]
 fn dynamic_quorum_forgets_losses_by_its_own_timer() {
     let settings = |hub: &mut HubConfig| {
@@ -144,7 +144,8 @@ fn majority_of_one_and_one_of_five() {
     assert_eq!(locked(&c), 1);
 }
 
-/// Two of three nodes keep serving, and the third stops its children. If two nodes split, neither serves.
+/// When three nodes split, the two that stay together keep serving, and the third stops its children. When a cluster of
+/// two nodes splits, neither serves.
 #[test]
 fn majorities_of_three_and_of_two() {
     let mut c = Cluster::with(3, majority(3));
@@ -200,7 +201,7 @@ fn quorum_loss_before_first_lease_locks() {
     assert!(c.is_locked("n1"));
 }
 
-/// Losses from before an operator's reset no longer count on any node.
+/// Nodes that were lost before an operator's reset no longer count against the dynamic quorum on any node.
 #[test]
 fn a_reset_forgets_losses_on_all_nodes() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
@@ -219,7 +220,7 @@ fn a_reset_forgets_losses_on_all_nodes() {
     c.assert_converged();
 }
 
-/// Losses from before a reset stay forgotten, even if a node that missed the reset reports them.
+/// Nodes that were lost before a reset must not count again, even if a node that missed the reset reports them as lost.
 #[test]
 fn missed_reset_restores_no_losses() {
     let mut c = Cluster::with(5, |hub: &mut HubConfig| {
@@ -287,8 +288,8 @@ fn a_locked_hub_refuses_and_resumes() {
     c.assert_converged();
 }
 
-/// The majority takes over only when the minority must have stopped its children, although it cannot
-/// reach the minority.
+/// The majority cannot reach the minority, so it takes over only once the minority's leases have expired and its
+/// children must have stopped.
 #[test]
 fn takeover_waits_for_the_lease_of_the_lost() {
     let mut c = Cluster::with(5, fixed(3));
@@ -350,8 +351,8 @@ fn receive_only_minority_stops_serving() {
     c.assert_converged();
 }
 
-/// A restart within a minority creates no second quorum: a node that has forgotten its lease grants counts towards no
-/// quorum.
+/// A restart within a minority creates no second quorum: a node that has forgotten which leases it granted counts
+/// towards no quorum.
 #[test]
 fn a_restart_inside_a_minority_makes_no_quorum() {
     let mut c = Cluster::with(5, majority(5));
@@ -368,7 +369,8 @@ fn a_restart_inside_a_minority_makes_no_quorum() {
     c.assert_converged();
 }
 
-/// If all nodes forget their lease grants at once, they serve again only when all are back, with a new token lineage.
+/// If all nodes restart at once and forget which leases they granted, they serve again only when all are back. Their
+/// fencing tokens then have a new lineage (most significant part).
 #[test]
 fn full_restart_waits_for_all_nodes() {
     let mut c = Cluster::with(3, fixed(2));
@@ -403,8 +405,8 @@ fn surplus_joiner_is_rejected() {
     assert_eq!(c.hooks("n1").filter(refused).count(), 1);
 }
 
-/// Without `track_max_size`, a cluster admits no members beyond its configured size until an operator raises that. With
-/// it, the cluster admits them, and then needs a majority of the larger size.
+/// Without `track_max_size`, a cluster admits no members beyond its configured size until an operator raises the size.
+/// With `track_max_size`, it admits them, and then needs a majority of the larger size.
 #[test]
 fn untracked_size_admits_no_further_members() {
     let fixed_size = |track_max_size| {
@@ -491,7 +493,7 @@ fn static_quorum_without_confirmed_start() {
     c.assert_converged();
 }
 
-/// A child's fencing token grows each time another host takes the child over.
+/// A child's fencing token grows each time another node takes the child over.
 #[test]
 fn tokens_grow_across_takeovers() {
     let mut c = Cluster::with(3, fixed(2));
@@ -520,7 +522,7 @@ impl Tolerate for KeepFirst {
     }
 }
 
-/// A custom rule locks the side that it does not choose, however large, and the heal unlocks that side.
+/// A custom rule locks the side that it does not choose, however large. That side unlocks when the partition heals.
 #[test]
 fn custom_rule_chooses_the_serving_side() {
     let mut c = Cluster::with(3, |hub: &mut HubConfig| hub.partition = Partition::Custom(Arc::new(KeepFirst)));
@@ -534,8 +536,8 @@ fn custom_rule_chooses_the_serving_side() {
     c.assert_converged();
 }
 
-/// Cuts one of three nodes off under a quorum, and returns the violated oracles. That node's children hang when
-/// stopped. Its clock runs slow by `ppm`, and the others' clocks run fast by as much.
+/// Cuts one of three nodes off under a quorum, and returns the names of the violated invariants. That node's children
+/// hang when stopped. Its clock runs slow by `ppm` parts per million, and the other clocks run fast by as much.
 fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
@@ -563,8 +565,8 @@ fn mutual_exclusion_needs_bounded_drift() {
     assert!(cut_off_with_drift(100_000).contains(&"S4"));
 }
 
-/// A restarted member must not admit a node for which the quorum has no place, or both sides of a later partition could
-/// hold a quorum.
+/// A restarted member must not admit more nodes than the quorum allows, or both sides of a later partition could hold a
+/// quorum.
 #[test]
 fn a_restarted_member_admits_no_surplus_node() {
     let mut c = Cluster::unbooted(4, fixed(2));

@@ -93,7 +93,8 @@ fn custom_synchronization_spreads_changes() {
     converges_under_faults(c, &asked);
 }
 
-/// A member that the strategy skips gets the change from its origin, or by anti-entropy.
+/// A member that the strategy skips still gets the change, either from the node that made it or by anti-entropy (the
+/// periodic comparison of state between nodes).
 #[test]
 fn unforwarded_changes_are_repaired() {
     let (c, asked) = cluster("nobody", no_recipients);

@@ -1,8 +1,8 @@
-//! Shared settings change while nodes fail.
+//! Tests changes of the cluster-wide settings while nodes fail.
 
 use process_hub_simtests::decisions::{Act, Declared, Restarts, Script};
 
-/// Starts these children through a host.
+/// The action that starts these children by a request to the node with index `host`.
 fn start(host: usize, children: impl IntoIterator<Item = usize>) -> Act {
     let declared = |child| Declared { child, version: child as u64 + 1, restart: Restarts::Permanent, tagged: false };
     let children = children.into_iter().map(declared).collect();
@@ -41,8 +41,8 @@ fn lease_change_during_partition_is_safe() {
     }
 }
 
-/// n4 adopts the settings of n2, then those of n6, whose quorum has no place for n2. n4 must then stop showing the
-/// children on n2.
+/// n4 adopts the settings of n2, then those of n6, whose quorum does not admit n2 as a member. n4 must then stop
+/// listing the children that run on n2.
 #[test]
 fn children_of_displaced_member_are_hidden() {
     let mut script = Script::new(5167, 6);

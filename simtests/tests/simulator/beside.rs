@@ -6,8 +6,9 @@ use process_hub_simtests::decisions::{Decisions, Script};
 use process_hub_simtests::{History, beside, replay, replay_with_history};
 use process_hub_viewer::Beside;
 
-/// A run that violates S4 (`simtests/README.md`): three nodes under a quorum have far too much clock drift. n1 is cut
-/// off and its children hang when stopped, so both sides serve them. Each boot and cut is scripted `times` times.
+/// A run that violates invariant S4 (`simtests/README.md`): three nodes under a quorum have far too much clock drift.
+/// n1 is cut off and its children hang when stopped, so both sides serve them. Each boot and cut is scripted `times`
+/// times.
 fn two_sides_serve(children: &[&str], times: usize) -> Decisions {
     let mut script = Script::new(1, 3);
     script.set("partition", "static:quorum_size=2:startup_confirm=true");
@@ -52,7 +53,8 @@ fn compared(decisions: &Decisions) -> Beside {
     found
 }
 
-/// The last cause of the failure is that the child hangs, so the two runs are equal until the child is stopped.
+/// The latest cause of the failure is that the child hangs. The passing run omits only that cause, so the two runs are
+/// equal until the child is stopped.
 #[test]
 fn passing_run_omits_one_cause() {
     let found = compared(&two_sides_serve(&["c0"], 1));

@@ -67,8 +67,8 @@ fn an_invalid_trace_is_rejected_with_a_reason() {
     assert!(refused(&json.replacen("\"stop_timeout\": \"", "\"stop_timeout\": \"x", 1)).contains("stop_timeout"));
 }
 
-/// Two runs survive being written as a regression file and read back. `WRITTEN` has each kind of act and few settings
-/// at their defaults; the recorded run has many at their defaults.
+/// Two runs must be unchanged after being written as a regression file and read back. `WRITTEN` has every kind of
+/// scripted action and few default settings; the recorded run has many default settings.
 #[test]
 fn regression_files_round_trip() {
     let recorded = record(&Options { seed: 3, seconds: Some(2), ..Options::default() }).1;

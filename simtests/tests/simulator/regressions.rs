@@ -1,4 +1,4 @@
-//! Replays the shrunk runs in `tests/regressions`. Each violated an oracle once, and must not do so again.
+//! Replays the shrunk runs in `tests/regressions`. Each once violated an invariant, and must not do so again.
 
 use process_hub_simtests::decisions::Decisions;
 use process_hub_simtests::replay;

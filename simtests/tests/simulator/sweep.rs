@@ -1,4 +1,5 @@
-//! A sweep in every test run: 10 seeds, or 200 with `SIM_LONG=1`. `PROCESS_HUB_SEEDS=0..10000` sweeps more, or others.
+//! Simulates a range of seeds in every test run: 10 seeds, or 200 with `SIM_LONG=1`. To choose another range, set a
+//! variable such as `PROCESS_HUB_SEEDS=0..10000`.
 
 use std::collections::BTreeSet;
 
@@ -11,8 +12,8 @@ fn range() -> std::ops::Range<u64> {
     ends.unwrap_or_else(|| panic!("PROCESS_HUB_SEEDS={text} is no range such as 0..200"))
 }
 
-/// No oracle is violated. With 200 seeds or more, each oracle must have had a case to check, and each
-/// fault must have happened.
+/// No seed may violate an oracle (invariant check). With 200 seeds or more, each oracle must also have had a case to
+/// check, and each kind of fault must have happened.
 #[test]
 fn no_seed_fails() {
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);

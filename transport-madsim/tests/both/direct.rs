@@ -16,7 +16,8 @@ static MOVES: AtomicU64 = AtomicU64::new(0);
 /// A child that stores each note's number, and whether the note arrived on the direct path.
 struct Notes(Vec<(u64, bool)>);
 
-/// Encoding resets the flag, so it stays true only on the direct path.
+/// A note's number, and a flag that the sender sets to true. Encoding resets the flag, so it arrives as true only on
+/// the direct path (a local call without encoding).
 #[derive(Serialize, Deserialize)]
 struct Note(u64, #[serde(skip)] bool);
 
@@ -58,7 +59,7 @@ async fn moves_under_calls(cluster: Arc<Cluster>) {
         let [caller, to] = ["caller", "to"].map(|what| cluster.pick((what, number), &[0, 1, 2]));
         let (hub, child, notes) = (cluster.hub(to), child(caller), number * 100..number * 100 + 30);
         if number.is_multiple_of(3) {
-            // The move fails if the child is already on that node, or if a later move supersedes it.
+            // Ignore the result: the move fails if the child is already on that node, or if a later move supersedes it.
             let _ = hub.operator().migrate(child.id(), &hub.member().node, Duration::from_secs(5)).await;
         }
         for note in notes.clone() {
@@ -81,7 +82,8 @@ fn direct_calls_apply_once_during_migration() {
         |config| config.migration = Migration::cold_swap().with_handover(),
     ];
     let dense = Faults::none().between(Duration::from_secs(1)..Duration::from_secs(2));
-    // Recording turns the direct path off, so use only seeds that run without flight records.
+    // Recording the nodes' inputs turns off the direct path (local calls without encoding). So use only the seeds that
+    // the harness runs without recording: 3, 7, 11 and so on.
     for (migration, seed) in migrations.into_iter().cycle().zip((3..24).step_by(4)) {
         let simulation = Simulation::of(|hub| hub.child::<Notes>()).hub(migration).faults(dense.clone());
         simulation.seeds(seed..seed + 1).run(moves_under_calls);

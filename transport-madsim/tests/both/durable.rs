@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use crate::sim::{Cluster, Faults, Simulation};
 
 const NAMES: [&str; 6] = ["rent", "food", "fuel", "tax", "gifts", "travel"];
-/// A delay in milliseconds that exceeds the turn timeout. It also exceeds any pause of a node, because a turn that
-/// finishes during a pause is not dropped.
+/// A delay in milliseconds that exceeds the timeout of a turn (the handling of one message). It also exceeds any pause
+/// of a node, because a turn that finishes during a pause is not dropped.
 const TOO_LONG: u64 = 3_600_000;
 
 /// An account. With `SLEEPY` it goes idle and is unloaded between most calls; otherwise it stays in memory.
@@ -25,15 +25,16 @@ pub(crate) struct Account<const SLEEPY: bool> {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) enum Ask {
     Deposit(u64),
-    /// Changes nothing if the account is empty.
+    /// Removes the latest deposit. Changes nothing if the account is empty.
     Withdraw,
-    /// Sends two deposits to an account of the other kind.
+    /// Sends two deposits to the named account, which has the opposite value of `SLEEPY`.
     Transfer(u64, String),
-    /// The alarm `often` sets itself again, and `flaky` fails until the account has a deposit.
+    /// Sets the named alarm to fire after this many milliseconds. The alarm `often` sets itself again, and `flaky`
+    /// fails until the account has a deposit.
     Remind(String, u64),
     Cancel(String),
     Close,
-    /// Makes the turn take this many milliseconds, which may exceed the turn timeout.
+    /// Makes the handler take this many milliseconds, which may exceed `TURN_TIMEOUT`.
     Dawdle(u64),
 }
 
@@ -90,7 +91,7 @@ pub(crate) fn accounts() -> Simulation {
     Simulation::of(|hub| hub.durable::<Account<true>>().durable::<Account<false>>())
 }
 
-/// Calls, queries, alarms, messages between children, deletions and failures, at random.
+/// A random workload of calls, queries, alarms, messages between children, deletions and failures.
 pub(crate) async fn busy_day(cluster: Arc<Cluster>) {
     let operation = async |number| {
         if cluster.pick(("kind", number), &[true, false]) {
@@ -124,7 +125,8 @@ async fn operate<const SLEEPY: bool>(cluster: &Cluster, number: u64) {
             matches!(ask, Ask::Dawdle(TOO_LONG)).then_some(ErrorKind::Failed)
         );
     } else {
-        // Call from a node's process, with automatic keys. This caller may time out, and it ends with its node.
+        // Call from inside a node's process, which generates the key that deduplicates retries. Unlike `call_durable`
+        // above, this caller may time out, and it ends if its node does.
         let hub = cluster.hub(cluster.pick(("node", number), &(0..cluster.size()).collect::<Vec<_>>()));
         let timeout = Duration::from_millis(cluster.pick(("timeout", number), &[300, 15_000]));
         let account = hub.durable_ref::<Account<SLEEPY>>(name).unwrap().with_timeout(timeout);

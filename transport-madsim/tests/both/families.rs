@@ -179,7 +179,8 @@ fn the_invariants_hold_in_tiny_clusters() {
     }
 }
 
-/// Every eighth seed runs twice. A crash closes many sockets at once, in an order that the seed alone must decide.
+/// The harness runs every eighth seed twice and compares the runs. A crash closes many sockets at once, and their order
+/// must depend only on the seed.
 #[test]
 fn crashes_repeat_exactly() {
     for seed in [0, 8, 16] {

@@ -40,7 +40,8 @@ pub(crate) struct Ledger {
 }
 
 impl Ledger {
-    /// During a partition two instances may serve, so the write is conditional.
+    /// Saves the payment `id`. During a partition two instances may serve, so the write succeeds only if the stored
+    /// payments are unchanged.
     async fn save(&mut self, name: &str, id: u64) {
         while !self.book.seen.contains(&id) {
             let mut next = self.book.clone();

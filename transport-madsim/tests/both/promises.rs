@@ -77,7 +77,8 @@ fn bad_config_and_directory_are_reported() {
     assert!(report.contains("concurrent_moves") && report.contains("give `record` a writable directory"), "{report}");
 }
 
-/// Seed 3 runs without flight records, so the harness must repeat it with recording on.
+/// Seed 3 runs without recording the nodes' inputs, so the harness must repeat it with recording on to list the calls
+/// in its report.
 #[test]
 fn report_lists_manual_faults_and_calls() {
     let scenario = |cluster: Arc<Cluster>| async move {

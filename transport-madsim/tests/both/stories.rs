@@ -1,4 +1,5 @@
-//! The story of a failure: a test's own lines, children on demand, and the output during shrinking.
+//! Tests the story (list of events) in a failure report, including lines that a test adds. Also tests children that
+//! start on demand, and the output while a failure is shrunk.
 
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -9,7 +10,7 @@ use process_hub::{Child, ChildError, Context, Restart};
 use super::durable::{Account, Ask, accounts};
 use crate::sim::{Cluster, Fault, Faults, Promise, Simulation, note};
 
-/// A fake that all machines share.
+/// A fake store of lines, shared by all simulated machines.
 #[derive(Default)]
 struct History(Mutex<Vec<String>>);
 
@@ -114,7 +115,7 @@ fn a_durable_story_leaves_the_shards_out() {
 #[test]
 fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     if std::env::var_os("INNER_TEST").is_some() {
-        // Every operation is needed, so shrinking would take tens of thousands of runs.
+        // The failure needs all 5,000 operations, so shrinking it would take tens of thousands of runs.
         let scenario = |cluster: Arc<Cluster>| async move {
             assert!(cluster.workload(5_000, async |_| ()).await.len() < 5_000, "too many");
         };

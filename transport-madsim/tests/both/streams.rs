@@ -122,7 +122,7 @@ async fn read(layer: &Layer, mut updates: Subscription<(u64, u64)>, pause: Durat
     }
 }
 
-/// A subscriber in a node's process. Some are slow, and some leave early.
+/// Spawns a subscriber in a node's process. Some subscribers read slowly, and some leave early.
 fn subscribe(cluster: &Cluster, number: u64, node: usize, name: &'static str, is_durable: bool) {
     let pause = Duration::from_millis(cluster.pick(("pause", number), &[0, 0, 0, 300]));
     let (limit, layer) = (cluster.pick(("limit", number), &[3, usize::MAX, usize::MAX]), Layer::of(&cluster.hub(node)));
@@ -137,7 +137,7 @@ fn subscribe(cluster: &Cluster, number: u64, node: usize, name: &'static str, is
     });
 }
 
-/// A caller in a node's process. A stream must be complete, or end with an error.
+/// Spawns a caller in a node's process, which checks that the streamed reply is either complete or ends with an error.
 fn call_radio(cluster: &Cluster, node: usize, name: &'static str, ask: Ask) {
     let (hub, expected) = (cluster.hub(node), if let Ask::Post(_, times) = ask { times * 100 } else { 0 });
     Layer::of(&cluster.hub(node)).spawn(async move {
@@ -168,7 +168,7 @@ pub(crate) async fn chatter(cluster: Arc<Cluster>) {
         }
     };
     cluster.workload(80, operation).await;
-    // Let the last alarms fire, and their events become overdue.
+    // Wait until the last alarms have fired, and long enough that the harness counts any undelivered event as overdue.
     cluster.sleep(Duration::from_secs(4)).await;
 }
 

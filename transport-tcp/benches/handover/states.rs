@@ -160,7 +160,7 @@ pub(crate) fn source(count: usize, mib: usize) {
         println!("listens {}", node.listens_at());
         // Wait for "go". Some children migrate as soon as the destination joins; the drain below moves the rest.
         wait_for_stdin().await;
-        // This node may not see the destination as a member yet.
+        // Wait before draining, because this node may not see the destination as a member yet.
         until("it can take all", || hub.operator().steering().nodes.len() == 2).await;
         assert_eq!(hub.operator().drain(LIMIT).await.unwrap(), 0);
         println!("took {}", memory("VmHWM:").saturating_sub(before));

@@ -1,4 +1,5 @@
-//! The data directory, which stores the declared children and the durable state of a node's hubs in files.
+//! The data directory. For each of a node's hubs it stores the declared children (those that should be running) and the
+//! hub's own durable state, such as operators' decisions.
 
 mod states;
 
@@ -22,7 +23,7 @@ use process_hub_core::id::HubId;
 use self::states::States;
 use crate::private;
 
-/// The capacity of the writer's queue, in parts of about 200 KiB each.
+/// The capacity of the writer thread's queue, counted in `SavedPart`s: pieces of a save, of about 200 KiB each.
 const WAITING: usize = 32;
 /// The extension of saved files. `UNFINISHED` is appended to it while a file is being written.
 const EXTENSION: &str = "phsaved";
@@ -32,11 +33,12 @@ const LAST_WRITES: Duration = Duration::from_secs(1);
 /// The name of the lock file, which keeps other processes out of the directory.
 const LOCK: &str = "lock";
 
-/// A directory with two files per hub: `NAME-HASH.phsaved` has the declared children, and `NAME-HASH.phstate` the
-/// durable state. It belongs to one node, which locks it while running.
+/// A directory with two files per hub: `NAME-HASH.phsaved` has the declared children (those that should be running),
+/// and `NAME-HASH.phstate` has the hub's own durable state, such as operators' decisions. The directory belongs to one
+/// node, which locks it while running.
 ///
-/// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves one or the
-/// other. Writing happens on separate threads, which end with the node.
+/// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves either the
+/// old or the new file intact. Writing happens on separate threads, which end with the node.
 #[derive(Debug)]
 pub struct DataDir {
     saved: Mutex<BTreeMap<HubId, Vec<SavedPart>>>,
@@ -248,7 +250,8 @@ fn read(dir: &Path, cluster: &str) -> Result<Found, DataDirError> {
     Ok(found)
 }
 
-/// Checks that a file, which names the cluster `of` and `hub`, belongs to this node's `cluster` and has its hub's name.
+/// Checks that the file at `path` belongs here. `of` and `hub` come from the file's contents: `of` must equal this
+/// node's `cluster`, and the file must have the name expected for `hub`.
 fn check_place(path: &Path, (of, cluster): (&str, &str), hub: &HubId, extension: &str) -> Result<(), DataDirError> {
     let (path, name) = (path.to_owned(), file_name(hub, extension));
     if of != cluster {
@@ -340,7 +343,7 @@ fn create_dir(dir: &Path) -> io::Result<()> {
     private::create_dir(dir)?;
     for holder in holders {
         match sync_dir(&holder) {
-            // The process may have permission to traverse a parent directory, but not to open it.
+            // Ignore this error: the process may have permission to traverse a parent directory, but not to open it.
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {}
             synced => synced?,
         }
@@ -485,7 +488,7 @@ mod tests {
         assert!(error.starts_with(path.to_str().unwrap()) && error.contains("remove it, start the node"), "{error}");
     }
 
-    /// A partial file would keep the disk full.
+    /// A save that fails on a full disk must remove its partial file, which would otherwise keep the disk full.
     #[cfg(target_os = "linux")]
     #[test]
     fn full_disk_leaves_no_partial_file() {

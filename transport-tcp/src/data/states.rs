@@ -1,4 +1,5 @@
-//! The state files of a data directory. They have their own thread, so that a large save does not delay them.
+//! The state files of a data directory, which hold each hub's own durable state. A separate thread writes them, so that
+//! a large save of the hub's children does not delay them.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};
@@ -68,7 +69,8 @@ impl StateStore for States {
     fn save_state(&self, write: StateWrite) {
         let hub = write.state().hub().clone();
         locked(&self.queue).insert(hub.clone(), write);
-        // If the channel is full, the writer has yet to take the queue, and finds this write in it.
+        // Wake the writer. A full channel is not an error: the writer then has a wake-up pending, and will find this
+        // write in the queue.
         if let Some(Err(TrySendError::Disconnected(()))) = self.wake.as_ref().map(|wake| wake.try_send(()))
             && let Some(write) = locked(&self.queue).remove(&hub)
         {
@@ -102,8 +104,8 @@ pub(super) fn read(path: &Path, cluster: &str) -> Result<DurableState, DataDirEr
     Ok(file.state)
 }
 
-/// Advice for the operator about a state file that cannot be read. Restoring an older copy is no remedy: the node would
-/// break the promises that it has made since.
+/// Advice for the operator about a state file that cannot be read. It does not suggest restoring an older copy, because
+/// the node would then break the promises that it has made to other nodes since that copy was written.
 pub(super) fn remedy(problem: &StateFileError) -> &'static str {
     match problem {
         StateFileError::Version(_) => "start the version that wrote it, and follow docs/upgrading.md to change it",

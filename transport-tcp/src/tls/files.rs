@@ -30,11 +30,12 @@ pub struct TlsFiles {
     pub certificate: PathBuf,
     /// The private key of the node's certificate.
     pub key: PathBuf,
-    /// The certificate of the cluster's authority; several while the authority is being replaced.
+    /// The certificate of the cluster's certificate authority. The file holds several while the authority is being
+    /// replaced.
     pub authority: PathBuf,
 }
 
-/// The stamps of the three TLS files. If a stamp changes, the files are reloaded.
+/// The metadata (`FileStamp`) of each of the three TLS files. If any of it changes, the files are reloaded.
 pub(super) type Stamp = [Option<FileStamp>; 3];
 
 /// A file's modification time and length. On Unix it also has the inode and ctime, because a copy can preserve the
@@ -49,7 +50,8 @@ pub(super) struct FileStamp {
 
 impl TlsFiles {
     /// The files in `dir`: `node.pem`, `node.key` and `authority.pem`, as `process-hub certificate` writes them. If
-    /// `dir` now has a `tls.crt` and no `node.pem`, they are cert-manager's `tls.crt`, `tls.key` and `ca.crt`.
+    /// `dir` has a `tls.crt` and no `node.pem` at the time of this call, uses cert-manager's names instead: `tls.crt`,
+    /// `tls.key` and `ca.crt`.
     #[must_use]
     pub fn in_dir(dir: impl AsRef<Path>) -> Self {
         let named = |names: [&str; 3]| {
@@ -81,7 +83,8 @@ pub(super) struct Configs {
     pub(super) server: Arc<ServerConfig>,
     /// The node's own certificate, followed by any intermediate certificates.
     pub(super) own: Vec<CertificateDer<'static>>,
-    /// The verifiers for server (`dialled`) and client (`dialling`) certificates. The node's own must pass both.
+    /// The verifiers for server (`dialled`) and client (`dialling`) certificates. The node's own certificate must pass
+    /// both.
     dialled: Arc<Signed>,
     dialling: Arc<dyn ClientCertVerifier>,
 }
@@ -137,8 +140,9 @@ impl Configs {
     pub(super) fn validity(&self) -> Range<SystemTime> {
         /// The last second of the year 9999, which X.509 cannot exceed.
         const LATEST: Duration = Duration::from_secs(253_402_300_799);
-        // The verifier's error names the start or end of validity that a time violates, so retry at that time. Each
-        // certificate of the chain moves the time at most once.
+        // Find each end of the period by verifying at an extreme time. The verifier's error names the `not_before` or
+        // `not_after` limit that this time violates, so verify again at that limit. Each certificate of the chain needs
+        // at most one such retry.
         let bound = |from: Duration| {
             self.own.iter().fold(SystemTime::UNIX_EPOCH + from, |at, _| match self.would_serve(at) {
                 Err(Error::InvalidCertificate(

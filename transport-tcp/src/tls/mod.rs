@@ -33,8 +33,8 @@ const BUFFER: usize = 16 << 10;
 /// A placeholder for the server name that rustls requires. Nodes are identified by [`Identity`] instead.
 const PLACEHOLDER_NAME: &str = "node.processhub.invalid";
 
-/// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Both ends of a link present a certificate
-/// signed by the cluster's authority, and must use a name from it.
+/// TCP with mutual TLS 1.3, which encrypts and authenticates all traffic. Each end of a link presents a certificate
+/// signed by the cluster's authority, and its node name must be among the names in that certificate.
 #[derive(Clone, Debug)]
 pub struct Tls(Arc<Inner>);
 
@@ -51,7 +51,7 @@ struct Inner {
 struct Loaded {
     configs: Configs,
     validity: Range<SystemTime>,
-    /// The stamp of the files at the time when `configs` was loaded.
+    /// The files' metadata (modification time, length and so on) at the time when `configs` was loaded.
     stamp: Stamp,
     /// The last reload error that was logged, so that it is not logged again.
     complaint: String,
@@ -159,7 +159,7 @@ impl Inner {
         if !loaded.warned.is_none_or(is_due) {
             return;
         }
-        // A short-lived certificate is always close to expiry, so warn only in its last quarter.
+        // A short-lived certificate is always close to expiry, so warn only in the last quarter of its validity period.
         let notice = SOON.min(end.duration_since(start).unwrap_or_default() / 4);
         let when = match end.duration_since(now) {
             Ok(left) if left >= notice => return,
@@ -254,7 +254,8 @@ impl Transport for Tls {
 
     async fn establish(&self, (stream, peer): (TcpStream, Peer)) -> io::Result<Connection<Self::Stream>> {
         let Connection { stream, peer, .. } = Tcp.establish((stream, peer)).await?;
-        // Detect a client that closes without sending anything. Later this would look like an interrupted handshake.
+        // Detect a client that closes without sending anything. Once the TLS handshake has begun, such a close would
+        // look like an interrupted handshake.
         if !matches!(stream.peek(&mut [0]).await, Ok(1..)) {
             return Err(io::ErrorKind::ConnectionAborted.into());
         }
@@ -394,7 +395,8 @@ mod tests {
     async fn invalid_certificates_give_no_link() {
         let authority = Authority::new();
         let n1 = authority.node("n1");
-        // Each case has the number of directions that must fail. A client-only or server-only certificate fails in one.
+        // Each case is a change to n2's certificate, and the number of directions (n1 to n2, n2 to n1) in which a link
+        // must then fail. A client-only or server-only certificate fails in one direction.
         let changes: [(Change, usize); 4] = [
             (|params| params.not_after = rcgen::date_time_ymd(2020, 1, 1), 2),
             (|params| params.not_before = rcgen::date_time_ymd(4000, 1, 1), 2),
@@ -462,7 +464,8 @@ mod tests {
         assert!(link(&n1, &n2).await.iter().all(Result::is_ok));
     }
 
-    /// `cp -a`, `rsync -a` and container images preserve modification times, and all keys have the same length.
+    /// A replaced key must be detected even if its modification time and length are unchanged: `cp -a`, `rsync -a` and
+    /// container images preserve modification times, and all keys have the same length.
     #[cfg(unix)]
     #[test]
     fn stamp_detects_replacement_with_same_mtime() {

@@ -1,4 +1,5 @@
-//! The JSON of `GET /v1/checkup`. A missing field takes its default, so that `doctor` can read other releases.
+//! The JSON of `GET /v1/checkup`. A missing field takes its default, so that `doctor` can read the reports of nodes
+//! that run other releases.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[serde(default)]
 pub struct CheckupRow {
     pub version: String,
-    /// The highest protocol version of the release, whatever `--max-protocol` allows.
+    /// The highest protocol version that the node's release supports, regardless of `--max-protocol`.
     pub protocol: u16,
     pub clock_ms: u64,
     pub listen: String,
@@ -45,10 +46,10 @@ pub struct HubCheckupRow {
     /// One of the children that are down.
     pub down_child: Option<String>,
     pub unsaved_ms: u64,
-    /// A warning, present if the hub remembers many nodes.
+    /// A warning, present if the hub remembers so many past and present nodes that it is nearing a limit.
     pub crowded: Option<String>,
     pub store_failure: Option<String>,
-    /// For how long the oldest alarm of a durable child has been due.
+    /// How long the oldest due alarm or unsent message of this node's durable children has been overdue.
     pub overdue_ms: u64,
 }
 

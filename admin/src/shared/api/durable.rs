@@ -8,7 +8,7 @@ pub struct KindsRow {
     pub kinds: Vec<String>,
 }
 
-/// A page of a listing. `next` is the `after` of the next page, or `None` after the last.
+/// A page of child ids. Pass `next` as `after` to get the next page; it is `None` on the last page.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct IdsRow {
     pub ids: Vec<String>,
@@ -46,7 +46,7 @@ pub struct RecordsRow {
 #[derive(Clone, Debug, Deserialize, Serialize)]
 pub struct RecordRow {
     pub id: String,
-    /// In Base64.
+    /// The child's stored record, in Base64.
     pub record: String,
 }
 
@@ -58,6 +58,7 @@ pub struct ImportedRow {
 
 #[derive(Debug, Deserialize, Serialize)]
 pub struct AdoptedRow {
-    /// How many shards were declared for another store.
+    /// How many shards (the ordinary children that host durable children) belonged to the previous store, and were
+    /// stopped.
     pub shards: usize,
 }

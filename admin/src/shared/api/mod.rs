@@ -14,10 +14,12 @@ use process_hub_core::spec::{Restart, Role};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The largest body of a request, in bytes: a hundred thousand children with arguments of a few hundred bytes.
+/// The maximum size of a request body, in bytes. It is enough for a hundred thousand children with arguments of a few
+/// hundred bytes.
 pub const LARGEST_BODY: usize = 64 << 20;
 
-/// The most memory that a request may take once parsed, by [`in_memory`](super::size::in_memory): a million children.
+/// The most memory that a request may take once parsed, as estimated by [`in_memory`](super::size::in_memory). It is
+/// enough for a million children.
 pub const LARGEST_PARSED: usize = 1 << 30;
 
 /// Like `LARGEST_PARSED`, for one message or one child. The largest array of numbers that fits into a message takes a
@@ -33,12 +35,13 @@ pub fn hex_args(args: &Value) -> Option<&str> {
     args.as_object().filter(|object| object.len() == 1)?.get("hex")?.as_str()
 }
 
-/// `GET /v1/health`
+/// The response to `GET /v1/health`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct Health {
     pub status: String,
     pub node: String,
-    /// The node's boot number, as a string because some JSON parsers would round it.
+    /// The node's boot number, which increases with each restart. It is a string because some JSON parsers would round
+    /// it.
     pub boot: String,
     pub cluster: String,
     pub hubs: Vec<String>,
@@ -53,7 +56,8 @@ pub struct MemberRow {
     /// The member's highest protocol version. Present only if it shares a hub with the queried node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub protocol: Option<u16>,
-    /// The settings that differ from the queried node's, by hub. The two nodes do not share these hubs.
+    /// The member's settings that differ from the queried node's, by hub. Because of these differences, the two nodes
+    /// do not run those hubs together.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
@@ -76,7 +80,7 @@ pub struct HubRow {
     pub nodes: Vec<String>,
     /// The number of children in the hub, as this node sees it.
     pub children: usize,
-    /// How many copies run on each node, as this node sees it.
+    /// How many instances of children run on each node, as this node sees it.
     pub running: BTreeMap<String, usize>,
     /// Present if the hub has no quorum: nothing runs here, starts and stops are rejected, and lookups may be stale.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
@@ -84,27 +88,28 @@ pub struct HubRow {
     /// Why the hub is locked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lock: Option<quorum::LockRow>,
-    /// Present if the hub's partition strategy counts nodes.
+    /// The state of the hub's quorum. Present if the hub's partition strategy is based on counting nodes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<quorum::QuorumRow>,
-    /// The settings that differ from the queried node's, by node. These nodes do not share the hub with it.
+    /// The settings that differ from the queried node's, by node. Because of these differences, those nodes do not run
+    /// the hub together with the queried node.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub other_settings: BTreeMap<String, Vec<DifferenceRow>>,
 }
 
-/// `GET /v1/hubs/{hub}/children/{id}`, and each value of `GET /v1/hubs/{hub}/registry`
+/// The response to `GET /v1/hubs/{hub}/children/{id}`, and each value in the response to `GET /v1/hubs/{hub}/registry`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ChildRow {
     /// Absent if the child was stopped but one of its copies is still shutting down.
     pub spec: Option<SpecRow>,
     pub metadata: Map<String, Value>,
     pub placements: Vec<PlacementRow>,
-    /// Present if the hub is locked, in which case this row may be out of date.
+    /// Present if the hub is locked (has no quorum), in which case this entry may be out of date.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub stale: bool,
 }
 
-/// A child's spec.
+/// The specification from which a child is started.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SpecRow {
     pub id: String,
@@ -116,7 +121,7 @@ pub struct SpecRow {
     pub requires: Vec<String>,
 }
 
-/// One running copy.
+/// One running instance of a child.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PlacementRow {
     pub node: String,
@@ -139,7 +144,7 @@ pub struct NewChild {
     /// The encoded arguments in hex, as an alternative to `args`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub args_hex: Option<String>,
-    /// Absent for the default of the kind.
+    /// The child's restart rule. If absent, the default of the child's kind applies.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restart: Option<Restart>,
     #[serde(default)]
@@ -149,11 +154,11 @@ pub struct NewChild {
     pub requires: Vec<String>,
 }
 
-/// The nodes on which each child is to run, by child id, first owner first. Only for a guided hub, in which the caller
-/// places the children.
+/// The nodes on which each child is to run, by child id, in order of priority. Only for a guided hub, in which the
+/// caller places the children.
 pub type Mapping = BTreeMap<String, Vec<String>>;
 
-/// `POST /v1/hubs/{hub}/children`
+/// The request body of `POST /v1/hubs/{hub}/children`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StartBody {
@@ -188,7 +193,7 @@ impl StartBody {
     }
 }
 
-/// `DELETE /v1/hubs/{hub}/children`
+/// The request body of `DELETE /v1/hubs/{hub}/children`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct StopBody {

@@ -8,19 +8,20 @@ use serde::{Deserialize, Serialize};
 pub struct QuorumRow {
     /// How many nodes make a quorum.
     pub needed: u32,
-    /// How many more nodes may fail. If negative, that many are lacking.
+    /// How many more nodes may fail before the quorum is lost. A negative value is the number of nodes missing for a
+    /// quorum.
     pub margin: i64,
-    /// The nodes that count and stay.
+    /// The nodes that count towards the quorum and are not leaving.
     pub counting: Vec<String>,
-    /// The nodes that count until they have left.
+    /// The nodes that are leaving. They count towards the quorum until they have left.
     pub leaving: Vec<String>,
-    /// The nodes that are up but do not count yet.
+    /// The nodes that are up but do not count towards the quorum yet, because they have just started.
     pub waiting: Vec<String>,
-    /// The names that the quorum's size includes, but whose nodes are not connected.
+    /// The nodes that are included when the quorum's size is calculated, but are not connected.
     pub absent: Vec<String>,
 }
 
-/// Why a hub is locked, and how to end that.
+/// Why a hub is locked (has stopped serving for lack of a quorum), and how to unlock it.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct LockRow {
     pub cause: String,
@@ -33,10 +34,11 @@ pub struct LockRow {
 pub struct PlanRow {
     #[serde(flatten)]
     pub plan: Plan,
-    /// For a leave under a quorum: how many more nodes could fail afterwards. If negative, the leave ends the quorum.
+    /// If the plan is for a node to leave a hub that has a quorum: how many more nodes could fail afterwards. If
+    /// negative, the hub would lose its quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub margin: Option<i64>,
-    /// For a leave under a quorum: the quorum as it is now.
+    /// If the plan is for a node to leave a hub that has a quorum: the current state of that quorum.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub quorum: Option<QuorumRow>,
 }

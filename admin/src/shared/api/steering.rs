@@ -8,35 +8,36 @@ use serde::{Deserialize, Serialize};
 
 use super::DifferenceRow;
 
-/// `GET /v1/hubs/{hub}/steering`
+/// The response to `GET /v1/hubs/{hub}/steering`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SteeringRow {
     /// Present if the hub is guided: each start must name the nodes of its children.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub guided: bool,
-    /// Whether migration is paused, so that copies stay on their node even if their owner changes.
+    /// Whether migration is paused. If so, running children stay on their nodes even if the hub would now place them
+    /// elsewhere.
     pub paused: bool,
     /// The maximum number of children that may migrate away from one node at a time.
     pub concurrent_moves: u32,
     pub nodes: BTreeMap<String, NodeRow>,
 }
 
-/// `GET /v1/hubs/{hub}/settings`, and the answer to a `POST` there.
+/// The response to `GET` and `POST` on `/v1/hubs/{hub}/settings`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct SettingsRow {
     /// The settings that all members follow, by name.
     pub effective: BTreeMap<String, String>,
     /// Proposed values that are not in effect yet, by node and setting name.
     pub waiting: BTreeMap<String, BTreeMap<String, String>>,
-    /// Why the queried node's proposal is not in effect yet.
+    /// Why the values that the queried node proposes are not in effect yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hindrance: Option<String>,
     /// The nodes that have not applied the last change yet.
     pub behind: Vec<String>,
-    /// The settings whose effective value an operator has ordered.
+    /// The settings whose effective value an operator has set at run time, overriding the nodes' configuration.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ordered: Vec<String>,
-    /// The configured values that orders override, by node and setting name.
+    /// The configured values that an operator's run-time changes override, by node and setting name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub overridden: BTreeMap<String, BTreeMap<String, String>>,
     /// Whether the queried node saves the settings on its disk.
@@ -44,7 +45,7 @@ pub struct SettingsRow {
     pub saved: bool,
 }
 
-/// `POST /v1/hubs/{hub}/settings`
+/// The request body of `POST /v1/hubs/{hub}/settings`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SettingBody {
@@ -52,14 +53,14 @@ pub struct SettingBody {
     pub value: String,
 }
 
-/// `POST /v1/hubs/{hub}/settings/unset`
+/// The request body of `POST /v1/hubs/{hub}/settings/unset`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct UnsetBody {
     pub name: String,
 }
 
-/// A node's weight, labels, cordon and drain.
+/// A node's weight and labels, and whether it is cordoned or draining.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct NodeRow {
     pub weight: u32,
@@ -78,7 +79,7 @@ pub struct Done {
     pub node: String,
 }
 
-/// `POST /v1/hubs/{hub}/children/{id}/migrate`
+/// The request body of `POST /v1/hubs/{hub}/children/{id}/migrate`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct MigrateBody {
@@ -108,35 +109,36 @@ pub struct DrainedRow {
     pub left: u64,
 }
 
-/// `POST /v1/hubs/{hub}/weight`
+/// The request body of `POST /v1/hubs/{hub}/weight`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WeightBody {
     pub weight: u32,
 }
 
-/// `POST /v1/hubs/{hub}/labels`
+/// The request body of `POST /v1/hubs/{hub}/labels`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct LabelsBody {
     pub labels: Vec<String>,
 }
 
-/// `POST /v1/hubs/{hub}/forget`
+/// The request body of `POST /v1/hubs/{hub}/forget`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ForgetBody {
     pub node: String,
 }
 
-/// `POST /v1/hubs/{hub}/cluster-size`
+/// The request body of `POST /v1/hubs/{hub}/cluster-size`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SizeBody {
     pub size: u32,
 }
 
-/// `POST /v1/hubs/{hub}/plan`: one change. The answer is a `PlanRow`.
+/// The request body of `POST /v1/hubs/{hub}/plan`: one change whose effects are to be previewed. The response is a
+/// `PlanRow`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum PlanBody {
@@ -160,29 +162,30 @@ fn normal() -> u32 {
     1
 }
 
-/// `GET /v1/hubs/{hub}/children/{id}/explain`
+/// The response to `GET /v1/hubs/{hub}/children/{id}/explain`.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct ExplanationRow {
     pub id: String,
     pub rule: RuleRow,
-    /// The nodes on which the child should run, first owner first.
+    /// The nodes on which the child should run, in order of priority.
     pub owners: Vec<String>,
     pub copies: Vec<CopyRow>,
     /// The reasons why the child does not run on its owners.
     pub obstacles: Vec<ObstacleRow>,
 }
 
-/// The rule that chooses a child's owners.
+/// The rule that chooses a child's owners (the nodes on which it should run).
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "by", rename_all = "snake_case")]
 pub enum RuleRow {
-    /// Consistent hashing over the members of the view. `hash` is the child's hash in hexadecimal.
+    /// Consistent hashing over the hub's current members. `hash` is the child's hash in hexadecimal.
     ConsistentHashing { hash: String },
     /// The nodes named in the child's start request.
     Mapping { nodes: Vec<String> },
     /// The nodes that the load balancer chose.
     LoadBalancer { nodes: Vec<String> },
-    /// An operator or a cordon pinned the child to `nodes`. `through` is the node that issued the pin.
+    /// The child was assigned to `nodes` by an operator, or by a cordon (which closes a node to new children).
+    /// `through` is the node that made the assignment.
     Assigned { nodes: Vec<String>, through: String },
     /// The load balancer has yet to choose.
     Unassigned,
@@ -190,7 +193,7 @@ pub enum RuleRow {
     Custom,
 }
 
-/// One copy of a child, starting or ending ones included.
+/// One instance of a child. It may still be starting, or already be stopping.
 #[derive(Debug, Serialize, Deserialize)]
 pub struct CopyRow {
     pub node: String,
@@ -199,7 +202,7 @@ pub struct CopyRow {
     pub serves: bool,
 }
 
-/// A reason why a child does not run on its owner.
+/// A reason why a child does not run on its owner (the node on which it should run).
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(tag = "what", rename_all = "snake_case")]
 pub enum ObstacleRow {

@@ -1,4 +1,5 @@
-//! The checks of the cluster and its nodes, as a pure function of their answers.
+//! The checks that `process-hub doctor` runs on the cluster and its nodes. They do no I/O, and only examine the nodes'
+//! answers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -13,12 +14,14 @@ use crate::api::checkup::{CertificateRow, CheckupRow};
 use crate::failure::Failure;
 
 const HOUR_MS: u64 = 3_600_000;
-/// A certificate needs renewal in its last two weeks, or in the last quarter of a shorter validity.
+/// How long before a certificate expires the doctor warns about it: two weeks, or a quarter of the certificate's
+/// validity if that is shorter.
 const NOTICE_MS: u64 = 14 * 24 * HOUR_MS;
-/// The largest accepted difference between two nodes' clocks. Clocks that differ by more are not synchronized at all.
+/// The largest difference between two nodes' clocks that causes no warning. A larger difference means that the clocks
+/// are not being synchronized at all.
 const SKEW_MS: i128 = 5_000;
-/// The highest timeout factor that is not reported. A node that is only occasionally late doubles its timeouts for a
-/// second.
+/// A busy node multiplies its timeouts by a factor; above this value, the doctor reports the node as overloaded. A
+/// factor of 2 is normal, because even an occasional delay doubles the timeouts for a second.
 const CALM_FACTOR: u64 = 2;
 
 /// Checks the nodes that have answered. `failures` has the addresses that have not.
@@ -70,7 +73,7 @@ fn coverage(nodes: &[Node], about: &mut About<'_>) {
     }
 }
 
-/// The names of the nodes, by a property of theirs.
+/// Groups the names of the nodes by the key that `by` returns. Nodes without a key are left out.
 fn grouped<'a>(nodes: &'a [Node], by: impl Fn(&'a Node) -> Option<&'a str>) -> BTreeMap<&'a str, Vec<&'a str>> {
     let mut groups = BTreeMap::<_, Vec<_>>::new();
     for (key, node) in nodes.iter().filter_map(|node| Some((by(node)?, node))) {

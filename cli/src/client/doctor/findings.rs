@@ -1,4 +1,4 @@
-//! The results of the checks.
+//! The findings of `process-hub doctor`: the problems that its checks detect, each with a level and a remedy.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -11,7 +11,7 @@ pub(super) enum Level {
     Error,
     /// The next fault or restart may do harm.
     Warning,
-    /// A choice with a cost, or a past event. It does not fail the command.
+    /// Information only, such as a setting that has a drawback, or a past event. A note does not make the command fail.
     Note,
 }
 
@@ -21,13 +21,13 @@ pub(super) struct Finding {
     /// The name of the check, for programs.
     pub(super) check: &'static str,
     pub(super) hub: Option<String>,
-    /// The nodes that report it.
+    /// The nodes that report this finding.
     pub(super) nodes: BTreeSet<String>,
     pub(super) message: String,
     pub(super) remedy: String,
 }
 
-/// The level, the check, the hub, the message and the remedy.
+/// The parts that identify a finding: its level, check, hub, message and remedy. Findings with the same key are merged.
 type Key = (Level, &'static str, Option<String>, String, String);
 
 /// Collects findings, and merges those that several nodes report alike.
@@ -67,7 +67,7 @@ impl About<'_> {
     }
 }
 
-/// The first few names, for a message.
+/// Joins the first few names with commas, for use in a message. Any further names are only counted ("and 3 more").
 pub(super) fn list(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     const MOST: usize = 8;
     let mut names = names.into_iter();

@@ -19,7 +19,7 @@ const OVERDUE_MS: u64 = 120_000;
 pub(super) fn check(all: &[Node], node: &Node, hub: &Hub, about: &mut About<'_>) {
     let Hub { row, settings, steering } = hub;
     let effective = |name| settings.as_ref()?.effective.get(name);
-    // A custom strategy does not parse, and is not judged.
+    // The name of a custom partition strategy does not parse, so the check of the strategy is skipped for it.
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
     view(all, row, about);
     quorum(row, about);
@@ -167,7 +167,7 @@ fn operators(steering: &SteeringRow, about: &mut About<'_>) {
 }
 
 fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
-    // A locked hub and mismatched settings are reported by separate checks.
+    // Skip a locked hub (one without its quorum) and mismatched settings here, because separate checks report them.
     if let Some(why) = own.not_ready.as_ref().filter(|why| !["locked", "config_mismatch"].contains(&&*why.code)) {
         let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);

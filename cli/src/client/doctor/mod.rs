@@ -33,7 +33,7 @@ struct Node {
     health: Health,
     members: Vec<MemberRow>,
     hubs: Vec<Hub>,
-    /// `None` if the node's release lacks the route `/v1/checkup`.
+    /// The node's answer to `/v1/checkup`. `None` if the node's release lacks that route.
     checkup: Option<CheckupRow>,
     /// The lower and upper bound on how far the node's clock is ahead of this machine's, in milliseconds.
     ahead_ms: Option<[i128; 2]>,
@@ -93,7 +93,7 @@ fn ask(client: &Client) -> Outcome<Node> {
     Ok(Node { health, members: client.get("/v1/members")?, hubs, checkup, ahead_ms })
 }
 
-/// Turns the answer of a release that lacks the route into `None`.
+/// Turns an `unknown_route` error into `None`, because a node of an older release may lack the requested route.
 fn if_served<T>(answer: Outcome<T>) -> Outcome<Option<T>> {
     match answer {
         Err(failure) if failure.code() == "unknown_route" => Ok(None),

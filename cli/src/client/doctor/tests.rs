@@ -1,4 +1,5 @@
-//! Each row changes the answers of a healthy cluster, and names the findings.
+//! Table-driven tests of the doctor's checks. Each row changes some answers of a healthy cluster, and lists the
+//! expected findings.
 
 use serde_json::{Value, from_value, json};
 
@@ -33,7 +34,8 @@ fn healthy(name: &str) -> Value {
     })
 }
 
-/// The node `name`, with the values at some paths replaced.
+/// Builds the answers of a healthy node called `name`, then applies `changes`, which maps dotted JSON paths to new
+/// values.
 fn node(name: &str, changes: &Value) -> Node {
     let mut all = healthy(name);
     for (path, value) in changes.as_object().unwrap() {

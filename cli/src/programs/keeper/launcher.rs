@@ -1,5 +1,6 @@
-//! The first moments of a program's process. It asks Linux to kill it when the keeper dies, and then becomes the program.
-//! Doing that between `fork` and `exec` would need unsafe code.
+//! The launcher: the code that runs first in a program's process. It asks Linux to kill the process when its parent,
+//! the keeper, dies, and then executes the program. It is a separate step because doing this between `fork` and `exec`
+//! would need unsafe code.
 
 use std::io;
 use std::os::unix::process::CommandExt;
@@ -12,10 +13,12 @@ use rustix::process::{
 use super::protocol::{PLAN, Plan};
 use crate::output::complain;
 
-/// Returns only if the program cannot be run, with the status that a shell would give.
+/// Replaces this process with the program. Returns only if the program cannot be run, with the exit status that a shell
+/// would give.
 pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
     set_parent_process_death_signal(Some(Signal::KILL))?;
-    // The keeper leads the session. Any other parent means that the keeper died before the death signal was set up.
+    // Check that the parent is still the keeper (the supervising process), which is the session leader. Any other
+    // parent means that the keeper died before the death signal was set up.
     if getppid() != Some(getsid(None)?) {
         return Err(io::Error::other("the keeper has ended"));
     }

@@ -1,5 +1,5 @@
-//! The lock file of one child of one node. A keeper holds it until the program is gone, so the keeper of a restarted
-//! node waits for it.
+//! A lock file for each child on each node. A keeper (the process that supervises a program) holds the lock until its
+//! program is gone, so that after a node restarts, the new keeper waits for the old program to end.
 
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io;
@@ -14,7 +14,8 @@ pub(crate) fn directory() -> PathBuf {
     std::env::temp_dir().join(format!("process-hub-{}.locks", geteuid().as_raw()))
 }
 
-/// The file for a child, given the names of its cluster, hub and node, and its id. Names have no line breaks.
+/// The path of a child's lock file. `names` holds the cluster, hub, node and child id. They contain no line breaks, so
+/// joining them with one is unambiguous.
 pub(crate) fn path(names: [&str; 4]) -> PathBuf {
     directory().join(format!("{:032x}", xxh3_128(names.join("\n").as_bytes())))
 }
@@ -46,7 +47,8 @@ impl Lock {
             Err(TryLockError::WouldBlock) => return Ok(None),
             Err(TryLockError::Error(error)) => return Err(error),
         }
-        // The previous keeper may have removed the file since it was opened.
+        // Check that the path still names the locked file: the previous holder of the lock may have removed the file
+        // after this process opened it.
         let locked = file.metadata()?.ino();
         let is_current = fs::metadata(path).is_ok_and(|named| named.ino() == locked);
         Ok(is_current.then(|| Self { path: path.to_owned(), _file: file }))
@@ -55,7 +57,7 @@ impl Lock {
 
 impl Drop for Lock {
     fn drop(&mut self) {
-        // A file that stays behind does no harm.
+        // Ignore errors: a leftover lock file does no harm.
         let _ = fs::remove_file(&self.path);
     }
 }

@@ -1,4 +1,5 @@
-//! The keeper's decisions, without clocks or processes. Times are those of [`super::protocol::now`].
+//! The state machine of the keeper (the process that supervises a program). It reads no clock and touches no process.
+//! All times are values of [`super::protocol::now`].
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ pub(super) enum Input {
     MainEnded(Exit),
     /// No descendant of the keeper is left.
     AllReaped,
-    /// No other input is pending. Only this starts the program, so a stop that has already arrived prevents the start.
+    /// No other input is pending. The program is started only on this input, so a stop request that has already arrived
+    /// prevents the start.
     Idle,
 }
 
@@ -34,7 +36,7 @@ pub(super) enum Action {
     Signal,
     /// Kill all descendants.
     Kill,
-    /// Report the end and exit.
+    /// Report to the node how the program ended, then exit.
     Finish(End),
 }
 
@@ -87,7 +89,8 @@ impl Machine {
         match (self.state, input) {
             (State::Finished, _) => None,
             (State::Waiting | State::Running, Input::Lease { until, grace }) => {
-                // A locked hub has no lease at all. The grace then counts from now, which is within the previous lease.
+                // If the hub has lost its quorum, the node has no lease, and `until` has already passed. Count the
+                // grace period from now in that case, since now is still within the previous lease.
                 (self.until, self.grace) = (until.max(now), grace);
                 None
             }
@@ -106,7 +109,8 @@ impl Machine {
             (State::Waiting, Input::NodeGone) => Some(self.finish()),
             (State::Waiting, _) => None,
             (State::Running, Input::Stop(cause)) => Some(self.stop(now, cause)),
-            // Without leases a successor may start at once, so there is no time for a grace period.
+            // The node is gone, so kill the program without a grace period: in a hub without leases, another node may
+            // start the program at once.
             (_, Input::NodeGone) => Some(self.kill(now)),
             (_, Input::MainEnded(exit)) => {
                 self.end.exit = Some(exit);

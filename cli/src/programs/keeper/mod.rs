@@ -1,8 +1,10 @@
-//! The keeper: a process between a node and one program. A dead or stalled node cannot stop its programs, so the keeper
-//! does it when the node's socket closes or its lease ends.
+//! The keeper: a process that supervises one program on behalf of a node. A dead or stalled node cannot stop its
+//! programs, so the keeper stops the program when the node's socket closes or the node's lease (its time-limited right
+//! to serve) ends.
 //!
-//! The keeper is this binary under another name, with one thread and a session of its own. As a subreaper it adopts the
-//! program's orphans, so it finds them all. While the program runs, it never blocks on a write.
+//! The keeper is this binary run under another name, with one thread and in a separate session. It is a Linux
+//! subreaper, so it adopts the program's orphaned processes and can find them all. The keeper never blocks on a write
+//! while the program runs.
 
 mod launcher;
 pub(super) mod lock;
@@ -35,7 +37,8 @@ const LAUNCHER: &str = "ph-launcher";
 /// How often the keeper tries to take a lock that is held.
 const RETRY_LOCK: Duration = Duration::from_millis(20);
 
-/// Acts as a keeper or launcher if this process was started under one of their names.
+/// If this process was started under the name of a helper for running programs (`KEEPER` or `LAUNCHER`), runs that
+/// helper and returns its exit status. Otherwise returns `None`.
 pub(crate) fn act_as_helper() -> Option<ExitCode> {
     let name = std::env::args_os().next().filter(|name| name == KEEPER || name == LAUNCHER)?;
     let act = || {
@@ -62,10 +65,11 @@ pub(super) fn helper(name: &str) -> Command {
 async fn keep(plan: Plan) -> io::Result<ExitCode> {
     setsid()?;
     set_child_subreaper(Some(getpid()))?;
-    // Only `ps` and `killall` read this name.
+    // Set the process name. Ignore errors, because only `ps` and `killall` read it.
     let _ = std::fs::write("/proc/self/comm", KEEPER);
     let mut exits = signal(SignalKind::child())?;
-    // Handling these also undoes `nohup` and the like, so that the program does not ignore its stop signal.
+    // Install handlers for the stop signals. This also resets any that were inherited as ignored (under `nohup`, for
+    // example), so that the program does not ignore its stop signal.
     let stops = [SignalKind::terminate(), SignalKind::interrupt(), SignalKind::hangup(), SignalKind::quit()];
     let mut stops = stops.into_iter().map(signal).collect::<io::Result<Vec<_>>>()?;
     let mut keeper = Keeper::new(plan)?;
@@ -107,16 +111,17 @@ async fn keep(plan: Plan) -> io::Result<ExitCode> {
 struct Keeper {
     plan: Plan,
     orders: tokio::net::UnixStream,
-    /// The same socket, for writes that do not wait.
+    /// A second handle to the socket in `orders`, for sending reports to the node without blocking.
     reports: UnixStream,
-    /// The beginning of an order whose rest has not arrived.
+    /// The bytes received so far of an incomplete message from the node.
     unread: Vec<u8>,
     is_orphaned: bool,
     lock: Option<Lock>,
     has_waited: bool,
     /// The program's standard input, until the program has started.
     input: Option<OwnedFd>,
-    /// The main process, until it is reaped. Its id is that of the group, and may be reused afterwards.
+    /// The program's main process, until it is reaped. Its pid is also the id of the process group, and the system may
+    /// reuse it after reaping.
     main: Option<Pid>,
 }
 
@@ -172,7 +177,7 @@ impl Keeper {
 
     fn spawn(&mut self) -> io::Result<()> {
         let Some(input) = self.input.take() else { return Ok(()) };
-        // `reap` waits for the process.
+        // The process is not waited for here: `reap` does that.
         let main = helper(LAUNCHER).stdin(input).process_group(0).spawn()?;
         self.main = Some(Pid::from_child(&main));
         self.report(Report::Started { pid: main.id() });
@@ -204,7 +209,7 @@ impl Keeper {
             StopSignal::Usr2 => Signal::USR2,
             StopSignal::Kill => Signal::KILL,
         });
-        // A stopped process would not handle the signal.
+        // Also send `SIGCONT`, because a suspended process would not handle the stop signal.
         self.signal_group(Signal::CONT);
     }
 
@@ -216,7 +221,8 @@ impl Keeper {
 
     fn signal_group(&self, signal: Signal) {
         if let Some(group) = self.main {
-            // The group is empty if the main process has left it. `kill` still finds that process.
+            // Ignore errors: the group may be empty if the main process has left it. `Keeper::kill` still finds that
+            // process among the descendants.
             let _ = kill_process_group(group, signal);
         }
     }

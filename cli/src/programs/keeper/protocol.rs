@@ -1,5 +1,6 @@
-//! The exchange between a node and a keeper: JSON lines on a Unix socket, which is the keeper's standard input. The
-//! keeper's standard output and error are the program's, so it never handles output. Both sides are the same build.
+//! The protocol between a node and a keeper (the process that supervises a program): JSON lines on a Unix socket, which
+//! is the keeper's standard input. The program inherits the keeper's standard output and error, so the keeper never
+//! relays output. Node and keeper are always the same build.
 
 use std::io::{self, IoSlice, IoSliceMut};
 use std::mem::MaybeUninit;
@@ -17,13 +18,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::programs::allowed::StopSignal;
 
-/// The variable that holds the [`Plan`]. In an argument, the command would make `pkill -f` mistake the keeper for the
-/// program.
+/// The environment variable that passes the [`Plan`] to the keeper. If the program's command were in the keeper's
+/// arguments instead, `pkill -f` would mistake the keeper for the program.
 pub(crate) const PLAN: &str = "PROCESS_HUB_KEEPER";
 
 /// The time on the machine's monotonic clock. Unlike an `Instant`, another process can read it.
 pub(crate) fn now() -> Duration {
-    // This clock is never negative.
+    // The conversion cannot fail, because this clock is never negative.
     clock_gettime(ClockId::Monotonic).try_into().unwrap_or_default()
 }
 
@@ -33,7 +34,8 @@ pub(crate) struct Plan {
     pub(crate) command: Vec<String>,
     pub(crate) stop_signal: StopSignal,
     pub(crate) lock: PathBuf,
-    /// The program's soft limit on open files. The node has raised its own, which not every program can handle.
+    /// The program's soft limit on open files: the limit that the node started with. The node has since raised its own
+    /// limit, but not every program can handle a higher one.
     pub(crate) open_files: Option<u64>,
 }
 
@@ -69,9 +71,9 @@ pub(crate) struct End {
 pub(crate) enum Cause {
     #[default]
     Itself,
-    /// The node asked for it.
+    /// The node asked for the program to stop.
     Asked,
-    /// The lease ended.
+    /// The node's lease (its time-limited right to run the program) expired without a renewal.
     Lapsed,
     /// Another process sent the keeper a signal.
     Signalled,
@@ -83,7 +85,7 @@ pub(crate) enum Exit {
     Signal(i32),
 }
 
-/// A message with its line end.
+/// Serializes a message as one line of JSON, including the newline.
 pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
     // Orders, reports and JSON values always serialize.
     let mut line = serde_json::to_vec(message).unwrap_or_default();
@@ -91,7 +93,7 @@ pub(crate) fn line(message: &impl Serialize) -> Vec<u8> {
     line
 }
 
-/// Sends the program's standard input, before any order.
+/// Passes the file descriptor for the program's standard input over the socket. Call this before sending any `Order`.
 pub(crate) fn send_input(socket: &UnixStream, input: impl AsFd) -> io::Result<()> {
     let (mut space, passed) = ([MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))], [input.as_fd()]);
     let mut control = SendAncillaryBuffer::new(&mut space);

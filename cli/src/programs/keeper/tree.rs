@@ -16,7 +16,7 @@ struct Process {
 
 impl Process {
     fn parse(stat: &str) -> Option<Self> {
-        // The name between the parentheses may hold any character.
+        // Split at the last `)`, because the process name, which is in parentheses, may contain any character.
         let (pid, rest) = (stat.split_once(' ')?.0, stat.rsplit_once(')')?.1);
         let [state, parent, _group, session, ..] = rest.split_whitespace().take(4).collect::<Vec<_>>()[..] else {
             return None;
@@ -26,22 +26,23 @@ impl Process {
     }
 }
 
-/// Kills the processes below a keeper, but not the keeper. Returns how many of them were still alive.
+/// Kills all descendants of the process `keeper`, but not `keeper` itself. Returns how many of them were still alive.
 pub(crate) fn kill_below(keeper: Pid) -> usize {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let numbered = entries.filter(|entry| entry.file_name().as_encoded_bytes().iter().all(u8::is_ascii_digit));
     let stats = numbered.filter_map(|entry| fs::read(entry.path().join("stat")).ok());
     let all = stats.filter_map(|stat| Process::parse(&String::from_utf8_lossy(&stat))).collect();
     let found = below(keeper.as_raw_pid(), all);
-    // Zombies are included, because a process whose first thread has ended looks like one.
+    // Kill zombies too, because a live process whose main thread has ended also appears as a zombie.
     for pid in found.iter().filter_map(|process| Pid::from_raw(process.pid)) {
-        // The process may have ended since.
+        // Ignore errors: the process may have ended since it was listed.
         let _ = kill_process(pid, Signal::KILL);
     }
     found.iter().filter(|process| !process.is_zombie).count()
 }
 
-/// The keeper's descendants. If the keeper has died they have other parents, but most still belong to its session.
+/// Selects the descendants of `keeper` from the processes in `rest`. Members of its session count too: if the keeper
+/// has died, its descendants have other parents, but most are still in that session.
 fn below(keeper: i32, mut rest: Vec<Process>) -> Vec<Process> {
     rest.retain(|process| process.pid != keeper);
     let (mut found, mut parents) = (Vec::new(), BTreeSet::from([keeper]));
@@ -67,7 +68,8 @@ mod tests {
 
     #[test]
     fn descendants_and_orphans_are_found() {
-        // The node, its keeper, the program, a daemon and its child, an orphan, and another keeper's program.
+        // The rows (pid, parent, session) are, in order: the node, its keeper, the program, a daemon, the daemon's
+        // child, an orphan, and another keeper's program.
         let all = [(2, 1, 2), (10, 2, 10), (11, 10, 10), (12, 10, 12), (3, 12, 12), (14, 1, 10), (21, 20, 20)];
         let all = all.map(|(pid, parent, session)| Process { pid, parent, session, is_zombie: false });
         let found: Vec<_> = below(10, all.to_vec()).iter().map(|process| process.pid).collect();

@@ -1,5 +1,5 @@
-//! Restart delays for the programs that have ended on this node. The hub's own back-off is made for children that start
-//! in microseconds.
+//! Restart delays for the programs that have ended on this node. Programs need longer delays than the hub's own
+//! back-off, which is made for children that start in microseconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use process_hub::ChildId;
 use process_hub_core::Time;
 
 pub(super) const FIRST: Duration = Duration::from_secs(1);
-/// The longest delay. A program that has run for this long starts over at [`FIRST`].
+/// The longest restart delay. After a program has run for at least this long, its delay is reset to [`FIRST`].
 const LONGEST: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Default)]
@@ -18,15 +18,16 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Records the end of a program that ran for `ran`, after a delay of `waited`.
+    /// Sets the next restart delay of a program that has ended. `ran` is how long it ran, and `waited` is the delay
+    /// that preceded that run.
     pub(super) fn ended(&mut self, now: Time, id: &ChildId, waited: Duration, ran: Duration) {
-        // Drop old entries, which children that were removed or have moved leave behind.
+        // Drop long-expired entries. They belong to children that were removed or have moved to another node.
         self.delays.retain(|_, (_, until)| now < *until + LONGEST);
         let delay = if ran >= LONGEST { FIRST } else { (waited * 2).clamp(FIRST, LONGEST) };
         self.delays.insert(id.clone(), (delay, now + delay));
     }
 
-    /// The delay of the child's next instance, and when it ends.
+    /// Removes and returns the child's pending restart delay, with the time at which the delay ends.
     pub(super) fn take(&mut self, id: &ChildId) -> Option<(Duration, Time)> {
         self.delays.remove(id)
     }

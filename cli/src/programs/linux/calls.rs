@@ -15,10 +15,11 @@ use tokio::sync::Notify;
 pub(super) const LONGEST_REPLY: usize = limits::PAYLOAD + 64;
 /// How many bytes of messages may wait for the program to read them.
 const MOST_UNREAD: usize = 16 << 20;
-/// How many messages may wait for a reply. A cast looks like a call here, and a program need not answer it.
+/// How many messages may wait for a reply. They can pile up, because a cast (a message that expects no reply) is
+/// tracked like a call here, and a program need not answer it.
 const MOST_UNANSWERED: usize = 16_384;
 
-/// The messages of one instance.
+/// The messages for one instance of a program: those still to be written to it, and those that await its reply.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     state: Mutex<State>,
@@ -29,7 +30,7 @@ pub(super) struct Calls {
 struct State {
     last_id: u64,
     unanswered: BTreeMap<u64, Responder<AnyJson>>,
-    /// The lines that are not yet being written.
+    /// Queued message lines that `feed` has not yet begun to write to the program.
     unread: Vec<u8>,
 }
 
@@ -73,7 +74,8 @@ impl Calls {
         }
     }
 
-    /// Passes a line of the program's output on to its caller. Returns false if the line answers no open call.
+    /// If a line of the program's output is the reply to a pending call, passes it to the caller; otherwise returns
+    /// false. `is_cut` means that the line was too long and was truncated, which fails the call.
     pub(super) fn answer(&self, line: &[u8], is_cut: bool) -> bool {
         if is_cut {
             let why = format!("the program's reply is longer than {} KiB", limits::PAYLOAD >> 10);
@@ -104,7 +106,7 @@ fn parse(line: &[u8]) -> Option<(u64, Value)> {
     Some((fields.get("id")?.as_u64()?, fields.remove("reply")?))
 }
 
-/// The id of a reply whose end is missing, if the id comes first.
+/// Extracts the call id from a truncated reply, provided that `id` is the first field.
 fn leading_id(line: &[u8]) -> Option<u64> {
     let head: String = line.iter().take(64).filter(|byte| **byte != b' ').map(|byte| char::from(*byte)).collect();
     head.strip_prefix(r#"{"id":"#)?.split_once(r#","reply":"#)?.0.parse().ok()

@@ -1,4 +1,5 @@
-//! The kind `program`. An instance starts a keeper, and ends when its program does.
+//! The child kind `program`. Each instance starts a keeper (a process that runs and supervises the program), and ends
+//! when the program does.
 
 use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -19,7 +20,7 @@ use crate::programs::allowed::{self, AllowList, Allowed, Messages};
 use crate::programs::keeper::protocol::{Cause, End, Exit};
 use crate::programs::{Args, KIND, label};
 
-/// How often an instance that backs off checks whether the hub still wants it.
+/// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// The state that the programs of one hub share on this node.
@@ -40,7 +41,7 @@ impl Shared {
 
 pub(super) struct Program {
     shared: Arc<Shared>,
-    /// The back-off before this instance.
+    /// The restart delay that preceded this instance, from which the next delay is computed.
     waited: Duration,
     calls: Option<Arc<Calls>>,
     /// Asks the instance's task to stop the program. The task holds a receiver until the program is gone.
@@ -53,7 +54,8 @@ impl Child for Program {
     type Message = AnyJson;
     type Reply = AnyJson;
 
-    /// Succeeds before the program has started: after a failed first start, the hub would remove the child.
+    /// Returns success before the program is launched, so that a program that fails at once does not count as a failed
+    /// start. After a failed first start, the hub would remove the child.
     async fn start(Args { program: name, args }: Args, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         let (shared, label) = (ctx.resource::<Shared>()?, label(&name));
         if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
@@ -72,7 +74,8 @@ impl Child for Program {
         }
         let calls = (program.messages == Messages::Lines).then(Arc::default);
         let args = args.map_or(Value::Null, |AnyJson(args)| args);
-        // A timer fires only once the instance serves, and only then is its token final.
+        // Launch from a timer, because timers fire only once the instance is serving. Only then is its fencing token,
+        // which the program gets in `PROCESS_HUB_TOKEN`, final.
         ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
         Ok(Self { shared, waited, calls, stop: watch::Sender::new(false) })
     }
@@ -109,9 +112,9 @@ impl Program {
     }
 }
 
-/// Waits out the back-off within `start`, so that the child does not count as running and `explain` shows its failure.
-/// A stop does not interrupt `start`, so this returns early if a stop seems to be coming. [`supervise`] waits for the
-/// remaining time.
+/// Waits out the restart delay. This runs inside `start`, so that the child does not count as running and `explain`
+/// shows its failure. Because a stop cannot interrupt `start`, this returns early if a stop seems imminent;
+/// [`supervise`] then waits for the remaining time.
 async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
     let layer = Layer::of(hub);
     while layer.now() < until && !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked)) {
@@ -156,8 +159,9 @@ async fn supervise(
         if end.is_none_or(|end| end.cause != Cause::Lapsed) {
             return (ended.ran, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
         }
-        // The node has failed, not the program, so the restart rule does not apply. Usually the hub now stops this
-        // instance. If it does not, the instance still owns the child, and a new keeper waits for the next lease.
+        // The node's lease (its time-limited right to serve) expired. That is not the program's failure, so the restart
+        // rule does not apply. Usually the hub now stops this instance. Otherwise the loop tries again, and the program
+        // starts once the node has a new lease.
         not_before = layer.now() + backoff::FIRST;
     }
 }

@@ -1,4 +1,5 @@
-//! One run of a program as its node sees it: starts a keeper, renews its deadline, and waits for its report.
+//! The node's side of one run of a program: starts a keeper (the process that supervises the program), keeps extending
+//! the deadline at which the keeper stops the program, and waits for the keeper's report.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -25,11 +26,14 @@ use crate::programs::allowed::{self, Allowed};
 use crate::programs::keeper::protocol::{self, End, Order, PLAN, Plan, Report};
 use crate::programs::keeper::{self, KEEPER, lock, tree};
 
-/// In a hub without leases, a keeper stops its program after this long without a renewal from the node.
+/// In a hub without leases (time-limited rights to serve, granted by a quorum), the supervising keeper process stops
+/// its program if the node sends no renewal for this long.
 const SILENCE: Duration = Duration::from_secs(10);
-/// The bounds of the time between renewals. It shrinks as the lease runs out, so that the keeper gets a last renewal.
+/// The shortest and longest interval at which the node renews the keeper's deadline for stopping the program. The
+/// interval shrinks as the node's lease runs out, so that a late extension still reaches the keeper in time.
 const RENEW: (Duration, Duration) = (Duration::from_millis(10), Duration::from_millis(250));
-/// How long a program may wait for a lease before the node logs that.
+/// How long a program's start may wait for a lease (the quorum's permission for this node to serve) before the node
+/// logs a warning.
 const LONG_WAIT: Duration = Duration::from_secs(5);
 /// How long the node waits for the output of a program that has ended.
 const LAST_OUTPUT: Duration = Duration::from_millis(250);
@@ -46,10 +50,12 @@ pub(super) struct Launch {
 
 /// How a run ended.
 pub(super) struct Ended {
-    /// `None` if the keeper died.
+    /// The report from the keeper (the supervising process) on how the program ended. `None` if the keeper died without
+    /// reporting.
     pub(super) end: Option<End>,
     pub(super) ran: Duration,
-    /// The last line of standard error. If the keeper or the launcher failed, it has the cause.
+    /// The last line of standard error. If one of the helper processes (the keeper or the launcher) failed, this line
+    /// gives the cause.
     pub(super) last_line: String,
 }
 
@@ -81,8 +87,8 @@ impl Launch {
                 calls.feed(input).await;
             }
         };
-        // Sending orders and messages continues until the keeper reports the end. It may do so without reading the last
-        // order.
+        // Keep sending orders to the keeper and messages to the program until the keeper reports that the program has
+        // ended. The keeper may report that without reading the last order.
         let (mut orders, mut started) = (orders, None);
         let send = async {
             tokio::join!(self.send_orders(&mut orders, stop), feed);
@@ -97,7 +103,7 @@ impl Launch {
         }
         keeper.is_done = true;
         let ran = started.as_ref().map_or(Duration::ZERO, Instant::elapsed);
-        // The program may have replied just before it exited.
+        // Wait briefly for the remaining output, because the program may have written a reply just before it exited.
         let output = timeout(LAST_OUTPUT, async { tokio::join!(stdout, stderr) }).await;
         Ok(Ended { end, ran, last_line: output.ok().and_then(|(_, stderr)| stderr.ok()).unwrap_or_default() })
     }
@@ -116,7 +122,8 @@ impl Launch {
         Stream { hub: self.hub.id().clone(), id: self.id.clone(), name, calls }
     }
 
-    /// Renews the keeper's deadline until the instance is to stop or the keeper is gone.
+    /// Keeps extending the deadline at which the keeper stops the program. Ends when the keeper is gone, or sends
+    /// `Order::Stop` once `stop` is set.
     async fn send_orders(&self, orders: &mut OwnedWriteHalf, stop: &mut watch::Receiver<bool>) {
         let (layer, mut waits_since) = (Layer::of(&self.hub), Some(Instant::now()));
         while !*stop.borrow() {
@@ -140,7 +147,8 @@ impl Launch {
         let _ = orders.write_all(&protocol::line(&Order::Stop)).await;
     }
 
-    /// Returns the program's end, or `None` if the keeper died without reporting it.
+    /// Reads and logs the keeper's reports. Returns how the program ended, or `None` if the keeper died without
+    /// reporting that.
     async fn read_reports(&self, reports: OwnedReadHalf, started: &mut Option<Instant>) -> Option<End> {
         let (hub, id, mut lines) = (self.hub.id(), &self.id, BufReader::new(reports).lines());
         loop {
@@ -163,7 +171,8 @@ fn receiver(reader: io::PipeReader) -> io::Result<pipe::Receiver> {
     pipe::Receiver::from_owned_fd(reader.into())
 }
 
-/// A keeper's process. It is reaped only when this is dropped, so until then its id cannot be reused.
+/// The process that supervises a program. It is reaped only when this value is dropped, so its pid cannot be reused
+/// before then.
 struct Keeper {
     process: Option<Child>,
     pid: Pid,
@@ -179,7 +188,8 @@ impl Keeper {
 
 impl Drop for Keeper {
     fn drop(&mut self) {
-        // The keeper also kills the program when its socket closes, but the keeper may be stalled.
+        // Kill the program directly. The keeper would also kill it when the socket closes, but the keeper may be
+        // stalled.
         if !self.is_done {
             tree::kill_below(self.pid);
         }

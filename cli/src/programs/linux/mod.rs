@@ -26,7 +26,7 @@ use crate::failure::{Failure, Outcome};
 /// How long `process-hub run` waits for its child to start before it checks the child again.
 const DECLARE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The programs of a node.
+/// The programs that a node may run as children.
 pub(crate) struct Programs {
     allowed: Arc<AllowList>,
     /// The program of `process-hub run`, and its hub.
@@ -34,7 +34,8 @@ pub(crate) struct Programs {
 }
 
 impl Programs {
-    /// Adds the program of `process-hub run` to a checked allow-list, and checks the machine.
+    /// Adds the program of `process-hub run`, if any, to the already validated allow-list. Also prepares the directory
+    /// for lock files, and warns about programs that are not installed.
     pub(crate) fn new(mut allowed: AllowList, args: &NodeArgs, hubs: &[HubConfig]) -> Outcome<Self> {
         if let Some(job) = &args.job {
             job.check(hubs)?;
@@ -59,16 +60,18 @@ impl Programs {
         Ok(Self { allowed: Arc::new(allowed), job })
     }
 
-    /// Registers the kind `program`. Even a node that allows no program needs it, to start and call those of other
-    /// nodes.
+    /// Registers the kind `program`. Even a node that allows no program needs the kind, to start and call programs that
+    /// run on other nodes.
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
         let hub = hub.resource(Shared::new(self.allowed.clone()));
-        // Every node of `process-hub run` declares the child again, so the child is not lost when the last node ends.
+        // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
+        // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
         if is_only_job { hub.stateless_child::<Program>() } else { hub.child::<Program>() }
     }
 
-    /// Offers the labels of the programs that fit the hub, and begins to keep the child of `process-hub run` declared.
+    /// Gives this node the label of each program that can run in the hub, so that those programs can be placed here.
+    /// Under `process-hub run`, also spawns a task that creates the program's child whenever it is missing.
     pub(crate) async fn offer(&self, hub: &Hub) -> Outcome {
         let mut labels = Vec::new();
         for (program, entry) in self.allowed.iter() {
@@ -95,7 +98,7 @@ impl Programs {
     }
 }
 
-/// Declares the child. It is declared once, even if all nodes do this together.
+/// Starts the child unless it already exists. Only one child results, even if all nodes call this at the same time.
 async fn declare(hub: Hub, spec: ChildSpec) -> Result<(), String> {
     hub.get_or_start_spec::<Program>(spec, DECLARE_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
 }

@@ -1,4 +1,4 @@
-//! A program's output: always drained, split into lines, and logged within a budget.
+//! Reads a program's output continuously, splits it into lines, and logs them up to a rate limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,14 +12,15 @@ use super::calls::{Calls, LONGEST_REPLY};
 
 /// The longest logged line, in bytes.
 const LONGEST_LINE: usize = 8 << 10;
-/// How much of the last line goes into the cause of a failure, in bytes.
+/// How many bytes of a program's last output line are quoted in the description of its failure.
 const LONGEST_QUOTE: usize = 300;
 /// In each `WINDOW`, a stream may log `LINES` lines and `BYTES` bytes. A flood would crowd the node's own lines out of
 /// the log.
 const WINDOW: Duration = Duration::from_secs(5);
 const LINES: usize = 5_000;
 const BYTES: usize = 1 << 20;
-/// The pause after a read whose lines were dropped, so that a flood does not take a whole core from the node.
+/// How long to pause after reading lines that exceeded the log's rate limit, so that a flood of output does not take a
+/// whole CPU core from the node.
 const PAUSE: Duration = Duration::from_millis(2);
 
 /// One output stream of a program.
@@ -104,7 +105,8 @@ impl Budget {
 struct Splitter {
     limit: usize,
     line: Vec<u8>,
-    /// The line was too long. Its beginning has been passed on, and the rest is skipped.
+    /// Whether the current line exceeded `limit`. If so, its beginning has been passed on, and its remaining bytes are
+    /// skipped.
     is_cut: bool,
 }
 
@@ -113,7 +115,8 @@ impl Splitter {
         Self { limit, line: Vec::new(), is_cut: false }
     }
 
-    /// Calls `each` with the lines that `bytes` complete, and whether they were cut. No bytes mean the stream's end.
+    /// Calls `each` for every line that `bytes` completes, with a flag for whether the line was truncated. An empty
+    /// `bytes` marks the end of the stream.
     fn push(&mut self, bytes: &[u8], mut each: impl FnMut(&[u8], bool)) {
         if bytes.is_empty() && !self.line.is_empty() {
             each(&std::mem::take(&mut self.line), false);

@@ -9,7 +9,7 @@ use super::{until, when};
 
 pub(crate) const CHILDREN: &str = "/v1/hubs/demo/children";
 
-/// Child → (node, pid).
+/// Maps each child's id to the name of its node and its pid.
 pub(crate) type Places = BTreeMap<String, (String, String)>;
 
 /// Starts the named nodes, joins them through the first, and waits until they all see each other.
@@ -82,14 +82,15 @@ pub(crate) fn start_counters(node: &Node, prefix: &str, count: usize) {
     assert_eq!(result["started"].as_array().unwrap().len(), count);
 }
 
-/// The placements in `node`'s registry. Fails unless every child is placed exactly once.
+/// Returns where each child runs, according to `node`'s registry. Fails unless every child runs on exactly one node.
 pub(crate) fn places(node: &Node) -> Result<Places, String> {
     let (status, rows) = node.get("/v1/hubs/demo/registry");
     let rows = rows.as_object().ok_or_else(|| format!("{} answers {status}", node.name))?;
     let mut places = Places::new();
     for (id, row) in rows {
         match row["placements"].as_array().map(Vec::as_slice) {
-            // A child's placement may arrive before its spec, and calls need both.
+            // A node may learn where a child runs before it receives the child's spec. Calls need both, so treat a
+            // missing spec as a failure.
             _ if row["spec"].is_null() => return Err(format!("{} lacks the spec of {id}", node.name)),
             Some([one]) => {
                 let text = |key: &str| one[key].as_str().unwrap().to_owned();

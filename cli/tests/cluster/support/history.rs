@@ -10,7 +10,7 @@ use std::time::Duration;
 /// One addition to a counter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Addition {
-    /// Unique among the additions to this counter.
+    /// The amount added, which is unique among the additions to this counter.
     pub(crate) amount: i64,
     /// When the caller sent the request, relative to the start of the run. `done` is when it got an answer or gave up.
     pub(crate) asked: Duration,
@@ -120,7 +120,7 @@ fn in_order(chain: &Chain) -> Result<(), String> {
 /// Checks that no instance answered a call that was sent after a later instance had already answered.
 ///
 /// # Errors
-/// If two instances took turns.
+/// If two instances answered alternately, which means that both ran at the same time.
 pub(crate) fn one_at_a_time(chains: &[Chain]) -> Result<(), String> {
     let precedes = |one: &Chain, other: &Chain| {
         let done = one.iter().map(|addition| addition.done).min();

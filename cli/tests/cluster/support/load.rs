@@ -14,7 +14,7 @@ use super::process::Node;
 
 const CALLERS: usize = 8;
 
-/// One of the addresses that callers choose from.
+/// A node through which the callers can send their calls.
 struct Target {
     admin: String,
     /// The number of readiness changes observed so far: odd while the node is ready, even otherwise.

@@ -27,7 +27,7 @@ pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 /// Polls `look` until it returns `Ok`.
 ///
 /// # Panics
-/// After [`PATIENCE`], with the last error.
+/// If `look` still fails after [`PATIENCE`]. The panic message includes the last error.
 pub(crate) fn until<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> T {
     let end = Instant::now() + PATIENCE;
     loop {

@@ -56,13 +56,13 @@ impl Namespace {
 /// How links can be cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
-    /// The left nodes' interfaces go down, so no other node reaches them.
+    /// The network interfaces of the nodes on the left side of the cut go down, so no other node reaches them.
     Pulled,
     /// Packets are silently dropped in both directions.
     Dropped,
-    /// Packets from left to right are dropped.
+    /// Packets from the left side of the cut to the right side are dropped.
     Muted,
-    /// Packets from right to left are dropped.
+    /// Packets from the right side of the cut to the left side are dropped.
     Deaf,
     /// Packets are answered with a TCP reset.
     Reset,
@@ -70,7 +70,7 @@ pub(crate) enum Way {
     Lossy(u8),
 }
 
-/// Nodes in namespaces.
+/// A test network in which each node runs in a separate network namespace.
 pub(crate) struct Namespaces {
     names: Vec<String>,
     pub(crate) hosts: Vec<Namespace>,
@@ -78,10 +78,10 @@ pub(crate) struct Namespaces {
     middle: Namespace,
     /// The nodes' addresses.
     addrs: Vec<String>,
-    /// A file that serves as both the cluster cookie and the admin token.
+    /// A file that serves as both the cluster's shared secret (its cookie) and the admin token.
     secret: NamedTempFile,
     certificates: Certificates,
-    /// The ways of cutting a link that have not been used in this cycle.
+    /// The ways of cutting a link that `cut` has yet to use. It refills the list once all have been used.
     ways: Vec<Way>,
 }
 
@@ -129,7 +129,8 @@ impl Namespaces {
         self.middle.clone()
     }
 
-    /// Starts node number `at` with `start`, which receives its name, and its addresses and secrets followed by `args`.
+    /// Starts node number `at` in its namespace by calling `start`. `start` receives the node's name and its arguments:
+    /// the flags for its addresses and secrets, followed by `args`.
     pub(crate) fn start_with(&mut self, at: usize, args: &[&str], start: fn(&str, &[&str]) -> Node) -> Node {
         let (secret, admin) = (self.secret.path().to_str().unwrap(), format!("{}:7501", host(1, at)));
         let certificate = self.certificates.make(&self.names[at]);
@@ -192,8 +193,8 @@ impl Links for Namespaces {
     }
 }
 
-/// Creates the bridges and checks that veth pairs and nftables work. Later failures fail the test instead of skipping
-/// it.
+/// Creates the bridges and checks that veth pairs and nftables work. If this check fails, the test is skipped. Any
+/// later failure fails the test.
 fn try_out() -> Result<(), String> {
     ip("link add name nodes type bridge\nlink add name callers type bridge\n")?;
     ip("link add name one type veth peer name other\nlink delete one\n")?;

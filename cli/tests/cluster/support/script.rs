@@ -1,4 +1,4 @@
-//! A shell script that nodes run as a program, and the processes that it leaves.
+//! Creates shell scripts for nodes to run as children, and finds the processes that such a script has started.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -8,15 +8,16 @@ use tempfile::TempDir;
 
 use super::{until, when};
 
-/// An executable script in a directory of its own. Dropping it kills the processes that it has left.
+/// An executable script in a temporary directory. Dropping it kills any of the script's processes that still run.
 pub(crate) struct Script {
     dir: TempDir,
     pub(crate) path: String,
-    /// `LOG=FILE`. Pass it to the script as a variable, which also marks its processes.
+    /// The environment variable `LOG=FILE`, which must be passed to the script. It names the script's log file, and
+    /// also identifies the script's processes.
     pub(crate) variable: String,
 }
 
-/// A live process of a script, or its keeper.
+/// A running process of a script, or the script's keeper (the helper process that watches it for the node).
 #[derive(Debug)]
 pub(crate) struct Process {
     pub(crate) pid: Pid,
@@ -34,7 +35,8 @@ impl Script {
         Script { dir, path, variable }
     }
 
-    /// Writes a node's configuration that allows the script as `worker`, with `more` in its table. Returns its path.
+    /// Writes a node configuration file that allows the script to run as the program `worker`, with `more` appended to
+    /// the TOML table `programs.worker`. Returns the file's path.
     pub(crate) fn config(&self, more: &str) -> String {
         let (path, log) = (format!("{}.toml", self.path), self.dir.path().join("log"));
         let table = format!("[programs.worker]\ncommand = [{:?}]\nenv = {{ LOG = {log:?} }}\n{more}\n", self.path);
@@ -42,7 +44,8 @@ impl Script {
         path
     }
 
-    /// A unique name for the script's node. Nodes of other tests with the same name would share its lock files.
+    /// A unique name for the node that runs the script. If a node of another test had the same name, the two would
+    /// share lock files.
     pub(crate) fn node_name(&self) -> String {
         format!("n{}", self.dir.path().file_name().unwrap().display())
     }
@@ -70,7 +73,7 @@ impl Script {
         fs::read_dir("/proc").unwrap().flatten().filter_map(process).collect()
     }
 
-    /// Waits until no process of the script and no keeper is left.
+    /// Waits until all processes of the script have ended, including the keepers that watch them.
     pub(crate) fn await_gone(&self) {
         until("all processes end", || Some(self.processes()).filter(|left| !left.is_empty()).map_or(Ok(()), Err));
     }

@@ -1,4 +1,5 @@
-//! A user's program with a kind `counter` of its own, in two releases: the second has one more field in the arguments.
+//! A user's program that defines a custom `counter` kind. It has two releases: the second adds a field to the counter's
+//! arguments.
 //!
 //! The user's program is this test binary, started again to run a single test that calls [`run_if_asked`] first.
 
@@ -52,8 +53,8 @@ impl<A: Args> Child for Counter<A> {
     type Message = CounterMessage;
     type Reply = Count;
 
-    /// Converts the arguments of counters that the program `process-hub` started: accepts only those started without
-    /// any, and gives them this kind's default.
+    /// Converts the arguments of a counter that was started by the `process-hub` program. A counter started without
+    /// arguments gets this kind's default arguments. Any other counter is rejected.
     fn migrate_args(old: OldArgs<'_>) -> Option<A> {
         old.read::<Option<i64>>().ok()?.is_none().then(A::default)
     }
@@ -90,7 +91,7 @@ pub(crate) fn command(release: u8) -> Command {
     shell
 }
 
-/// In a process that [`command`] has started, runs the node and exits.
+/// If this process was started by [`command`], runs the node and then exits. Otherwise does nothing.
 pub(crate) fn run_if_asked() {
     let Ok(flags) = std::env::var("SERVICE") else { return };
     let left_behind = tokio::runtime::Runtime::new().unwrap().block_on(run(&flags.split(' ').collect::<Vec<_>>()));

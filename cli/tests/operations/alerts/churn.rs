@@ -38,7 +38,8 @@ fn stop(node: Node) {
     assert!(status.success(), "{log:#?}");
 }
 
-/// In each round the hub grows, a node is drained, all restart, and a fourth comes and goes.
+/// Runs rounds of ordinary operation and asserts that no alert fires. In each round, children are added, one node is
+/// drained, every node restarts, and a fourth node joins and leaves.
 fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str)) {
     job.discover(3);
     let mut nodes = Vec::from_iter((1..=3).map(&start));
@@ -55,7 +56,7 @@ fn churn(job: &Job<'_>, start: impl Fn(usize) -> Node, also: impl Fn(&Node, &str
         let ids = [0, 1, 2].map(|n| format!("{prefix}{n}"));
         assert_eq!(node.delete(CHILDREN, &json!({ "ids": ids })).1["status"], "ok");
         steps += 1;
-        // Let Prometheus see this state too.
+        // Pause for one scrape interval, so that Prometheus samples the cluster after each step.
         sleep(Duration::from_secs(10));
     };
     while began.elapsed() < LENGTH {

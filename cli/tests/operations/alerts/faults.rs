@@ -1,4 +1,5 @@
-//! The faults. Each waits for its alerts, applies their remedy, and waits until they have cleared.
+//! The fault scenarios. Each causes a fault, waits for its alerts to fire, applies the remedy, and waits until the
+//! alerts have cleared.
 
 use std::fs;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
@@ -33,7 +34,7 @@ fn lone(job: &Job<'_>, args: &[&str]) -> Node {
     node
 }
 
-/// Repeats `act` on another thread while `body` runs.
+/// Calls `act` repeatedly while `body` runs on another thread.
 fn meanwhile(act: impl Fn() + Sync, body: impl FnOnce() + Send) {
     thread::scope(|scope| {
         let body = scope.spawn(body);
@@ -46,7 +47,8 @@ fn meanwhile(act: impl Fn() + Sync, body: impl FnOnce() + Send) {
 pub(super) fn all_nodes_die(job: &Job<'_>) {
     lone(job, &[]).kill();
     job.fires(&["ClusterDown", "NodeUnreachable"]);
-    // Service discovery drops the targets of pods that are gone.
+    // Remove the node from Prometheus's targets, as service discovery does when a pod is gone. The alert must keep
+    // firing.
     job.discover(0);
     sleep(Duration::from_secs(60));
     job.fires(&["ClusterDown"]);
@@ -87,7 +89,8 @@ pub(super) fn a_node_has_another_cookie(job: &Job<'_>) {
     job.clears();
 }
 
-/// Starts a cluster with children, and cuts n1 off until the alerts in `during` fire.
+/// Starts a cluster with children, and cuts n1 off until the alerts in `during` fire and `doctor` reports `check`. Then
+/// heals the network, and waits for the alerts in `after` to fire and clear.
 fn cut(job: &Job<'_>, names: &[&str], args: &[&str], (during, check): (&[&str], &str), after: &[&str]) {
     let mut doors = Doors::new(names);
     let nodes =
@@ -129,7 +132,7 @@ pub(super) fn no_node_has_a_label(job: &Job<'_>) {
 
 static HAS_BUGS: AtomicBool = AtomicBool::new(true);
 
-/// An ordinary and a durable kind, whose handlers fail while [`HAS_BUGS`] is set.
+/// A child type, usable as both an ordinary and a durable kind, whose handlers fail while [`HAS_BUGS`] is set.
 #[derive(Default, Serialize, Deserialize)]
 struct Buggy {}
 
@@ -168,7 +171,7 @@ impl Durable for Buggy {
     }
 }
 
-/// The node is part of this process, as in a user's program.
+/// Provokes alerts with failing handlers. The node runs inside the test process, as it would in a user's program.
 pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     let (runtime, recorder) =
         (tokio::runtime::Runtime::new().unwrap(), PrometheusBuilder::new().install_recorder().unwrap());
@@ -206,7 +209,8 @@ pub(super) fn the_store_is_gone(job: &Job<'_>) {
     job.clears();
 }
 
-/// The store answers probes, but another client holds its write lock while an alarm is due.
+/// Makes writes to the store fail while its health checks still pass: another client holds SQLite's write lock when a
+/// durable child's alarm is due.
 pub(super) fn the_store_refuses_writes(job: &Job<'_>) {
     let node = lone(job, &["--store", &format!("sqlite:{}", job.path("store.db"))]);
     says(&node, &["durable", "call", "tally", "t", r#"{"later":{"add":3,"after_ms":10000}}"#], "");
@@ -234,7 +238,8 @@ pub(super) fn a_certificate_runs_out(job: &Job<'_>) {
     job.doctor_finds(1, "certificate_expiring");
     job.fires(&["CertificateExpired"]);
     job.doctor_finds(1, "certificate_expired");
-    // A fresh certificate for one day is no cause for an alert.
+    // Renew the certificate for only one day. Although it expires soon, a newly issued certificate must not trigger an
+    // alert.
     let renew =
         ["certificate", "--name", "n1", "--days", "1", "--out", &tls, "--authority", &format!("{tls}/../authority")];
     assert!(run(&renew).status.success());

@@ -1,5 +1,5 @@
-//! Prometheus scrapes real nodes, and evaluates the rules of `deploy/` unchanged. Each fault has a cluster of its own,
-//! and all run side by side. That takes over ten minutes, so only `.ci/run alerts` does it.
+//! Tests the alert rules in `deploy/`, unchanged, with a Prometheus server that scrapes real nodes. Each fault gets a
+//! separate cluster, and all run in parallel. The tests take over ten minutes, so only `.ci/run alerts` runs them.
 
 mod churn;
 mod faults;
@@ -17,7 +17,8 @@ const DASHBOARD: &str = include_str!("../../../../deploy/grafana/dashboard.json"
 
 type Scenario = fn(&Job<'_>);
 
-/// Runs the scenarios side by side under one Prometheus, whose clusters are numbered from `first`.
+/// Runs the scenarios in parallel, with one Prometheus server for all. Each scenario gets a cluster, and the clusters
+/// are numbered from `first`.
 fn run(first: usize, scenarios: &[(&'static str, Scenario)]) -> Option<Prometheus> {
     let Some(program) = std::env::var_os("TEST_PROMETHEUS") else {
         eprintln!("skipped: TEST_PROMETHEUS does not name the program; run `.ci/run alerts`");
@@ -76,7 +77,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Every `wanted` query must have returned a number at some time.
+/// Asserts that every dashboard query selected by `wanted` has returned a number at some time during the test.
 fn dashboard_has_data(prometheus: &Prometheus, job: &str, wanted: fn(&String) -> bool) {
     let dashboard: Value = serde_json::from_str(DASHBOARD).unwrap();
     let targets = items(&dashboard["panels"]).iter().flat_map(|panel| items(&panel["targets"]));

@@ -18,7 +18,7 @@ use crate::on_call::{findings, own_host};
 use crate::support::process::Node;
 use crate::support::{http, when};
 
-/// The timeout for waits: the longest `for` or window of any rule, plus a margin.
+/// The timeout for waits. It is the longest `for` clause or range window of any alert rule, plus a margin.
 const LIMIT: Duration = Duration::from_secs(8 * 60);
 
 pub(super) struct Prometheus {
@@ -42,7 +42,7 @@ fn wait<T, E: Debug>(what: &str, mut look: impl FnMut() -> Result<T, E>) -> u64 
 impl Prometheus {
     pub(super) fn start(program: &OsStr, rules: &str, number: usize) -> Self {
         let (dir, address) = (tempfile::tempdir().unwrap(), format!("{}:19090", own_host(number, 200)));
-        // JSON is valid YAML.
+        // Prometheus expects YAML, but JSON is valid YAML, so `json!` can build the configuration.
         let config = json!({
             "global": {"scrape_interval": "10s", "evaluation_interval": "10s"},
             "rule_files": [rules],
@@ -104,7 +104,8 @@ impl Drop for Prometheus {
     }
 }
 
-/// One cluster. Its nodes are numbered from 1, and keep their addresses when they restart.
+/// One cluster, which Prometheus scrapes as one job. Its nodes are numbered from 1, and keep their addresses when they
+/// restart.
 pub(super) struct Job<'a> {
     prometheus: &'a Prometheus,
     name: &'static str,
@@ -125,7 +126,7 @@ impl Job<'_> {
         self.dir.path().join(file).to_str().unwrap().to_owned()
     }
 
-    /// Starts a node that joins the others of the first `size`.
+    /// Starts node number `node` of a cluster of `size` nodes, with a `--join` for each of the other nodes.
     pub(super) fn node(&self, node: usize, size: usize, args: &[&str]) -> Node {
         let joins = (1..=size).filter(|other| *other != node).map(|other| format!("--join={}", self.listen(other)));
         let (joins, listen, admin) = (Vec::from_iter(joins), self.listen(node), self.admin(node));
@@ -133,7 +134,7 @@ impl Job<'_> {
         Node::start(&format!("n{node}"), &Vec::from_iter(own.chain(args.iter().copied())))
     }
 
-    /// Makes the first `size` nodes the job's targets.
+    /// Makes Prometheus scrape the first `size` nodes of this cluster.
     pub(super) fn discover(&self, size: usize) {
         let targets =
             json!([{"targets": Vec::from_iter((1..=size).map(|node| self.admin(node))), "labels": {"job": self.name}}]);
@@ -142,7 +143,7 @@ impl Job<'_> {
         fs::rename(&file, file.with_extension("json")).unwrap();
     }
 
-    /// Like [`Job::discover`], and waits until Prometheus has seen these nodes without an alert.
+    /// Calls [`Job::discover`], waits until Prometheus has scraped these nodes, and asserts that no alert is firing.
     pub(super) fn scrape(&self, size: usize) {
         self.discover(size);
         wait(&format!("{}: all are scraped", self.name), || {
@@ -166,7 +167,7 @@ impl Job<'_> {
         self.alerts(Prometheus::history)
     }
 
-    /// Waits until these alerts fire together. The names lack the common prefix.
+    /// Waits until all these alerts fire at the same time. Pass the names without their `ProcessHub` prefix.
     pub(super) fn fires(&self, names: &[&str]) {
         let wanted: BTreeSet<String> = names.iter().map(|name| format!("ProcessHub{name}")).collect();
         let seconds = wait(&format!("{}: {names:?} fire", self.name), || {
@@ -176,7 +177,8 @@ impl Job<'_> {
         let alerts = self.prometheus.get("alerts", &[]);
         for alert in items(&alerts["alerts"]).iter().filter(|alert| alert["labels"]["job"] == self.name) {
             let summary = alert["annotations"]["summary"].as_str().unwrap();
-            // If the summary uses a label that the rule has aggregated away, it has two spaces in a row.
+            // Two spaces in a row reveal that the summary uses a label that the rule has aggregated away, which expands
+            // to nothing.
             assert!(!summary.contains("<error") && !format!(" {summary} ").contains("  "), "{alert}");
         }
         eprintln!("{}: {names:?} fired after {seconds} s", self.name);

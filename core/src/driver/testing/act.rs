@@ -1,4 +1,4 @@
-//! Applies one random event, drawn from a fuzzer's bytes, to a host.
+//! Applies one random event, drawn from a fuzzer's bytes, to a `Host` (a node with a model of its driver).
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -10,7 +10,8 @@ use crate::id::Member;
 
 /// The maximum number of events in one run. The bounds that the host checks assume a short run.
 const MOST: usize = 250;
-/// The cap on simulated time. No real clock gets this far, and much later times saturate to the same value.
+/// The cap on simulated time. No real clock gets this far, and time arithmetic saturates at much later times, so that
+/// they would all be equal.
 const LAST: Time = Time(1 << 62);
 
 impl Draw<'_> {

@@ -16,7 +16,7 @@ pub struct Draw<'a> {
     bytes: &'a [u8],
     pub(super) acts: usize,
     shown: Vec<u64>,
-    /// The values from which boots are drawn.
+    /// The values from which boots (incarnation numbers of nodes) are drawn.
     boots: &'static [u64],
 }
 
@@ -24,7 +24,7 @@ pub struct Draw<'a> {
 const EDGES: [u64; 8] =
     [u64::MAX, u64::MAX - 1, i64::MAX as u64, 1 << 62, 1 << 48, (1 << 48) - 1, u32::MAX as u64, (u32::MAX as u64) + 1];
 
-/// The boots to draw from. `Boot::MAX` must stay last, because `with_room_for_boots` cuts it off.
+/// The boots (incarnation numbers) to draw from. `Boot::MAX` must stay last, because `with_room_for_boots` cuts it off.
 const BOOTS: [u64; 11] = [1, 1, 1, 1, 2, 3, 0, 1 << 40, 1 << 62, u64::MAX, (1 << 62) - 1];
 
 impl<'a> Draw<'a> {
@@ -59,7 +59,7 @@ impl<'a> Draw<'a> {
         self.bytes.split_off_first().copied().unwrap_or(0)
     }
 
-    /// A number below `end`, which is at most 256.
+    /// Draws a number below `end`. `end` must be at most 256.
     pub fn below(&mut self, end: usize) -> usize {
         usize::from(self.byte()) % end.max(1)
     }
@@ -74,7 +74,7 @@ impl<'a> Draw<'a> {
         of[self.below(of.len())].clone()
     }
 
-    /// A short list, often empty.
+    /// Draws a list of up to two elements, each produced by `one`. The list is often empty.
     pub fn some<T>(&mut self, mut one: impl FnMut(&mut Self) -> T) -> Vec<T> {
         let count = self.below(4).saturating_sub(1);
         (0..count).map(|_| one(self)).collect()
@@ -113,12 +113,12 @@ impl<'a> Draw<'a> {
         name(self.one(&names))
     }
 
-    /// A boot: mostly 1, sometimes extreme.
+    /// Draws a boot (a node's incarnation number): most often 1, sometimes an extreme value.
     pub fn boot(&mut self) -> Boot {
         Boot(self.one(self.boots))
     }
 
-    /// A name and a boot.
+    /// Draws a member: a node name and an incarnation number.
     pub fn member(&mut self) -> Member {
         Member { node: self.node(), boot: self.boot() }
     }
@@ -141,7 +141,7 @@ impl<'a> Draw<'a> {
         if self.coin() { Role::Active } else { Role::Passive }
     }
 
-    /// A spec with these arguments.
+    /// Draws a child spec that has `args` as its arguments.
     pub fn spec(&mut self, args: Vec<u8>) -> ChildSpec {
         let kind = Kind::new("k").expect("a name");
         let restart = self.one(&[Restart::Permanent, Restart::Permanent, Restart::Transient, Restart::Temporary]);
@@ -150,7 +150,7 @@ impl<'a> Draw<'a> {
         spec
     }
 
-    /// A hub's configuration that passes its check.
+    /// Draws a valid hub configuration.
     pub fn config(&mut self) -> HubConfig {
         let mut config = HubConfig::new(hub());
         let balancer = LoadBalancer { push_interval: Duration::from_secs(2), ..LoadBalancer::default() };

@@ -19,7 +19,7 @@ use super::instances::Instances;
 use super::requests::LONGEST;
 use super::{Draw, Machine, Newest, Traffic, hub, name};
 
-/// An upper bound on the effects of one step in a cluster this small.
+/// The most effects that one step of the node may produce. A test cluster is small, so more than this fails the test.
 const MOST_EFFECTS: usize = 1_000;
 /// An upper bound on the ticks that the node may request without time advancing.
 const MOST_TICKS: usize = 500;
@@ -46,8 +46,10 @@ pub enum Due {
 
 /// One node and a model of its driver. The host panics unless all of these invariants hold after each step:
 /// - the effects and queues are bounded (S26), and the node does not ask for ticks without end;
-/// - a child has one instance here (S1), and none starts under a lock (S6) or after its stop (S7);
-/// - the registry never goes back (S9), and shows only instances that run here or on members of the view (S10, S11);
+/// - a child has at most one instance here (S1), and no instance starts while the hub lacks its quorum (S6) or after
+///   the child was stopped (S7);
+/// - the registry never reverts to an older instance (S9), and shows only instances that really run here (S10) or are
+///   on other current members of the hub (S11);
 /// - each reply answers an open request (S21), and each message that is sent decodes to itself.
 ///
 /// The labels in parentheses are those of `simtests/README.md`.
@@ -59,21 +61,21 @@ pub type Host = HostOf<Traffic, Reply>;
 pub struct HostOf<T, R> {
     /// The node.
     pub node: Node,
-    /// Its clock.
+    /// The node's current virtual time.
     pub now: Time,
     /// The node's outgoing messages, dials and hang-ups. The test drains this list.
     pub traffic: Vec<T>,
-    /// The replies to its requests.
+    /// The node's replies, by request id.
     pub replies: BTreeMap<RequestId, R>,
-    /// Children that never come up on a [`Network`](super::Network).
+    /// The children whose starts the host never completes when it runs on a [`Network`](super::Network).
     pub hangs: BTreeSet<ChildId>,
-    /// How many instances have ended with their hub, without an [`Effect::Stop`].
+    /// How many instances were abandoned because their hub closed, without having received an [`Effect::Stop`].
     pub killed: usize,
     /// The effects that have no answer yet.
     pub due: VecDeque<Due>,
-    /// The states that its instances were given.
+    /// The states that the node has passed to its instances with `Effect::GiveState`.
     pub states: Vec<Bytes>,
-    /// The hub's configuration, so that drawn hellos can match it.
+    /// The hub's configuration, kept so that randomly drawn `Hello` messages can match it.
     pub(super) config: HubConfig,
     fingerprint: Fingerprint,
     instances: Instances,
@@ -133,7 +135,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
             instances: Instances::default(),
             open: BTreeMap::new(),
             requests: 0,
-            // Offset by the seed, so that hosts with different seeds never share a version.
+            // Start the counter of spec versions at an offset that depends on the seed, so that hosts with different
+            // seeds never share a version.
             versions: (seed + 1) << 32,
             stopped: BTreeSet::new(),
             boots: BTreeMap::new(),
@@ -142,7 +145,7 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         }
     }
 
-    /// A hash of all its effects so far.
+    /// A hash of all effects that the node has produced so far.
     pub fn fingerprint(&self) -> u64 {
         self.fingerprint.value()
     }
@@ -157,17 +160,17 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.open.len()
     }
 
-    /// The children that have an instance here, up or not.
+    /// The children that have an instance on this node, including instances that are still starting.
     pub fn live(&self) -> impl Iterator<Item = &ChildId> {
         self.instances.iter().map(|instance| &instance.id)
     }
 
-    /// The children that are up here.
+    /// The children whose instances on this node have finished starting.
     pub fn running(&self) -> impl Iterator<Item = &ChildId> {
         self.instances.iter().filter(|instance| instance.up).map(|instance| &instance.id)
     }
 
-    /// How many copies of a child serve here, and how many are frozen.
+    /// Returns how many instances of a child handle messages on this node, and how many are frozen for a snapshot.
     pub fn copies(&self, id: &ChildId) -> (usize, usize) {
         let up = || self.instances.iter().filter(|instance| instance.id == *id && instance.up && instance.serves);
         (up().filter(|instance| !instance.frozen).count(), up().filter(|instance| instance.frozen).count())
@@ -218,7 +221,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
         self.node.step(self.now, input, &mut effects);
         self.fingerprint.add(&effects);
         assert!(effects.len() <= MOST_EFFECTS, "{} effects of one step", effects.len());
-        // As in a driver, probes overtake the other messages of their step.
+        // As in a real driver, probes (small, urgent messages such as keep-alives) are sent before the other messages
+        // of the same step.
         let (probes, rest): (Vec<_>, Vec<_>) =
             effects.into_iter().partition(|effect| matches!(effect, Effect::Send { lane: Lane::Probe, .. }));
         probes.into_iter().chain(rest).for_each(|effect| self.carry_out(effect));
@@ -303,7 +307,8 @@ impl<T: TryFrom<Traffic>, R: TryFrom<Reply>> HostOf<T, R> {
     }
 
     fn check(&mut self) {
-        // Check only members that are up or suspect: the boot of any other may come from false gossip.
+        // Check that a member's boot (incarnation number) never decreases. Do so only for members that are up or
+        // suspect: the boot of any other member may come from false gossip.
         let up = |info: &MemberInfo| matches!(info.state, MemberState::Up | MemberState::Suspect);
         for info in self.node.members().into_iter().filter(up) {
             let before = self.boots.insert(info.member.node.clone(), info.member.boot);

@@ -1,4 +1,5 @@
-//! The instances of one host, and the contract between a node and its driver about them.
+//! A model of the child instances on one test node. It checks that the node's effects on them follow the contract
+//! between a node and its driver.
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports the model"))]
 
@@ -15,13 +16,13 @@ use crate::id::{ChildId, HubId, Pid};
 /// An instance, from [`Effect::Start`] until its end is reported.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Instance {
-    /// Its child.
+    /// The child that this instance runs.
     pub id: ChildId,
-    /// Its identity.
+    /// The id of this instance.
     pub pid: Pid,
     /// Whether the node has asked it to stop.
     pub ending: bool,
-    /// False while the instance is a standby.
+    /// False while the instance is a standby, which has been started but may not handle messages yet.
     pub serves: bool,
     pub(super) up: bool,
     pub(super) frozen: bool,
@@ -29,11 +30,12 @@ pub struct Instance {
     given: bool,
 }
 
-/// A model of one host's instances. The test decides when and how they answer. **Unstable**, as all of `internals` is.
+/// A model of one node's instances. The test decides when and how they answer. **Unstable**, like everything that the
+/// feature `internals` exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Instances {
     pub(super) all: BTreeMap<(HubId, u64), Instance>,
-    /// The children of `all`, so that a start need not search it.
+    /// The children that have an instance in `all`, so that a start can detect a duplicate without scanning `all`.
     children: BTreeSet<(HubId, ChildId)>,
 }
 
@@ -43,7 +45,8 @@ impl Instances {
         self.all.values()
     }
 
-    /// Applies an effect, and returns the answer that is now due. Ignores effects that concern no single instance.
+    /// Applies an effect to the model, and returns the answer that the node now awaits, if any. Ignores effects that do
+    /// not address one particular instance.
     ///
     /// # Panics
     /// When the effect breaks the contract, for example by starting a child twice or delivering to a frozen instance.

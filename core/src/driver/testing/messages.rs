@@ -1,4 +1,4 @@
-//! Every kind of message, true or forged, drawn from bytes.
+//! Draws every kind of message, genuine or forged, from a fuzzer's bytes.
 
 use alloc::sync::Arc;
 use alloc::vec;
@@ -60,7 +60,8 @@ impl Draw<'_> {
         bytes
     }
 
-    /// Draws a SWIM datagram: sender, receiver, message type, and updates about other members.
+    /// Draws a datagram of the membership protocol (SWIM): sender, receiver, message type, and updates about other
+    /// members.
     fn datagram(&mut self, me: &Member) -> Bytes {
         let mut bytes = Vec::new();
         self.identity(None, &mut bytes);
@@ -95,7 +96,7 @@ impl Draw<'_> {
         out.extend(node);
     }
 
-    /// Any message of a hub. The feature `internals` exports its type.
+    /// Draws any hub message. The type `HubMessage` is exported only with the feature `internals`.
     pub fn hub_message(&mut self, config: &HubConfig) -> HubMessage {
         match self.below(22) {
             0..3 => HubMessage::Hello(self.hello(config).into()),

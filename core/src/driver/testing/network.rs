@@ -14,23 +14,23 @@ use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long a starved machine runs between two pauses.
+/// How long a machine that `Network::starve` has slowed down runs between two pauses.
 const MOMENT: Duration = Duration::from_millis(5);
 const RETRANSMISSION: Duration = Duration::from_millis(200);
 /// The limit on events at one instant. Reaching it indicates a livelock.
 const MAX_EVENTS_AT_ONCE: usize = 20_000;
 
-/// A node, or a part of one, that a [`Network`] can run. [`Host`](super::Host) is one.
+/// A node, or a part of a node, that a [`Network`] can run. [`Host`](super::Host) implements this trait.
 pub trait Machine {
     /// The member that this machine claims to be.
     fn member(&self) -> &Member;
-    /// The highest boot that it knows of a node, for the handshake.
+    /// The highest boot (incarnation number) that this machine knows for `node`. It is sent in the handshake.
     fn known_boot(&self, node: &NodeId) -> Option<Boot>;
     /// When the machine needs its next tick.
     fn next_timeout(&self) -> Option<Time>;
     /// Handles a tick, a link event or a message.
     fn handle(&mut self, now: Time, input: Input);
-    /// Its traffic since the last call, in order.
+    /// Removes and returns the machine's outgoing traffic since the last call, in order.
     fn take_traffic(&mut self) -> Vec<Traffic>;
 }
 
@@ -72,7 +72,7 @@ struct Site {
     links: BTreeMap<usize, usize>,
 }
 
-/// The two ends of a link; the first has opened it.
+/// The two ends of a link. The first end belongs to the machine that opened the link.
 #[derive(Debug)]
 struct Link([End; 2]);
 
@@ -81,7 +81,7 @@ struct End {
     at: usize,
     member: Member,
     process: u32,
-    /// When the last frame to this end arrives.
+    /// The arrival time of the latest frame sent to this end. Later frames never arrive before it.
     last: Time,
 }
 
@@ -116,7 +116,7 @@ pub struct Network<M> {
     pub latency: Range<u64>,
     /// How many of 1,000 membership datagrams are lost.
     pub loss: u32,
-    /// Whether all other messages are lost at that rate, too.
+    /// Whether `loss` applies to all messages, not only to membership datagrams.
     pub lose_all: bool,
     sites: Vec<Site>,
     links: Vec<Link>,
@@ -205,7 +205,8 @@ impl<M: Machine> Network<M> {
         (0..self.sites.len()).filter(|at| self.power(*at) == Power::Running)
     }
 
-    /// The member (name and boot) that machine `other` claimed to be in its handshake with `at`, if they have a link.
+    /// The member (node name and incarnation) that machine `other` claimed to be in its handshake with machine `at`, if
+    /// they have a link.
     pub fn peer(&self, at: usize, other: usize) -> Option<&Member> {
         Some(&self.links[*self.sites[at].links.get(&other)?].other(at).member)
     }
@@ -222,7 +223,8 @@ impl<M: Machine> Network<M> {
         self.sites[at].links.clear();
     }
 
-    /// Starts a new process in place of a machine, which is killed if it runs.
+    /// Replaces the machine at index `at` with `machine`, as a new process. Kills the old process first if it is
+    /// running.
     pub fn replace(&mut self, at: usize, machine: M) {
         if self.power(at) == Power::Running {
             self.kill(at);
@@ -260,19 +262,19 @@ impl<M: Machine> Network<M> {
         self.cut.insert((from, to));
     }
 
-    /// Cuts both directions.
+    /// Holds back all frames between two machines, in both directions, until `heal` is called.
     pub fn cut(&mut self, one: usize, other: usize) {
         self.cut.extend([(one, other), (other, one)]);
     }
 
-    /// Cuts the first `count` machines from the others.
+    /// Partitions the network: cuts all traffic between the first `count` machines and the remaining ones.
     pub fn split(&mut self, count: usize) {
         for one in 0..count {
             (count..self.machines.len()).for_each(|other| self.cut(one, other));
         }
     }
 
-    /// Ends all cuts.
+    /// Lets traffic pass again in all directions that were cut.
     pub fn heal(&mut self) {
         self.cut.clear();
     }
@@ -427,7 +429,8 @@ impl<M: Machine> Network<M> {
         self.push(time, from, Event::Link { process, link: None, event });
     }
 
-    /// Whether a dial would duplicate a link. Of two links between a pair, the one opened by the lower index stays.
+    /// Whether a dial would duplicate an existing link. If two machines dial each other, the link opened by the machine
+    /// with the lower index is kept.
     fn is_duplicate(&self, from: usize, to: usize) -> bool {
         let Some(link) = self.sites[to].links.get(&from) else { return false };
         self.sites[from].links.get(&to) == Some(link) && (from > to || self.links[*link].0[0].at == from)

@@ -1,5 +1,6 @@
-//! Checks invariant S9 of `simtests/README.md`: within one view, a member's row in the registry never goes back to an
-//! older instance, and the known cluster size shrinks only because of a message or an operator's request.
+//! Checks invariant S9 of `simtests/README.md`: while a hub's view (its list of members) is unchanged, the registry
+//! never reverts to an older instance of a child on the same member. Also checks that the known cluster size shrinks
+//! only because of a message or an operator's request.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
@@ -9,18 +10,19 @@ use crate::driver::{Input, Packet, Request};
 use crate::id::{Boot, ChildId, HubId, NodeId};
 use crate::protocol::{HubMessage, Message};
 
-/// Checks that a node's registry never goes back to an older instance of an honest member.
+/// Checks that a node's registry never reverts to an older instance of a child on an honest member (one whose messages
+/// the test does not forge).
 #[derive(Debug, Default)]
 pub struct Newest {
-    /// The honest nodes for which no message was forged. Only their rows are checked, since a forged message may
-    /// retract a row.
+    /// The nodes in whose name no message was forged. Only their rows (the registry's records of their instances) are
+    /// checked, since a forged message may retract a row.
     honest: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
     rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,
     sizes: BTreeMap<HubId, u32>,
 }
 
-/// The nodes that a relayed or gossiped message claims as its origin.
+/// The nodes that a relayed or gossiped message names as its original sender.
 fn claimed_origins(message: &Message) -> Vec<&NodeId> {
     let (origin, body) = match message {
         Message::Hub { body, .. } | Message::Relay { body, .. } => (None, body),
@@ -35,12 +37,13 @@ fn claimed_origins(message: &Message) -> Vec<&NodeId> {
 }
 
 impl Newest {
-    /// Marks a node as honest, so that its rows are checked.
+    /// Marks a node as honest, so that the registry's records of its instances are checked.
     pub fn trust(&mut self, node: &NodeId) {
         self.honest.insert(node.clone());
     }
 
-    /// Records a message from an untrusted member: the nodes that it claims as its origin are no longer checked.
+    /// Records a message from an untrusted member. The message may be forged, so the nodes that it names as its
+    /// original sender are no longer checked.
     pub fn distrust(&mut self, message: &Packet) {
         for node in claimed_origins(&message.0) {
             self.honest.remove(node);

@@ -31,14 +31,15 @@ impl Draw<'_> {
         Request::Start { hub: hub(), children, options }
     }
 
-    /// A stop of up to two children.
+    /// Draws a request to stop up to two children.
     pub fn stop_request(&mut self) -> Request {
         let ids = self.some(Self::child);
         let options = StopOptions { wait: self.coin(), timeout: self.span() };
         Request::Stop { hub: hub(), ids, options }
     }
 
-    /// Draws any request but a start or a stop. Leaves are rare, because little can happen after one.
+    /// Draws any request except a start or a stop. Requests to leave are rare, because little can happen once the node
+    /// has left.
     pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
         let (hub, id, payload, timeout) = (hub(), self.child(), self.raw(4).into(), self.span());
         match self.below(12) {

@@ -1,4 +1,5 @@
-//! Table tests of the history, and an exhaustive search of short runs for a stale state that is judged the newest.
+//! Table-driven tests of `History`, and an exhaustive search of short event sequences for a stale state that is wrongly
+//! judged the newest.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -15,7 +16,7 @@ fn member(at: usize, boot: u64) -> Member {
     Member { node: NodeId::new(format!("n{at}")).unwrap(), boot: Boot(boot) }
 }
 
-/// Five nodes under a majority. `n0` keeps the state of `CHILD` since ballot 1.
+/// Five nodes with a majority quorum. `n0` has kept the state of `CHILD` since the first confirmed view (ballot 1).
 #[derive(Clone)]
 struct Cluster {
     nodes: Vec<(Member, History)>,
@@ -51,7 +52,7 @@ impl Cluster {
         self.nodes[at] = (member(at, self.nodes[at].0.boot.0 + 1), History::default());
     }
 
-    /// The finding of `n0` in a view with these other members.
+    /// The conclusion that `n0` draws from the reports of `others`, once it has formed a view with those nodes.
     fn finding(&self, others: &[usize], rule: Rule) -> Finding {
         let (mut cluster, view) = (self.clone(), [&[0], others].concat());
         cluster.confirm(&view);

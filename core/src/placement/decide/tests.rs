@@ -1,4 +1,5 @@
-//! Table tests of `decide` and `targets`, and invariants over every combination of claims on three nodes.
+//! Table-driven tests of `decide` and `targets`, and checks of invariants for every combination of instance states
+//! (claims) on three nodes.
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
@@ -264,7 +265,7 @@ fn copies_stay_when_paused_or_unowned() {
     let seat =
         |phase, draining| Seat { boot: Boot(1), phase, attributes: Attributes { draining, ..Attributes::default() } };
     let (ready, drains, leaves) = (seat(Phase::Ready, false), seat(Phase::Ready, true), seat(Phase::Leaving, false));
-    // Columns: the seat of node a (which runs the child), owners, cordoned owners, paused, expected targets.
+    // Columns: the view entry of node a (which runs the child), owners, cordoned owners, paused, expected targets.
     for (of_a, owners, cordoned, paused, expected) in [
         (&ready, "b", "", false, "b"),
         (&ready, "b", "", true, "a"),

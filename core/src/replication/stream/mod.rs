@@ -20,20 +20,21 @@ const SLOW_BYTES: usize = 16 << 10;
 /// How many times the retransmission timeout doubles at most.
 const DOUBLINGS: u32 = 3;
 
-/// The most batches in one retransmission. An open link loses nothing, so the peer is probably just slow. After a
-/// reconnect all batches are repeated.
+/// The maximum number of batches in one retransmission after a timeout. It is small because an open link loses nothing,
+/// so the peer is probably just slow. After a reconnect all unacknowledged batches are sent again.
 const PROBES: usize = 4;
 
-/// How long gossip may take before the origin sends a batch directly.
+/// How long a batch's author waits for gossip to deliver the batch, before it sends the batch directly.
 const GOSSIP_TIMEOUT: Duration = Duration::from_millis(100);
 
-/// How many batches are buffered behind a gap.
+/// How many batches the receiver buffers while an earlier batch is missing.
 const BUFFERED: usize = 16;
 
-/// How many batches to resend after an acknowledged retransmission: the peer has dropped those behind its gap.
+/// How many further batches to resend once the peer has acknowledged a retransmission. The peer will have dropped the
+/// batches that arrived after the missing one.
 const BURST: usize = 16;
 
-/// The maximum number of pending acknowledgements. Beyond it, a new one replaces the last.
+/// The maximum length of `Outbound::pending_acks`. When it is full, a new acknowledgement replaces the last entry.
 const PENDING_ACKS: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -46,7 +47,7 @@ struct Sent {
     is_sent: bool,
 }
 
-/// The sending end.
+/// The sending end of a stream of changes to one peer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Outbound {
     epoch: u32,
@@ -57,14 +58,17 @@ pub(crate) struct Outbound {
     /// two windows are.
     window: usize,
     acked_op: u64,
-    /// Acknowledged operations, oldest first, each with the position of the peer's own stream. An acknowledgement
-    /// counts only once this node has applied that stream up to there, so it never overtakes the claims that it caused.
+    /// Acknowledged operations, oldest first, each with the position that the peer's own stream had then. An
+    /// acknowledgement counts only once this node has applied that stream up to there, so it never overtakes the
+    /// reports of instances that the operation caused on the peer.
     pending_acks: VecDeque<(u64, (u32, u64))>,
-    /// Changes of open requests that wait for room in the window. They precede the listing.
+    /// Changes of open requests that wait for room in the send window. They are sent before the listing of this node's
+    /// instances.
     opening: VecDeque<(Arc<Batch>, usize)>,
-    /// The request and the child at which `opening` is refilled; `None` when all are queued.
+    /// The request number and child index from which `opening` is refilled; `None` once all changes are queued.
     restating: Option<(u64, usize)>,
-    /// The sequence of the last local instance in the opening listing so far; `None` once the listing is complete.
+    /// A stream begins with a listing of this node's instances. This is the sequence number of the last instance listed
+    /// so far; `None` once the listing is complete.
     listed: Option<u64>,
     /// Since when more than half of the window is unacknowledged.
     full_since: Option<Time>,
@@ -102,12 +106,14 @@ impl Outbound {
         self.epoch
     }
 
-    /// The operation up to which the peer has applied all changes, and this node has received the consequences.
+    /// The operation up to which the peer has applied all changes, and this node has received the changes that the peer
+    /// made in response.
     pub(crate) fn acked_op(&self) -> u64 {
         self.acked_op
     }
 
-    /// The operation up to which the peer has applied all changes, whether or not the consequences have arrived.
+    /// The operation up to which the peer has applied all changes, whether or not the changes that it made in response
+    /// have arrived.
     pub(crate) fn received_op(&self) -> u64 {
         self.pending_acks.iter().map(|(op, _)| *op).fold(self.acked_op, u64::max)
     }
@@ -121,17 +127,19 @@ impl Outbound {
         self.full_since
     }
 
-    /// Whether the listing is complete, and the peer has acknowledged every batch.
+    /// Whether the listing of this node's instances is complete, and the peer has acknowledged every batch.
     pub(crate) fn has_caught_up(&self) -> bool {
         !self.lagging && self.unacked.is_empty() && self.is_listed()
     }
 
-    /// The sequence after which the opening listing continues, if it is incomplete and the window has room.
+    /// The sequence number after which the listing of this node's instances continues. `None` if the listing is
+    /// complete, or the window has no room.
     pub(crate) fn listing_from(&self) -> Option<u64> {
         if self.lagging || self.is_full() { None } else { self.listed }
     }
 
-    /// Queues batches of the opening, and records where to gather the next ones.
+    /// Queues batches of the stream's opening (the changes of open requests), and records the request and child from
+    /// which to collect the next ones.
     pub(crate) fn open_with(
         &mut self,
         batches: impl IntoIterator<Item = (Arc<Batch>, usize)>,
@@ -141,24 +149,26 @@ impl Outbound {
         self.restating = restating;
     }
 
-    /// Where to gather more of the opening, if the window has room.
+    /// The request number and child index from which to collect more changes of open requests. `None` unless the queued
+    /// ones are sent and the window has room.
     pub(crate) fn restating_from(&self) -> Option<(u64, usize)> {
         self.restating.filter(|_| self.opening.is_empty() && self.listing_from().is_some())
     }
 
-    /// The opening's next batch, if the window has room, and whether it is the last.
+    /// Takes the next batch of the stream's opening (the changes of open requests), if the window has room. Also
+    /// returns its size, and whether it is the last.
     pub(crate) fn next_opening(&mut self) -> Option<(Arc<Batch>, usize, bool)> {
         self.listing_from()?;
         let (batch, bytes) = self.opening.pop_front()?;
         Some((batch, bytes, !self.is_opening()))
     }
 
-    /// Whether a part of the opening is unsent.
+    /// Whether some of the changes of open requests, with which the stream opens, are still unsent.
     pub(crate) fn is_opening(&self) -> bool {
         !self.opening.is_empty() || self.restating.is_some()
     }
 
-    /// Whether the opening listing is complete.
+    /// Whether the listing of this node's instances, with which the stream begins, is complete.
     pub(crate) fn is_listed(&self) -> bool {
         self.listed.is_none()
     }
@@ -194,7 +204,8 @@ impl Outbound {
         if self.unacked.is_empty() {
             self.progress = now;
         }
-        // An acknowledgement of this batch does not show that the peer has the rest of the opening.
+        // While the stream's opening is incomplete, record no operation: an acknowledgement of this batch would not
+        // show that the peer has the remaining changes of open requests.
         let op = if self.is_opening() { 0 } else { op };
         let number = self.next;
         self.next += 1;
@@ -211,7 +222,8 @@ impl Outbound {
         if self.lagging { (self.epoch + 1, 0) } else { (self.epoch, self.next) }
     }
 
-    /// The position after `batches` more batches. After an overflow the next epoch's listing covers them.
+    /// The position that the stream will have after `batches` more batches. After an overflow it is the beginning of
+    /// the next epoch, whose listing of instances covers those batches.
     pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
         let (epoch, next) = self.position();
         (epoch, if self.lagging { next } else { next + batches })
@@ -240,7 +252,8 @@ impl Outbound {
         true
     }
 
-    /// Counts the pending acknowledgements that `inbound` has caught up with. Returns whether `acked_op` grew.
+    /// Moves pending acknowledgements into `acked_op` once `inbound`, the peer's own stream, is applied up to their
+    /// positions. Returns whether `acked_op` grew.
     pub(crate) fn settle_acks(&mut self, inbound: &Inbound) -> bool {
         let before = self.acked_op;
         while let Some((op, _)) = self.pending_acks.front().filter(|(_, position)| inbound.is_past(*position)) {
@@ -328,7 +341,7 @@ impl Outbound {
 /// How to handle an arriving batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Arrival {
-    /// The first batch of a new epoch: prepare for a new listing, then apply the batch.
+    /// The first batch of a new epoch: prepare for a new listing of the peer's instances, then apply the batch.
     Begin,
     /// The expected batch: apply it.
     Next,
@@ -342,21 +355,24 @@ pub(crate) enum Arrival {
     Old,
 }
 
-/// How many interrupted listings keep their rows. A peer may begin a new epoch once or twice during a reconnect.
+/// How many incomplete listings of a peer's instances are kept after new epochs have interrupted them. A peer may begin
+/// a new epoch once or twice during a reconnect.
 const CUT_OFF: usize = 8;
 
-/// The receiving end.
+/// The receiving end of a stream of changes from one peer.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Inbound {
     epoch: Option<u32>,
     expected: u64,
-    /// The host index of the rows from the last complete listing and all later changes.
+    /// The index under which the registry stores the peer's instances, as of its last complete listing and all later
+    /// changes.
     pub(crate) rows: Option<HostIx>,
-    /// The host index of the rows of the listing under way.
+    /// The index under which the registry stores the instances of a listing that is still arriving.
     pub(crate) staged: Option<HostIx>,
-    /// The rows of listings that a new epoch has interrupted. Like `rows`, they stay until a listing completes.
+    /// The registry indices of the listings that a new epoch has interrupted. As with `rows`, their instances stay
+    /// until a listing completes.
     cut_off: Vec<HostIx>,
-    /// The peer's last mark in this epoch.
+    /// The peer's last announcement, in this epoch of the stream, that it has installed a view.
     pub(crate) installed: Option<Mark>,
     asked: Option<Time>,
     /// The offset from a batch's position in the peer's log to its number in this stream, once known.
@@ -383,8 +399,8 @@ impl Inbound {
         }
     }
 
-    /// Begins an epoch, whose listing goes to `staged`. Returns the interrupted listings to retire: the empty ones, and
-    /// the oldest if there are too many.
+    /// Begins an epoch, whose listing of instances is stored under the index `staged`. Returns the indices of the
+    /// interrupted listings to discard: the empty ones, and the oldest if there are too many.
     pub(crate) fn begin(&mut self, epoch: u32, staged: HostIx, is_empty: impl Fn(HostIx) -> bool) -> Vec<HostIx> {
         self.epoch = Some(epoch);
         self.expected = 0;
@@ -442,12 +458,14 @@ impl Inbound {
         Some((self.expected, batch))
     }
 
-    /// Whether a batch is older than the visible rows: a new stream may repeat changes that rumors have brought.
+    /// Whether a batch is older than this node's current record of the peer's instances. A new stream may repeat
+    /// changes that gossip has already delivered.
     pub(crate) fn is_behind(&self, batch: &Batch) -> bool {
         batch.log < self.shown
     }
 
-    /// Once the listing is complete and up to date, it replaces the older rows. Returns their host indices.
+    /// If the new listing of the peer's instances is complete and up to date, makes it the current one. Returns the
+    /// registry indices of the listings that it replaces.
     pub(crate) fn listed(&mut self, batch: &Batch) -> Vec<HostIx> {
         if self.offset.is_none() || self.is_behind(batch) {
             return Vec::new();
@@ -459,27 +477,29 @@ impl Inbound {
         older
     }
 
-    /// The host indices of all the peer's rows: staged, current, and from interrupted listings.
+    /// All registry indices under which the peer's instances are stored: those of the arriving, the current and the
+    /// interrupted listings.
     pub(crate) fn all_rows(&self) -> impl Iterator<Item = HostIx> {
         self.staged.into_iter().chain(self.rows).chain(self.cut_off.iter().copied())
     }
 
-    /// The host index under which arriving rows are stored.
+    /// The registry index under which arriving reports of the peer's instances are stored.
     pub(crate) fn host(&self) -> Option<HostIx> {
         self.staged.or(self.rows)
     }
 
-    /// The peer's last mark, provided that its listing of rows is complete.
+    /// The peer's last announcement that it has installed a view, provided that the listing of its instances is
+    /// complete.
     pub(crate) fn mark(&self) -> Option<Mark> {
         self.installed.filter(|_| self.has_listed())
     }
 
-    /// Whether a complete listing of the peer's rows has arrived, and no newer one is under way.
+    /// Whether a complete listing of the peer's instances has arrived, and no newer one is under way.
     pub(crate) fn has_listed(&self) -> bool {
         self.staged.is_none() && self.rows.is_some()
     }
 
-    /// Whether the peer's stream is applied up to `wanted`, with no listing under way.
+    /// Whether the peer's stream is applied up to `wanted`, and no listing of the peer's instances is still arriving.
     fn is_past(&self, wanted: (u32, u64)) -> bool {
         let position = self.position().unwrap_or_default();
         self.staged.is_none() && position >= wanted

@@ -1,4 +1,4 @@
-//! Both ends of a stream, step by step.
+//! Step-by-step tests of the sending and receiving ends of a stream of changes.
 
 use super::*;
 use crate::config::limits;
@@ -255,8 +255,8 @@ fn epoch_requests_are_rate_limited() {
     assert_eq!(asked, [0, 250, 500]);
 }
 
-/// A rumor that is forwarded but not buffered would be forwarded again each time it returns. Among members with
-/// different views it would circulate for ever.
+/// A gossiped batch that is forwarded but not buffered would be forwarded again each time it returns. Among members
+/// with different views it would circulate for ever.
 #[test]
 fn batches_beyond_the_buffer_are_not_new() {
     let mut inbound = Inbound { epoch: Some(1), expected: 5, ..Inbound::default() };

@@ -102,7 +102,8 @@ fn late_answers_stretch_the_timeouts() {
     }
 }
 
-/// Linux reports a firewall's rejection in the same way as a closed port.
+/// A refused dial proves that a member is dead only if the member's side closed the link before: Linux reports a
+/// firewall's rejection in the same way as a closed port.
 #[test]
 fn refusal_proves_death_only_after_remote_close() {
     for (closed, at_once) in [(true, true), (false, false)] {

@@ -29,7 +29,7 @@ pub(super) struct Detector {
     /// The reported `Up`, `Down` and `Left` facts, in order.
     pub(super) history: Vec<(Time, Fact)>,
     pub(super) raised: usize,
-    /// How many frames it has sent.
+    /// How many frames this node has sent.
     pub(super) frames: usize,
     /// A running hash of all reported facts. A test enables it by setting `Some`.
     pub(super) trace: Option<u64>,
@@ -144,7 +144,7 @@ impl Machine for Detector {
 }
 
 impl Cluster {
-    /// `count` machines that have just started.
+    /// Creates a cluster of `count` machines that have just started.
     pub(super) fn joining(count: usize, seed: u64) -> Self {
         let mut cluster = Self::new(seed);
         cluster.latency = 150..800;

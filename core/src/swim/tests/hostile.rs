@@ -54,7 +54,7 @@ fn damaged_datagrams_are_refused_or_harmless() {
             now += Duration::from_millis(1);
             let mut facts = Vec::new();
             if membership.route(&from) != Route::Direct {
-                // A corrupted datagram raised a boot, which closed the link. Reopen it.
+                // A corrupted datagram raised a boot (incarnation number), which closed the link. Reopen it.
                 membership.link(now, up(&from), &mut facts);
             }
             membership.frame_received(now, &from, &crate::protocol::Message::Keepalive);
@@ -76,14 +76,15 @@ fn datagram_sender_must_match_the_link() {
     }
     assert_eq!(membership.refused_datagrams(), 2);
     assert_eq!(membership.members().len(), 2);
-    // A higher boot of the same name is plausible: the peer raised it while the link was being opened.
+    // A sender with the peer's name and a higher boot (incarnation number) is plausible: the peer raised its boot while
+    // the link was being opened. So the node closes the link.
     let bytes = datagram::make(&id("n001", 6, 0), &id("n000", 1, 0), Message::Announce, None);
     let mut facts = Vec::new();
     membership.swim(Time::ZERO, &from, &bytes, &mut facts);
     assert!(matches!(&facts[0], Fact::Hangup { member, .. } if *member == from), "{facts:?}");
 }
 
-/// A forged incarnation with a boot near 2⁶⁴ must not keep a node out for good.
+/// A forged boot (incarnation number) near 2⁶⁴ must not keep a node out of the cluster for good.
 #[test]
 fn out_of_range_boots_are_rejected() {
     let config = NodeConfig::new(name(0), "host0:7400");
@@ -102,7 +103,7 @@ fn out_of_range_boots_are_rejected() {
         membership.link(Time::ZERO, LinkEvent::Up { member: member.clone(), addr, dialled: None, known }, &mut facts);
         assert!(matches!(&facts[..], [Fact::Hangup { member: whose, .. }] if *whose == member), "{facts:?}");
     }
-    // Datagrams with such a boot are rejected too, whether it is in an update or in the header.
+    // Datagrams with an out-of-range boot are rejected too, whether the boot is in an update or in the header.
     let me = id("n000", 1, 0);
     let other = id("n001", 5, 0);
     for of in ["n000", "n002"] {
@@ -168,7 +169,8 @@ fn burst_of_rejoins_is_announced_once() {
     assert_eq!(facts.iter().filter(announces).count(), 1, "{facts:?}");
 }
 
-/// A node returns under a lower boot, and its peer learns of the former incarnation only after they link.
+/// A node restarts with a lower boot (incarnation number) than before, and its peer learns of the higher boot only
+/// after they link. The peer must close the link.
 #[test]
 fn superseded_incarnation_must_reconnect() {
     let (mut membership, from) = linked();
@@ -212,8 +214,8 @@ fn local_stall_does_not_close_links() {
     }
 }
 
-/// The times and addresses of all dials in the first ten minutes. `answer` gives each dial's failure, or `None` for no
-/// result.
+/// The times and addresses of all dials in the first ten minutes. `answer` returns each dial's failure, or `None` if
+/// the dial never completes.
 fn dials(join: &[&str], answer: impl Fn(&str) -> Option<DialFailure>) -> Vec<(Time, Addr)> {
     let mut config = NodeConfig::new(name(0), "host0:7400");
     config.join = join.iter().map(Addr::new).collect();
@@ -238,9 +240,9 @@ fn seeds_are_redialled_at_a_bounded_rate() {
     let refused = dials(&["a:1"], |_| Some(DialFailure::Refused));
     assert!((300..700).contains(&refused.len()), "{}", refused.len());
     assert!(refused[1].0.since(refused[0].0) <= Duration::from_millis(50));
-    // A transport that never answers is not asked again at once.
+    // A dial that never completes is not repeated at once.
     assert_eq!(dials(&["a:1"], |_| None).len(), 40);
-    // The seed is an alias of a member that is linked already.
+    // A seed that is a second address of an already linked member is dialled only rarely.
     assert_eq!(dials(&["a:1"], |_| Some(DialFailure::Duplicate)).len(), 20);
     // The node never dials its own address. It retries an alias of itself, which may resolve to other nodes too.
     assert_eq!(dials(&["host0:7400"], |_| Some(DialFailure::Myself)).len(), 0);
@@ -354,7 +356,8 @@ fn alive_update_after_goodbye_is_ignored() {
     assert!(membership.swim.active(&NodeId::new("phantom").unwrap()).is_none());
 }
 
-/// Forged updates with very high generations must do no lasting harm. `u32::MAX` marks an incarnation that has left.
+/// Forged updates with very high generations (counts of rejoins) must do no lasting harm. `u32::MAX` marks an
+/// incarnation that has left.
 #[test]
 fn cluster_survives_forged_generations() {
     let ahead = [u32::MAX - 2, u32::MAX - 1, u32::MAX].map(|generation| (generation, State::Alive));

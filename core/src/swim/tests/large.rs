@@ -14,7 +14,7 @@ fn secs(secs: u64) -> Duration {
     Duration::from_secs(secs)
 }
 
-/// A cluster whose nodes were linked by hand. Joining would take time cubic in their number.
+/// Builds a cluster by linking its nodes directly, because a normal join would take time cubic in their number.
 fn linked(count: usize, seed: u64) -> Cluster {
     let mut cluster = Cluster::joining(count, seed);
     // With all datagrams lost, no node learns of another, so each dials only its seed, the first node.
@@ -30,7 +30,7 @@ fn linked(count: usize, seed: u64) -> Cluster {
     cluster
 }
 
-/// The frames that a node sends in a second at rest, on average.
+/// The average number of frames that a node sends per second in an idle cluster.
 fn frames_at_rest(cluster: &mut Cluster) -> usize {
     let sent = |cluster: &Cluster| cluster.machines.iter().map(|machine| machine.frames).sum::<usize>();
     let before = sent(cluster);
@@ -63,7 +63,8 @@ fn partition_is_detected_and_heals() {
         let sides: [Vec<usize>; 2] = [(0..first).collect(), (first..NODES).collect()];
         let is_split =
             |cluster: &Cluster| sides.iter().all(|side| side.iter().all(|at| cluster.sees_exactly(*at, side)));
-        // A probe must fail before the links are watched, so this takes longer than in a small cluster.
+        // In a large cluster a probe must fail before the nodes check all links for silence, so detection takes longer
+        // than in a small cluster.
         cluster.run_until(secs(6), "both sides to notice", is_split);
         cluster.heal();
         cluster.run_until(secs(8), "the heal", |cluster| cluster.agree());
@@ -97,7 +98,7 @@ fn broken_link_is_bypassed_soon_after_its_first_use() {
     }
 }
 
-/// A cluster whose last node has too few links to ping.
+/// A cluster whose last node has so few links that it sends keep-alives instead of pings.
 fn with_a_small_node() -> Cluster {
     let mut cluster = Cluster::joining(NODES, 1);
     (FEW_LINKS..NODES - 1).for_each(|other| cluster.cut(other, NODES - 1));
@@ -105,7 +106,7 @@ fn with_a_small_node() -> Cluster {
     cluster
 }
 
-/// The small node must still get its keep-alives, and answer the others' pings.
+/// The node with few links must still get its keep-alives, and answer the other nodes' pings.
 #[test]
 fn ends_of_a_link_may_disagree_on_the_size() {
     let mut cluster = with_a_small_node();
@@ -119,7 +120,8 @@ fn ends_of_a_link_may_disagree_on_the_size() {
     assert_eq!(ages(&cluster), before);
 }
 
-/// The node that was cut off returns with the news that all others are down.
+/// A node that was cut off returns and reports that all other nodes are down. They must not believe it, although their
+/// links are idle.
 #[test]
 fn members_with_resting_links_dispute_false_deaths() {
     for seed in 0..seeds() {
@@ -134,7 +136,8 @@ fn members_with_resting_links_dispute_false_deaths() {
     }
 }
 
-/// The small node receives keep-alives, so only the large one can notice that the other direction is broken.
+/// The node with few links keeps receiving keep-alives, so only its peer can notice that the direction towards the peer
+/// is broken.
 #[test]
 fn links_from_nodes_that_do_not_ping_are_always_watched() {
     let mut cluster = with_a_small_node();

@@ -156,7 +156,8 @@ fn relay_bypasses_a_cut_link() {
         assert_eq!(route(&cluster, 1, 2), Route::Direct);
         let Route::Via(first) = route(&cluster, 1, 3) else { panic!("no relay") };
         let to = cluster.member(3);
-        // Really cut each relay's link, because a relay that is seen to reach the target is used again.
+        // Cut each relay's link instead of only reporting a failure, because a relay that is seen to reach the target
+        // is used again.
         let index = |cluster: &Cluster, relay| (0..5).find(|index| cluster.member(*index) == relay).unwrap();
         cluster.cut(index(&cluster, first.clone()), 3);
         cluster.run(secs(5));
@@ -284,7 +285,7 @@ fn goodbye_is_reported_promptly_as_left() {
             let members = cluster.machines[at].membership.members();
             assert_eq!(members[4].state, MemberState::Left);
         }
-        // The node can rejoin even if it restarts with the boot that it left with.
+        // The node can rejoin even if it restarts with the same boot (incarnation number) that it had when it left.
         cluster.restart(4, 1_004);
         cluster.run_until(secs(5), "the return", |cluster| cluster.agree());
     }

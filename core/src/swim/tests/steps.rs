@@ -41,7 +41,8 @@ pub(super) fn second() -> Membership {
     membership
 }
 
-/// The event for a new link to a member. `known` is the boot that the member knows for this node's name.
+/// The event for a new link to a member. `known` is the boot (incarnation number) that the member knows for this node's
+/// name.
 pub(super) fn knows(node: usize, boot: u64, addr: &str, known: Option<u64>) -> LinkEvent {
     let member = Member { node: name(node), boot: Boot(boot) };
     LinkEvent::Up { member, addr: Addr::new(addr), dialled: None, known: known.map(Boot) }
@@ -238,7 +239,7 @@ fn own_address_is_not_redialled() {
     }
 }
 
-/// A dead member's address passes to a node that is linked already. It must be dialled only rarely.
+/// A dead member's address passes to a node that is linked already. The address must then be dialled only rarely.
 #[test]
 fn reassigned_address_is_dialled_rarely() {
     let mut membership = second();
@@ -315,7 +316,8 @@ fn boot_is_raised_above_known_incarnations() {
     }
 }
 
-/// A peer may know this boot from gossip about this very incarnation, but only if the node has linked to another peer.
+/// A peer already knows this node's boot (incarnation number). Gossip can explain that only if the node has linked to
+/// another peer. Otherwise an earlier incarnation used the boot, and the node must raise it.
 #[test]
 fn reused_boot_is_detected_and_raised() {
     for (others, rises) in [(false, true), (true, false)] {

@@ -79,7 +79,7 @@ fn died(reported: &[(Time, Fact)]) -> Vec<Time> {
     reported.iter().filter(|(_, fact)| matches!(fact, Fact::Down(_))).map(|(now, _)| *now).collect()
 }
 
-/// Whether the facts notify `whose` that others have declared it down.
+/// Whether `facts` send the member `whose` a notice that other members have declared it down.
 fn is_contested(facts: &[Fact], whose: &Member) -> bool {
     facts.iter().filter_map(sent).any(|(to, message, _)| to == whose && message == Message::TurnUndead)
 }

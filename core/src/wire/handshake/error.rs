@@ -40,7 +40,8 @@ pub enum HandshakeError {
         /// The name that the peer claims.
         node: NodeId,
     },
-    /// The peer has none of this node's cookies, or the handshake was altered in transit.
+    /// The peer has none of this node's cookies (the cluster's shared secrets), or the handshake was altered in
+    /// transit.
     #[error("node `{node}` does not know this cluster's cookie: give both nodes the same one")]
     Cookie {
         /// The name that the peer claims.
@@ -58,7 +59,7 @@ pub enum HandshakeError {
     /// Another process uses this node's name.
     #[error("another process is called `{node}` too (boot {boot}): give each node of a cluster a name of its own")]
     SameName {
-        /// The name.
+        /// The name that both processes use.
         node: NodeId,
         /// The other process's incarnation.
         boot: Boot,
@@ -69,14 +70,14 @@ pub enum HandshakeError {
         holder.node
     )]
     NameTaken {
-        /// The other process.
+        /// The process that holds the name.
         holder: Member,
-        /// The other process's address.
+        /// The address of the process that holds the name.
         addr: Addr,
         /// The reporting member, which may be the holder.
         by: Member,
     },
-    /// This node's own message was reflected.
+    /// The other side sent this node's own message back to it.
     #[error("the other side echoes this node's handshake: check the address and any proxy in between")]
     Reflected,
     /// The peer rejected the handshake. The reason is only in the peer's log.

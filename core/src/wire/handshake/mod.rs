@@ -1,4 +1,4 @@
-//! The opening of a link: two nodes prove to each other that they hold the same cookie.
+//! The opening of a link: two nodes prove to each other that they hold the same cookie (the cluster's shared secret).
 //!
 //! ```text
 //! initiator                                  responder
@@ -11,9 +11,9 @@
 //! The responder sends its proof last, so an unauthenticated client gets nothing to test cookie guesses against. Each
 //! side rejects its own nonce. A rejected peer learns only that it was rejected; the reason is in the local error.
 //!
-//! Two processes with the same name also authenticate. The one that has held the name longer keeps it, and the other
-//! receives a rejection. A third node that knows the name's holder rejects the newcomer likewise: see
-//! [`Handshake::name_taken`].
+//! Two processes with the same name authenticate each other first. The one that has held the name longer then keeps it,
+//! and the other receives a rejection. A third node that knows the name's holder rejects the newcomer in the same way:
+//! see [`Handshake::name_taken`].
 
 mod error;
 mod said;
@@ -42,7 +42,7 @@ use secret::{Claim, HASH, Key, Prover};
 pub type Nonce = [u8; HASH];
 
 /// A node's identity and secrets for one handshake. Build it from [`Node::member`](crate::Node::member) each time,
-/// because a node's boot can increase while it runs.
+/// because a node's boot (incarnation number) can increase while it runs.
 #[derive(Clone, Debug)]
 pub struct HandshakeConfig {
     member: Member,
@@ -108,7 +108,8 @@ impl HandshakeConfig {
         self
     }
 
-    /// How long this process has held its name. Of two processes with one name, the younger is rejected. Default zero.
+    /// Sets how long this process has held its name; the default is zero. Of two processes with the same name, the
+    /// younger is rejected.
     #[must_use]
     pub fn age(mut self, age: Duration) -> Self {
         self.age = age;
@@ -147,11 +148,11 @@ impl HandshakeConfig {
 /// The authenticated peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Peer {
-    /// Its identity.
+    /// The peer's name and incarnation.
     pub member: Member,
-    /// Where it can be reached.
+    /// The address at which the peer can be reached.
     pub addr: Addr,
-    /// The highest boot of this node's name that the peer knows.
+    /// The highest boot (incarnation number) that the peer knows for this node's name.
     pub known: Option<Boot>,
     /// The version of the protocol to speak.
     pub version: u16,
@@ -218,14 +219,15 @@ impl Handshake {
         Ok((Self { config, nonce, state, refusal: None, agreed: None }, hello))
     }
 
-    /// The side that accepted the stream. The nonce must be fresh, as in [`Handshake::initiator`].
+    /// Starts the handshake on the side that accepted the stream. The nonce must be fresh, as in
+    /// [`Handshake::initiator`].
     #[must_use]
     pub fn responder(config: HandshakeConfig, nonce: Nonce) -> Self {
         Self { config, nonce, state: State::Listening, refusal: None, agreed: None }
     }
 
-    /// Handles the peer's next message. `known` returns the highest known boot of a name; it is called at most once,
-    /// with the name that the peer claims.
+    /// Handles the peer's next message. `known` returns the highest boot (incarnation number) known for a node name; it
+    /// is called at most once, with the name that the peer claims.
     ///
     /// # Errors
     /// The handshake failed and is over; see [`Handshake::refusal`].
@@ -244,9 +246,10 @@ impl Handshake {
         self.refusal.as_deref()
     }
 
-    /// Builds the message that rejects an authenticated peer because `holder`, at `addr`, has its name. Send only this,
-    /// then close the stream. The peer's [`Handshake::handle`] returns [`HandshakeError::NameTaken`] for it; a peer
-    /// that is the responder must therefore also pass `handle` the first frame that arrives after its own proof.
+    /// Builds the message that rejects an authenticated peer because `holder`, at `addr`, has the peer's name. Send
+    /// only this message, then close the stream. On receiving it, the peer's [`Handshake::handle`] returns
+    /// [`HandshakeError::NameTaken`]. A responder must therefore also pass the first frame that arrives after its own
+    /// proof to `handle`.
     ///
     /// # Errors
     /// When the peer is not authenticated.
@@ -311,7 +314,8 @@ impl Handshake {
         }
     }
 
-    /// Validates the peer's hello. Returns the peer, and the highest boot that it knows for this node's name.
+    /// Validates the peer's hello. Returns the peer, and the highest boot (incarnation number) that it knows for this
+    /// node's name.
     fn greet(&self, version: u16, body: &[u8]) -> Result<(Peer, Option<Boot>), HandshakeError> {
         let Hello { cluster, member, addr, limits, nonce, known } = said::read(body)?;
         if cluster != self.config.cluster {
@@ -346,8 +350,8 @@ impl Handshake {
         Boot(u64::try_from(self.config.age.as_millis()).unwrap_or(u64::MAX))
     }
 
-    /// Resolves a conflict with an initiator that has held this node's name for `age`. The older process keeps the
-    /// name; on a tie, the lower boot does.
+    /// Resolves a conflict with an initiator that has held this node's name for `age` milliseconds. The older process
+    /// keeps the name; on a tie, the one with the lower boot (incarnation number) does.
     fn settle_name(&mut self, peer: Peer, age: Boot) -> HandshakeError {
         let (own, addr) = (self.config.member.clone(), self.config.addr.clone());
         let keeps = (self.age(), Reverse(own.boot)) > (age, Reverse(peer.member.boot));
@@ -386,7 +390,7 @@ impl Handshake {
         Ok(self.is_taken(holder, addr, by))
     }
 
-    /// The initiator's proof, one for each of its cookies.
+    /// Builds the initiator's proof message, with one MAC for each of its cookies.
     fn prove(&self, transcript: &[u8; HASH], known: Option<Boot>) -> Result<Vec<u8>, HandshakeError> {
         let beside = beside(&said::head(&self.config.versions, Sort::Proof), known);
         let claim = self.claim(Prover::Initiator, transcript, &beside);
@@ -440,8 +444,8 @@ impl Handshake {
             HandshakeError::Stranger | HandshakeError::Refused | HandshakeError::Over => None,
             // Keep the refusal that `settle_name` has stored, if this side detected the conflict.
             HandshakeError::SameName { .. } | HandshakeError::NameTaken { .. } => return,
-            // Reply with a hello, so that a node that dialled itself notices. Any unauthenticated client would get the
-            // same hello.
+            // Reply with a hello, so that a node that dialled itself notices. This reveals nothing: any unauthenticated
+            // client would get the same hello.
             HandshakeError::Myself => self.config.hello(self.nonce, None).ok(),
             _ => Some(said::head(&self.config.versions, Sort::Refusal)),
         };
@@ -456,7 +460,7 @@ fn holding(said: &[u8], holder: &Member, addr: &Addr) -> Vec<u8> {
     bytes
 }
 
-/// The other bytes of a `Proof` message, which the proof also covers: the header and the `known` boot.
+/// The bytes of a `Proof` message, other than its MACs, that the proof covers: the header and the `known` field.
 fn beside(said: &[u8], known: Option<Boot>) -> Vec<u8> {
     let mut bytes = said[..said.len().min(said::HEAD)].to_vec();
     bytes.push(u8::from(known.is_some()));

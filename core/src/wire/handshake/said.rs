@@ -38,8 +38,8 @@ pub(super) struct Hello {
     pub(super) addr: Addr,
     pub(super) limits: u64,
     pub(super) nonce: [u8; HASH],
-    /// The highest boot that the sender knows for the receiver's name. `None` in the initiator's hello, which is sent
-    /// before the receiver's name is known.
+    /// The highest boot (incarnation number) that the sender knows for the receiver's name. `None` in the initiator's
+    /// hello, which is sent before the receiver's name is known.
     pub(super) known: Option<Boot>,
 }
 

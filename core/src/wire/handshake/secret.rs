@@ -1,4 +1,4 @@
-//! The cookie, the keys derived from it, and the proofs made with those keys.
+//! The cookie (the cluster's shared secret), the keys derived from it, and the proofs made with those keys.
 
 use alloc::vec::Vec;
 use core::fmt;
@@ -22,20 +22,20 @@ pub struct Cookie(Zeroizing<Vec<u8>>);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("a cookie of {len} bytes is too short: give it at least {min}, better 32 random ones", min = Cookie::MIN_LEN)]
 pub struct CookieError {
-    /// Its length in bytes.
+    /// The length of the rejected cookie, in bytes.
     pub len: usize,
 }
 
 impl Cookie {
     /// The minimum length of a cookie, in bytes.
     pub const MIN_LEN: usize = 8;
-    /// Fewer bytes than this are [weak](Cookie::is_weak).
+    /// A cookie with fewer bytes than this is [weak](Cookie::is_weak).
     pub const STRONG_LEN: usize = 32;
 
-    /// Takes the secret's bytes.
+    /// Creates a cookie from the secret's bytes.
     ///
     /// # Errors
-    /// When there are fewer than [`Cookie::MIN_LEN`].
+    /// When `secret` has fewer than [`Cookie::MIN_LEN`] bytes.
     pub fn new(secret: impl AsRef<[u8]>) -> Result<Cookie, CookieError> {
         let secret = secret.as_ref();
         if secret.len() < Self::MIN_LEN {
@@ -44,7 +44,7 @@ impl Cookie {
         Ok(Cookie(Zeroizing::new(secret.to_vec())))
     }
 
-    /// Whether it is too short to resist guessing.
+    /// Whether the cookie is too short to resist guessing.
     #[must_use]
     pub fn is_weak(&self) -> bool {
         self.0.len() < Self::STRONG_LEN
@@ -82,7 +82,7 @@ pub(super) struct Claim<'a> {
     pub(super) beside: &'a [u8],
 }
 
-/// A key for proofs.
+/// A key that is derived from a cookie, and used to make and verify handshake proofs.
 #[derive(Clone)]
 pub(super) struct Key(Zeroizing<[u8; HASH]>);
 
@@ -93,7 +93,7 @@ impl fmt::Debug for Key {
 }
 
 impl Key {
-    /// The proof of a claim.
+    /// Computes the proof: an HMAC over the data in `claim`.
     #[expect(clippy::expect_used, reason = "HMAC takes keys of any length")]
     pub(super) fn prove(&self, claim: &Claim<'_>) -> [u8; HASH] {
         let mac = <Hmac<Sha256> as KeyInit>::new_from_slice(&*self.0).expect("a key of any length");

@@ -20,7 +20,8 @@ pub(in crate::machine) struct Call {
     deadline: Time,
     /// How many requests the child had sent to the store when the call arrived.
     pub(super) arrived: u64,
-    /// Whether the call has been applied to a draft. That draft's write may have landed, whatever the store reported.
+    /// Whether the call has been applied to the in-memory record (the draft). If so, it may have been stored, even if
+    /// the store reported a failure.
     pub(super) has_run: bool,
 }
 
@@ -39,16 +40,17 @@ impl Call {
 pub(super) struct Waiting {
     pub(super) call: Call,
     answer: Answer,
-    /// The store must have this many of the draft's changes.
+    /// The answer is held until this many changes of the in-memory record (the draft) are stored.
     changes: u64,
-    /// The number of a request to the store. That request, or a later one, must have succeeded.
+    /// The answer is also held until the child's store request with this number, or a later one, has succeeded.
     trip: u64,
 }
 
 /// The condition under which an answer may be sent.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needs {
-    /// The answer is in the record, so it is true once the draft is stored (rules 1 and 4).
+    /// The answer is part of the in-memory record (the draft), so it may be sent once the draft is stored (rules 1 and
+    /// 4).
     Write,
     /// The answer depends on the state but is not stored. A store request that was sent after the call arrived must
     /// also confirm that the draft is current (rule 8).
@@ -95,7 +97,8 @@ impl Child {
 
     fn begin_call(&mut self, call: Call, step: &mut Step<'_>) {
         let Some(draft) = &mut self.draft else { return };
-        // Rule 5: after a conflict, the keys show whether the discarded write had landed.
+        // Rule 5: when a call runs again after a write conflict, the call keys in the reloaded record show whether its
+        // earlier write was stored after all.
         if let Some(key) = call.op.key().filter(|_| !(step.breaks(5) && call.has_run)) {
             match draft.record.keys.find(key) {
                 Seen::New => draft.record.keys.raise_floor(key),
@@ -144,8 +147,8 @@ impl Child {
         }
     }
 
-    /// Applies a call to the draft, and returns its outcome. Every call is written, also one that changes nothing
-    /// (rule 7) or has failed (rule 11): another attempt of it could have another outcome.
+    /// Applies a call to the in-memory record, and returns its outcome. The outcome is stored even if the call changes
+    /// nothing (rule 7) or has failed (rule 11), because a repeat of the call could otherwise get a different outcome.
     fn take_turn(
         &mut self,
         key: &CallKey,
@@ -185,7 +188,7 @@ impl Child {
         self.waiting.push(Waiting { call, answer, changes, trip });
     }
 
-    /// Whether an answer still waits for a store request to confirm that the draft is current.
+    /// Whether an answer still waits for a store request to confirm that the in-memory record is current.
     pub(super) fn needs_proof(&self) -> bool {
         self.waiting.iter().any(|waiting| waiting.trip > self.verified)
     }
@@ -198,7 +201,8 @@ impl Child {
         }
     }
 
-    /// Refuses the calls whose deadlines have passed. The effects of those that have run stay in the draft.
+    /// Refuses the calls whose deadlines have passed. If such a call has already run, its effects stay in the in-memory
+    /// record.
     pub(super) fn expire_calls(&mut self, step: &mut Step<'_>) {
         let (now, refusal) = (step.now.time, self.expiry());
         self.queue.retain(|call| {

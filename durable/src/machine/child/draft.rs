@@ -19,13 +19,13 @@ pub(super) struct Draft {
     pub(super) stored: Stored,
     /// The size of the record when it was last loaded or written.
     pub(super) bytes: usize,
-    /// The events since the last write.
+    /// The events that callbacks have published since the last write began. They are sent once they are stored.
     pub(super) events: Vec<Bytes>,
-    /// The turns since the last write. Empty unless a simulation observes the child.
+    /// The callback runs (turns) that were applied since the last write. Empty unless a simulation observes the child.
     pub(super) turns: Vec<Applied>,
 }
 
-/// The facts about a stored record that a child needs beside its draft.
+/// Facts about the record as it is in the store, which a child needs in addition to its in-memory copy (the draft).
 #[derive(Debug)]
 pub(super) struct Stored {
     /// `None` if the store has no record.
@@ -62,7 +62,7 @@ pub(super) struct Turn {
     pub(super) orders: Vec<Order>,
 }
 
-/// Why a turn does not fit into the record.
+/// Why the effects of a callback (a turn) do not fit into the record.
 pub(super) enum TooLarge {
     /// The turn itself is too large.
     Turn(String),
@@ -80,7 +80,8 @@ impl Draft {
         self.changes == self.stored.changes
     }
 
-    /// Checks that the record has room for a turn, and for `extra` bytes of its key and outcome.
+    /// Checks that the record has room for a callback's effects (`turn`), and for `extra` bytes that hold the call's
+    /// key and outcome.
     pub(super) fn check_room(&mut self, turn: &Turn, extra: usize, step: &Step<'_>) -> Result<(), TooLarge> {
         let record = &mut self.record;
         let deletes = turn.orders.contains(&Order::Delete);
@@ -114,7 +115,8 @@ impl Draft {
         }
     }
 
-    /// Applies the turn of a call. Rule 3: its key and outcome go into the same write as its effects.
+    /// Applies the effects of a call's callback. Rule 3: the call's key and outcome go into the same write as its
+    /// effects.
     pub(super) fn apply_call(
         &mut self,
         key: &CallKey,
@@ -131,7 +133,8 @@ impl Draft {
         self.apply(turn, cause, outcome.reply(), step);
     }
 
-    /// Applies the turn of an alarm. Rule 17: the alarm is removed first, so that the callback can set it again.
+    /// Applies the effects of an alarm's callback. Rule 17: the alarm is removed first, so that the callback can set it
+    /// again.
     pub(super) fn apply_alarm(&mut self, name: &SmolStr, turn: Turn, step: &mut Step<'_>) {
         self.record.alarms.remove(name);
         self.apply(turn, || Cause::Alarm(name.clone()), Some(Bytes::new()), step);

@@ -35,7 +35,7 @@ const OVERHEAD: usize = 2_800;
 #[derive(Debug)]
 pub(super) enum Event {
     Call(Call),
-    /// The record is due, or a scan has reported it as due.
+    /// The child has scheduled work that is due, such as an alarm, according to a timer or a scan of the store.
     Wake,
     Ran(Ran),
     Loaded(Result<Loaded, StoreError>),
@@ -94,7 +94,7 @@ impl Step<'_> {
 
 #[derive(Debug, Default)]
 pub(super) struct Child {
-    /// `None` until the record is loaded, and again after a conflict.
+    /// The in-memory copy of the record. `None` until the record is loaded, and again after a write conflict.
     draft: Option<Draft>,
     /// Calls that have yet to run.
     queue: VecDeque<Call>,
@@ -106,11 +106,11 @@ pub(super) struct Child {
     trip: Option<Trip>,
     /// How many requests the child has sent to the store. A repeat of a request does not count.
     trips: u64,
-    /// The number of the last request which has shown that the draft builds on the stored record.
+    /// The number of the last store request that confirmed that `draft` is based on the current stored record.
     verified: u64,
     wake: Option<Wake>,
     deliveries: Deliveries,
-    /// Whether the host has yet to learn the stored record's due time.
+    /// Whether `take_due` has yet to report when the stored record next needs a wake-up.
     has_new_due: bool,
 }
 
@@ -119,7 +119,7 @@ pub(super) struct Child {
 struct Running {
     /// `None` for an alarm.
     call: Option<Call>,
-    /// Whether the draft from which the callback got its state has been discarded.
+    /// Whether the in-memory record from which the callback got its state has been discarded since.
     is_outdated: bool,
 }
 
@@ -142,7 +142,7 @@ impl Child {
                 self.repeat_trip(step);
             }
         }
-        // An alarm goes before the queue, so that a busy child cannot starve it.
+        // Handle a due alarm before the queued calls, so that a busy child cannot starve its alarms.
         self.advance_wake(step);
         self.run_calls(step);
         self.begin_trip(step);
@@ -150,7 +150,7 @@ impl Child {
         self.deliver(step);
     }
 
-    /// When the child wants a tick.
+    /// When the child next needs `Event::Tick`: to expire a call, or to retry a store request.
     pub(super) fn deadline(&self) -> Option<Time> {
         let calls = self.first_deadline.filter(|_| self.calls() > 0);
         calls.into_iter().chain(self.trip.as_ref().and_then(Trip::repeats_at)).min()

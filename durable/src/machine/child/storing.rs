@@ -1,4 +1,5 @@
-//! A child's requests to the store: loading the record, checking that the draft is current, and writing it.
+//! A child's requests to the store: loading the record, checking that the in-memory copy (the draft) is current, and
+//! writing it.
 
 use std::time::Duration;
 
@@ -14,8 +15,8 @@ use crate::wire::{Answer, Op, Refusal, Why};
 
 const FIRST_RETRY: Duration = Duration::from_millis(25);
 const LONGEST_RETRY: Duration = Duration::from_secs(1);
-/// After this many failures, a child for which no call waits discards its draft. That is as safe as a crash, and the
-/// next scan finds the child again if it is due.
+/// After this many failures of a store request, a child with no waiting calls gives up and discards its in-memory
+/// record. That is as safe as a crash, and the next scan finds the child again if it has work due.
 const ATTEMPTS: u32 = 6;
 
 /// A request to the store, from its first attempt until it has a result.
@@ -68,7 +69,8 @@ impl Child {
         let request = match &mut self.draft {
             None if has_work => read(None),
             Some(draft) if !draft.is_stored() => {
-                // Keep the numbering of events while a callback runs: it has been given the last event's number.
+                // A deleted child's event numbering must not expire while a callback runs, because the callback was
+                // given the last event's number.
                 if self.running.is_none() {
                     draft.record.expire_published(step.now.wall_ms);
                 }
@@ -172,7 +174,8 @@ impl Child {
         }
     }
 
-    /// Rule 5: forgets everything that was computed from the draft, so that the calls run again on the stored record.
+    /// Discards the in-memory record and everything that was computed from it, so that the calls run again on the
+    /// stored record (rule 5).
     fn discard_draft(&mut self) {
         if self.draft.take().is_none() {
             return;
@@ -187,13 +190,15 @@ impl Child {
     }
 }
 
-/// The write of all changes in the draft. Rule 2: it succeeds only on the version that the draft builds on.
+/// Builds the request that writes all changes in `draft`. Rule 2: it succeeds only if the store still has the version
+/// that the draft is based on.
 fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
     draft.record.keys.expire(step.now.wall_ms);
     draft.bytes = draft.record.size();
     let (version, expected) = (Version(step.random().to_le_bytes()), draft.stored.version);
     let row = match row(&draft.record, step) {
-        // An empty record is removed, but a store can remove only a record that it has.
+        // An empty record is normally removed. The store cannot remove a record that it does not have, so in that case
+        // write the record marked as deleted.
         None if expected.is_none() => Some(Row { body: draft.record.encode(), due_ms: None, is_deleted: true }),
         row => row,
     };
@@ -208,7 +213,8 @@ fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
     Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
 }
 
-/// One row has the state, the keys (rules 3 and 9), the alarms and their due time (rule 13).
+/// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one
+/// row, so they are written together.
 fn row(record: &Record, step: &Step<'_>) -> Option<Row> {
     if step.breaks(3) || step.breaks(9) && record.state.is_none() {
         return Record { keys: Keys::default(), ..record.clone() }.row();

@@ -1,4 +1,5 @@
-//! The work that a child does without a caller: firing alarms, delivering its messages, and removing its tombstone.
+//! The work that a child does without a caller: firing alarms, delivering its messages, and removing the record that
+//! remains after its deletion (the tombstone).
 
 use std::collections::BTreeSet;
 
@@ -13,22 +14,23 @@ use crate::wire::CallKey;
 /// The most receivers to which a child delivers messages at the same time.
 const MAX_DELIVERIES: usize = 64;
 
-/// The stages of handling a record that is due. One wake fires at most one alarm, so that children take turns.
+/// The stages of a wake-up for scheduled work. One wake-up fires at most one alarm, so that children take turns.
 #[derive(Debug)]
 pub(super) enum Wake {
     /// The child has yet to find the due work. Holds the number of store requests that it had sent when it was woken.
     Asked(u64),
-    /// The alarm has been postponed to this schedule, and fires once the store has that many changes.
+    /// The named alarm has been rescheduled, in case it fails. It fires once the store has the given number of the
+    /// child's changes, which include the new schedule.
     Claimed(SmolStr, Option<Schedule>, u64),
     Firing(SmolStr),
-    /// The wake ends once the store has this many changes.
+    /// The wake-up ends once the store has this many of the child's changes.
     Ending(u64),
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
     under_way: BTreeSet<Receiver>,
-    /// The receivers that have not answered. They are tried again when the outbox is due.
+    /// The receivers that have not answered. They are tried again at the outbox's next resend time.
     resting: BTreeSet<Receiver>,
     may_begin: bool,
 }
@@ -45,8 +47,8 @@ impl Deliveries {
 
 impl Child {
     pub(super) fn begin_wake(&mut self, step: &Step<'_>) {
-        // Rule 15: the draft may be stale and lack the alarm. Only a store request that is sent from now on can show
-        // that nothing is due.
+        // Rule 15: the in-memory record may be stale and lack the alarm. So note the current request count: only a
+        // later store request can show that nothing is due.
         self.wake.get_or_insert(Wake::Asked(if step.breaks(15) { 0 } else { self.trips }));
     }
 
@@ -75,8 +77,9 @@ impl Child {
         self.has_new_due |= self.wake.is_none();
     }
 
-    /// Postpones the work that is due, if there is any. Rule 16: that is written before the work begins, so the work is
-    /// repeated if it fails, hangs or kills the node. The write also keeps a stale draft from firing an alarm.
+    /// Reschedules any due work for a retry. Rule 16: the new schedule is stored before the work begins, so the work is
+    /// repeated if it fails, hangs or kills the node. That write also keeps a child with a stale record from firing an
+    /// alarm.
     fn claim(&mut self, step: &Step<'_>) -> Option<Wake> {
         let (draft, wall_ms) = (self.draft.as_mut()?, step.now.wall_ms);
         draft.record.due_ms().filter(|due_ms| *due_ms <= wall_ms)?;
@@ -99,7 +102,7 @@ impl Child {
         Some(Wake::Claimed(name, schedule, draft.changes))
     }
 
-    /// Runs the callback of an alarm, unless a call has cancelled or replaced the alarm since it was claimed.
+    /// Runs the callback of an alarm, unless a call has cancelled or replaced the alarm since `claim` rescheduled it.
     fn fire(&mut self, name: SmolStr, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
         let record =
             self.draft.as_ref().map(|draft| &draft.record).filter(|it| it.alarms.get(&name).copied() == claimed)?;

@@ -18,7 +18,8 @@ use crate::store::{StoreError, StoreTrouble};
 /// After this long without an acknowledgement, a connection counts as broken.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// The settings in a URL, and the server's name for messages.
+/// Parses a URL into the connection settings, the TLS connector, and the name by which error messages refer to the
+/// server.
 pub(super) fn parse(url: &str) -> Result<(Config, MakeRustlsConnect, String), StoreError> {
     // The driver lacks `sslrootcert` and two values of `sslmode`, so handle these options here. A password may contain
     // a `?`, so look for the options only after the `@`.
@@ -102,14 +103,15 @@ pub(super) fn classify(name: &str, error: &tokio_postgres::Error) -> StoreError 
             "25006" => StoreTrouble::ReadOnly,
             // A table or a column is missing, or the data are corrupt.
             "42P01" | "42703" | "XX001" | "XX002" => StoreTrouble::Damaged,
-            // Authentication, an unknown database or schema, a missing privilege.
+            // Authentication failed, the database or schema is unknown, or a privilege is missing.
             code if ["28", "3D", "3F", "42"].iter().any(|class| code.starts_with(class)) => StoreTrouble::Misconfigured,
             _ => StoreTrouble::Unreachable,
         };
         return StoreError::new(trouble, format!("{name}: {}", error.message()));
     }
     let text = error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"));
-    // The driver shows the kinds of its other errors only in their texts.
+    // Match on the error text, because the driver does not expose the kind of an error that did not come from the
+    // server.
     if ["does not support TLS", "certificate"].iter().any(|words| text.contains(words)) {
         let detail = format!(
             "{name}: {text}; add `sslrootcert=FILE` to the URL, or `sslmode=disable` on a network that you trust"

@@ -81,7 +81,7 @@ const LIST: &str =
 /// pool of up to eight connections.
 ///
 /// The server must keep the commits that it has acknowledged: a failover to an asynchronous replica loses calls. A
-/// pooler between the nodes and the server must keep sessions.
+/// connection pooler between the nodes and the server must run in session mode.
 #[derive(Clone)]
 pub struct Postgres {
     pool: Pool,
@@ -94,8 +94,8 @@ struct Server {
     known: Known,
 }
 
-/// A connection that is closed unless its request succeeds. The next request must not wait behind one that hangs, nor
-/// go to a server that has become a replica.
+/// A connection in use. It is closed instead of returned to the pool unless its request succeeds, so that the next
+/// request neither waits behind a hung request nor goes to a server that has become a replica.
 struct Busy(Option<Object>);
 
 impl Busy {
@@ -171,7 +171,7 @@ impl Postgres {
             )
             .await?
         } else {
-            // Batches that lock their rows in one order rarely deadlock.
+            // Sort by key: concurrent batches rarely deadlock if they all lock their rows in the same order.
             let mut sorted: Vec<_> = writes.iter().collect();
             sorted.sort_by_key(|write| &write.key);
             let rows = || sorted.iter().map(|write| write.row.as_ref());
@@ -192,7 +192,7 @@ impl Postgres {
 }
 
 impl Server {
-    /// Sets up a new connection. It may lead to another server than the last one.
+    /// Configures a new connection and checks its server, which may not be the server that earlier connections reached.
     async fn prepare(&self, client: &ClientWrapper) -> Result<(), StoreError> {
         let error = |error| self.error(&error);
         client.batch_execute(SESSION).await.map_err(error)?;
@@ -260,7 +260,8 @@ impl StateStore for Postgres {
         let identity = self.server.known.open(&self.server.name, cluster, found);
         match identity {
             Ok(_) => busy.release(),
-            // Drop the pooled connections. New ones check the identity, so none of them reads a different store.
+            // The identity check failed, so drop the pooled connections. New connections repeat the check, so no
+            // request reads from a different store.
             Err(_) => drop(self.pool.retain(|_, _| false)),
         }
         identity

@@ -1,4 +1,4 @@
-//! The requests to a bucket, below a prefix, and the classes of their errors.
+//! Requests for the objects under one prefix of an S3 bucket, and the classification of their errors.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ pub(super) struct Bucket {
     /// The bucket's name in messages. It contains no secret.
     pub(super) name: String,
     client: AmazonS3,
-    /// Empty, or ends with a slash.
+    /// The prefix of all object names. It is either empty or ends with a slash.
     prefix: String,
 }
 
@@ -40,7 +40,7 @@ impl Bucket {
             return Err(bad_url("it names no bucket; write `s3://BUCKET/PREFIX`"));
         }
         let prefix = Path::from_url_path(prefix).map_err(|_| bad_url("its prefix is no valid path"))?.to_string();
-        // The hub repeats requests itself, and knows their deadlines.
+        // Keep the client's retries short, because the hub retries requests itself and knows their deadlines.
         let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() };
         let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
@@ -109,14 +109,14 @@ impl Bucket {
         self.client.put(&self.path(name)?, Bytes::new().into()).await.map(drop).map_err(|error| self.error(&error))
     }
 
-    /// Deletes an object that nothing needs. If that fails, it only takes room.
+    /// Deletes an object that is no longer needed. Errors are ignored, because a leftover object only wastes space.
     pub(super) async fn discard(&self, name: &str) {
         if let Ok(path) = self.path(name) {
             let _ = self.client.delete(&path).await;
         }
     }
 
-    /// The names in a folder that follow the name `after`, in order and without the folder.
+    /// Lists the object names in `folder` that sort after `after`. They come in order, with the folder prefix removed.
     pub(super) fn list(
         &self,
         folder: &str,
@@ -137,13 +137,14 @@ impl Bucket {
         }))
     }
 
-    /// The error for a server that lacks an ability.
+    /// The error for a server that lacks a required feature.
     pub(super) fn unfit(&self, problem: &str) -> StoreError {
         StoreError::new(StoreTrouble::Misconfigured, format!("{}: {problem}", self.name))
     }
 
     fn error(&self, error: &Error) -> StoreError {
-        // Errors quote the server's answer, which may name the access key. Keep only its code.
+        // The error text quotes the server's response, which may contain the access key. Keep only the response's error
+        // code.
         let text = error.to_string();
         let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
         let trouble = match (error, code) {

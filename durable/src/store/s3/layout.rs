@@ -16,8 +16,8 @@ use process_hub::core::hashing::stable_hash;
 use crate::store::identity::Description;
 use crate::store::{Due, Key, Version};
 
-/// The most hex digits of an id in one part of a name. Some servers limit each part to 255 bytes, and a marker's last
-/// part also holds two versions.
+/// The maximum number of an id's hex digits in one path segment of an object name. Some servers limit a segment to 255
+/// bytes, and the last segment of a marker's name must also hold two versions.
 const PART: usize = 160;
 const NONE: Version = Version([0; 16]);
 
@@ -28,7 +28,7 @@ pub(super) const HEADER: usize = 57;
 pub(super) struct Header {
     pub(super) version: Version,
     pub(super) standing: Standing,
-    /// The marker that is valid for the record, if it is due at some time.
+    /// The record's current marker (its entry in the index of due records), if the record has a due time.
     pub(super) marker: Option<Marker>,
 }
 
@@ -36,15 +36,16 @@ pub(super) struct Header {
 pub(super) enum Standing {
     Live,
     Deleted,
-    /// The object stands for no record. It stays, because a removal cannot be conditional.
+    /// The record was removed. Its object remains as a placeholder, because deleting an object cannot be made
+    /// conditional.
     Removed,
 }
 
-/// An entry of the index of due records. Its name is unique to the write that has put it.
+/// An entry in the index of due records, stored as an empty object. Its name is unique to the write that created it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Marker {
     pub(super) due_ms: u64,
-    /// The version of the object that the write replaces.
+    /// The version that the record's object had before the write that created this marker.
     pub(super) expected: Option<Version>,
     pub(super) version: Version,
 }
@@ -62,7 +63,7 @@ impl Header {
         bytes.into()
     }
 
-    /// The header and the body.
+    /// Splits a record's object into its header and its body. Returns `None` if the object is malformed.
     pub(super) fn decode(mut bytes: Bytes) -> Option<(Self, Bytes)> {
         let standing =
             *[Standing::Live, Standing::Deleted, Standing::Removed].get(usize::from(bytes.try_get_u8().ok()?))?;
@@ -78,7 +79,8 @@ impl Header {
     }
 }
 
-/// The folder of a space. The hash keeps spaces apart whose readable parts are equal.
+/// The folder under `top` for a space (a hub and a kind). Its name is a sanitized form of `space` plus a hash, which
+/// separates spaces whose sanitized forms are equal.
 fn folder(top: &str, space: &str) -> String {
     let readable: String =
         space.chars().take(48).map(|char| if char.is_ascii_alphanumeric() { char } else { '-' }).collect();
@@ -107,7 +109,7 @@ pub(super) fn record(key: &Key) -> String {
     format!("{}/{}.r", records(&key.space), hex(&key.id))
 }
 
-/// The id in the name of a record, below its folder.
+/// Extracts the child's id from a record's object name, given relative to its folder.
 pub(super) fn parse_record(name: &str) -> Option<ChildId> {
     child_id(name.strip_suffix(".r")?)
 }
@@ -122,7 +124,7 @@ pub(super) fn after_markers(space: &str, Due(due_ms, id): &Due) -> String {
     format!("{}/{due_ms:020}/{}.z", markers(space), hex(id))
 }
 
-/// The parts of the name of a marker, below its folder.
+/// Parses a marker's object name, given relative to its folder, into the child's id and the marker.
 pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
     let (due_ms, rest) = name.split_once('/')?;
     let mut parts = rest.split('.');
@@ -132,7 +134,7 @@ pub(super) fn parse_marker(name: &str) -> Option<(ChildId, Marker)> {
     Some((id, Marker { due_ms: due_ms.parse().ok()?, expected, version }))
 }
 
-/// A new version for an object that is rewritten only so that the write which put `marker` cannot land.
+/// The version to give a record that is rewritten only to make the conditional write that created `marker` fail.
 pub(super) fn version_against(marker: &Marker) -> Version {
     Version(marker.version.0.map(|byte| !byte))
 }
@@ -154,7 +156,7 @@ mod tests {
         Key { space: "shop/cart".into(), id: ChildId::new(id).unwrap() }
     }
 
-    /// Buckets of earlier releases have these names and bytes.
+    /// These names and bytes must not change, because buckets written by earlier releases contain them.
     #[test]
     fn the_layout_is_fixed() {
         let mark = Marker { due_ms: 7, expected: None, version: Version([1; 16]) };

@@ -1,11 +1,12 @@
 //! Records as objects in an S3 bucket.
 //!
-//! A bucket cannot write a record and an index together. So a record that is due has a *marker*: an empty object whose
-//! name scans can list. Three rules keep a record from ever lacking its marker:
+//! S3 cannot update a record and an index atomically. So each record with a due time (such as an alarm) has a *marker*:
+//! an empty object that scans find by listing names. Three rules ensure that such a record never lacks its marker:
 //!
-//! 1. The marker is put before the record, which names it.
+//! 1. The marker is written first, and then the record that refers to it.
 //! 2. No two writes share the name of a marker.
-//! 3. A marker is deleted only if the record does not name it, and its write can no longer land.
+//! 3. A marker is deleted only if the record does not refer to it, and the write that created the marker can no longer
+//!    succeed.
 
 mod bucket;
 mod layout;
@@ -37,12 +38,12 @@ const DESCRIPTION: &str = "store";
 const WHOLE: usize = HEADER + 2 * MAX_RECORD + 1;
 /// How many objects a scan or a listing reads at once.
 const AT_ONCE: usize = 32;
-/// How many tags are remembered. Without its tag, a write needs a read first.
+/// The maximum number of cached ETags. If an object's ETag is not cached, a write must read the object first.
 const TAGS: usize = 100_000;
 
 /// A store below a prefix of an S3 bucket, or on a compatible server with conditional writes. It needs a tokio runtime.
 ///
-/// Each write is a request of its own, and takes tens of milliseconds. An alarm whose node was lost may fire a minute
+/// Each write is a separate request, and takes tens of milliseconds. An alarm whose node was lost may fire a minute
 /// late. A deleted child leaves an object of 57 bytes.
 pub struct S3 {
     bucket: Bucket,
@@ -76,7 +77,8 @@ impl S3 {
         self.bucket.discard(&name).await;
         match (again, second, stale) {
             (None, Some(_), None) => Ok(()),
-            // A write that was sent twice conflicts with itself, so this is worth another attempt.
+            // A write that the client sent twice conflicts with itself. So report a temporary error, which makes the
+            // hub try again.
             (None, None, None) => Err(StoreError::new(
                 StoreTrouble::Unreachable,
                 format!("{}: a test write conflicted", self.bucket.name),
@@ -143,7 +145,7 @@ impl S3 {
             .map_or(Standing::Removed, |row| if row.is_deleted { Standing::Deleted } else { Standing::Live });
         let header = Header { version: *version, standing, marker };
         let bytes = header.encode(row.as_ref().map_or(&[], |row| &row.body));
-        // After a conflict the new marker stays, since an earlier attempt of this write may have landed.
+        // On a conflict, do not delete the new marker: an earlier attempt of this write may have succeeded.
         let Some(tag) = self.bucket.put_if(&layout::record(key), tag, bytes).await? else {
             return Ok(Written::Conflict);
         };
@@ -154,10 +156,12 @@ impl S3 {
         Ok(Written::Done)
     }
 
-    /// Whether the record names this marker. If not, deletes the marker as soon as that is safe.
+    /// Returns whether the record refers to this marker. If it does not, deletes the marker, provided that this is
+    /// safe.
     async fn is_valid(&self, key: &Key, marker: Marker) -> Result<bool, StoreError> {
         let header = match self.get(key, HEADER).await {
-            // The child reports the damage when it wakes, and the other records are still found.
+            // Treat a damaged record's marker as valid, so that the scan continues with the other records. The child
+            // reports the damage when it wakes.
             Err(error) if error.trouble() == StoreTrouble::Damaged => return Ok(true),
             found => found?.map(|(_, header, _)| header),
         };
@@ -170,7 +174,8 @@ impl S3 {
         Ok(false)
     }
 
-    /// Gives the record another version, so that the marker's write cannot land. Returns whether that has worked.
+    /// Rewrites the record with another version, so that the conditional write that created `marker` can no longer
+    /// succeed. Returns whether the record was rewritten.
     async fn defeat(&self, key: &Key, marker: &Marker) -> Result<bool, StoreError> {
         let version = layout::version_against(marker);
         let (tag, bytes) = match self.get(key, WHOLE).await? {

@@ -5,12 +5,14 @@
 //! receive a different message than its caller sent. Here those values are extension types, as are integers of more
 //! than 64 bits.
 //!
-//! The format declares itself human-readable. Serde buffers tagged enums and flattened fields and always reads them as
-//! human-readable, so a type with two forms, like `IpAddr`, could not be read back from its compact form.
+//! The format reports itself to serde as human-readable. Serde buffers tagged enums and flattened fields, and always
+//! reads the buffer as human-readable. Without this setting, a type like `IpAddr` would be written in its compact form
+//! and could not be read back.
 //!
-//! The *dense* form holds the same data in less room, and reads as the same values. It begins with [`TABLE`] and an
-//! array of lists of names. [`NAMED`] and the number `n` then stand for a map whose keys are list `n`, and only its
-//! values follow. With the number `-1 - n` they stand for the one name in list `n`. An array of bytes is an extension.
+//! The *dense* form holds the same data in fewer bytes, and decodes to the same values. It begins with [`TABLE`] and an
+//! array of lists of names. After that, [`NAMED`] followed by the number `n` stands for a map whose keys are list `n`,
+//! and only the map's values follow. `NAMED` followed by `-1 - n` stands for the single name in list `n`. An array of
+//! bytes is written as a MessagePack extension.
 
 mod names;
 mod read;

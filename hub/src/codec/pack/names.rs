@@ -1,4 +1,4 @@
-//! The table of names that a dense value begins with.
+//! The table of field and variant names at the start of a value in the dense (space-saving) form.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use super::{Error, LONGEST_NAME, NAMED, TABLE};
 #[derive(Default)]
 pub(super) struct Names {
     numbers: BTreeMap<Vec<&'static str>, u32>,
-    /// The fields that have been written of all unfinished structs, the innermost last.
+    /// The names of the fields written so far in all unfinished structs. Those of the innermost struct come last.
     open: Vec<&'static str>,
 }
 
@@ -46,7 +46,7 @@ impl Names {
     }
 }
 
-/// Appends a reference to the table.
+/// Appends a reference to an entry in the table of names.
 pub(super) fn refer(number: i64, out: &mut Vec<u8>) -> Result<(), Error> {
     out.push(NAMED);
     encode::write_sint(out, number).map(drop).map_err(Error::new)

@@ -1,4 +1,5 @@
-//! Deserializes MessagePack. A length in the input never reserves more elements than there are bytes left.
+//! Deserializes MessagePack. The reader never reserves more elements than there are bytes left, even if the input
+//! declares a greater length.
 
 use std::ops::Range;
 
@@ -30,7 +31,7 @@ struct Reader<'de> {
     depth: usize,
     deepest: usize,
     stack: Stack,
-    /// The names in the table of a dense value, and its lists as ranges of them.
+    /// `names` holds all names in a dense value's table. `lists` holds each of the table's lists as a range of `names`.
     names: Vec<&'de str>,
     lists: Vec<Range<usize>>,
     /// Options entered since the last token. `Some` takes no bytes, so without this count a type that is an option of
@@ -84,7 +85,7 @@ impl<'de> Reader<'de> {
         Ok(())
     }
 
-    /// Reads the number of a reference to the table.
+    /// Reads the number after a `NAMED` byte, and looks it up in the table of names.
     fn named(&mut self) -> Read<Token<'de>> {
         let number: i32 = rmp::decode::read_int(&mut self.rest).map_err(Error::new)?;
         let list = |number: i32| self.lists.get(usize::try_from(number).ok()?).cloned();
@@ -96,7 +97,7 @@ impl<'de> Reader<'de> {
         token.ok_or_else(|| Error::new("the value refers to a name that it does not have"))
     }
 
-    /// Reads an extension whose length has `N` bytes.
+    /// Reads a MessagePack extension whose length field is `N` bytes long.
     fn extension<const N: usize>(&mut self) -> Read<Token<'de>> {
         match (self.length::<N>()?, self.take()?) {
             (len, [BYTE_ARRAY]) => self.bytes(len).map(Token::ByteArray),
@@ -316,7 +317,8 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
     left: usize,
-    /// The remaining keys, as a range of the reader's `names`, if the map takes its keys from there.
+    /// The remaining keys, as a range of the reader's `names`. Empty unless the map's keys come from the table of
+    /// names.
     keys: Range<usize>,
 }
 
@@ -360,7 +362,8 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
     }
 }
 
-/// An array of bytes that is being read. Each goes through a reader, since its type may be a newtype or an option.
+/// An array of bytes that is being read. Each byte goes through a `Reader`, because the element type may be a newtype
+/// or an option.
 struct ByteItems<'a, 'de> {
     bytes: std::slice::Iter<'a, u8>,
     reader: Reader<'de>,

@@ -51,7 +51,7 @@ impl Shape {
         let written: Result<_, ValueWriteError> = match self {
             Self::Array => encode::write_array_len(out, len),
             Self::Map => encode::write_map_len(out, len),
-            // A placeholder, until the names are known.
+            // Write a placeholder. `correct` replaces it once the field names are known.
             Self::Named => return refer(0, out),
         };
         written.map(drop).map_err(Error::new)
@@ -132,7 +132,7 @@ impl Items<'_> {
         self.correct()
     }
 
-    /// Corrects the header, once all names or items are written.
+    /// Rewrites the header with the final length or list of names, once all items are written.
     #[inline]
     fn correct(self) -> Written {
         let Writer { out, names, .. } = self.writer;
@@ -153,7 +153,7 @@ impl Items<'_> {
                 return Ok(());
             }
             _ if self.count == self.announced => return Ok(()),
-            // Flattened structs and iterators do not know their length beforehand.
+            // Rewrite the length, because flattened structs and iterators do not know theirs beforehand.
             (shape, _) => shape.header(self.count, &mut header)?,
         }
         out.splice(self.header, header);
@@ -161,9 +161,11 @@ impl Items<'_> {
     }
 }
 
-/// The `count` items of an array, if all are numbers below 256 and an extension is the shorter form.
+/// Converts the `count` encoded items of an array to plain bytes. `None` unless all are numbers below 256 and a byte
+/// array extension would be shorter.
 fn as_bytes(mut items: &[u8], count: usize) -> Option<Vec<u8>> {
-    // Extensions of up to 16 bytes have markers that the reader does not expect for this type.
+    // Leave short arrays alone: MessagePack has special markers for extensions of up to 16 bytes, and the reader does
+    // not expect those for a byte array.
     if count <= 16 || items.len() <= count + 2 {
         return None;
     }

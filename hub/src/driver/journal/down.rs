@@ -1,5 +1,5 @@
-//! Finds the declared children that run nowhere. A child counts only if it ran nowhere in two passes in a row, which
-//! leaves out children that are merely starting or moving.
+//! Finds the children that should be running but run on no node. A child counts only if two scans (passes) in a row
+//! find it not running, which leaves out children that are merely starting or moving.
 
 use std::time::Duration;
 
@@ -8,7 +8,8 @@ use process_hub_core::id::ChildId;
 
 use crate::view::{ReadView, SHARDS};
 
-/// A pass has this many steps, so that none of them delays the driver, even with a million children.
+/// The number of steps into which a scan of all children is split, so that no step delays the driver, even with a
+/// million children.
 const STEPS: usize = 8;
 const STEP_EVERY: Duration = Duration::from_secs(1);
 
@@ -19,12 +20,13 @@ pub(super) struct Down {
     parts: [Part; STEPS],
 }
 
-/// The result of one step.
+/// The result of one step of the scan for children that are not running.
 #[derive(Debug, Default)]
 struct Part {
     /// The hashes of the children that ran nowhere, sorted.
     seen: Vec<u64>,
-    /// How many of those children also ran nowhere in the previous pass, and the first of them by name.
+    /// `lasting` is how many of the children in `seen` also ran nowhere in the previous scan. `first` is the one among
+    /// them whose name sorts first.
     lasting: usize,
     first: Option<ChildId>,
 }
@@ -34,7 +36,7 @@ impl Down {
         if now < self.next {
             return;
         }
-        // A locked node cannot know where children run.
+        // Discard the results while the hub is locked (has no quorum): the node then cannot know where children run.
         if view.is_locked() {
             *self = Self::default();
             return;

@@ -1,4 +1,5 @@
-//! Recognises and logs children that have served twice. A node can tell only when the two instances meet.
+//! Detects and logs children that have served on two nodes at once. A node can detect this only once it learns of the
+//! other instance.
 
 use process_hub_core::config::Redundancy;
 use process_hub_core::id::{ChildId, HubId, NodeId};
@@ -12,16 +13,17 @@ pub(super) struct Duplicates {
     last: Option<(ChildId, NodeId)>,
 }
 
-/// The node on which `child` has served beside the local instance that is being stopped. `counter` is that of the
-/// local instance's token.
+/// If the local instance of `child` that is being stopped is a duplicate, returns the other node on which the child has
+/// served at the same time. `counter` is the counter of the local instance's fencing token.
 pub(super) fn rival(hub: &Hub, child: &ChildId, why: StopReason, counter: u64) -> Option<NodeId> {
     let config = hub.config();
     let highest = match why {
         // Replicas serve side by side on purpose.
         _ if config.redundancy != Redundancy::Singularity => return None,
         StopReason::Superseded => u64::MAX,
-        // Hot swap stops a duplicate with the reason `Moved` too, but a real successor would have a higher counter.
-        // Under leases a lock ends a duplicate instead, and counters may restart.
+        // Hot swap migration stops a duplicate with the reason `Moved` too. After a real move the other instance would
+        // have a higher token counter. Skip this test under a quorum with leases: there a duplicate ends when its hub
+        // loses the quorum, and counters may restart.
         StopReason::Moved if !config.partition.is_leased() => counter,
         _ => return None,
     };

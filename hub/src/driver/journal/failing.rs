@@ -15,7 +15,8 @@ const MAX_LOGGED: usize = 100;
 /// How long a child that failed after starting must run again before it counts as recovered.
 const RUNS: Duration = Duration::from_secs(10);
 
-/// How many children are remembered whose start no caller awaits.
+/// The maximum number of remembered starts that no caller awaits. They are remembered so that their failures can be
+/// logged.
 const INITIATED: usize = 1_000;
 
 /// The failing children of one hub.
@@ -82,7 +83,7 @@ impl Failing {
         }
     }
 
-    /// Forgets a child that is no longer declared.
+    /// Forgets a child that has been removed from the hub.
     pub(super) fn forget(&mut self, child: &ChildId) {
         self.children.remove(child);
     }

@@ -28,7 +28,8 @@ use crate::log_backoff::Trouble;
 /// How often the journal checks for finished moves and recovered children.
 const CHECK_PERIOD: Duration = Duration::from_millis(200);
 
-/// The longest sleep of the driver. A lone node has hardly any timers, yet its log and metrics must keep up.
+/// The longest time that the driver sleeps. A node without peers has hardly any timers to wake it, but its log and
+/// metrics must stay current.
 const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 
 /// Logs and counts the events of one node.
@@ -48,10 +49,11 @@ struct HubLog {
     down: Down,
     duplicates: Duplicates,
     moving: Option<Moving>,
-    /// When each instance that is frozen for a handover was frozen, by sequence.
+    /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
     paused: BTreeMap<u64, Time>,
     counts: Counts,
-    /// The number of lost states that the log has reported, and the reason for the last loss.
+    /// `logged_losses` is how many lost child states the log has reported. `last_loss` is the reason for the latest
+    /// loss.
     logged_losses: u64,
     last_loss: SmolStr,
 }
@@ -73,9 +75,9 @@ pub(super) struct Counts {
     /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
     pub(super) bytes_in: u64,
     pub(super) bytes_out: u64,
-    /// How often the hub has locked.
+    /// How many times the hub has become locked for lack of a quorum.
     pub(super) locks: u64,
-    /// States that this node has dropped.
+    /// Child states that this node has dropped although their children should still run.
     pub(super) lost_states: u64,
     /// Instances that were stopped because their child served on another node too.
     pub(super) duplicates: u64,
@@ -124,10 +126,10 @@ impl Journal {
             HookEvent::QuorumLost { members, needed } => {
                 hub_log.counts.locks += 1;
                 let children = hub.local_len();
-                // The same step may have unlocked the hub again.
+                // The cause may be `None`, because the same step of the core may have unlocked the hub again.
                 let lock = hub.lock_cause();
-                // After a stall, report the stall: the core sees only silent peers, so its remedy would wrongly point
-                // the operator to them.
+                // If this node has just stalled, give the stall as the cause. The core sees only that its peers were
+                // silent, so its advice would wrongly point the operator to those peers.
                 let (cause, why) = match (stall, &lock) {
                     (Some(stall), _) => (Some("stalled"), format!(": this node has stalled for {} s", seconds(stall))),
                     (None, Some(lock)) => (Some(lock.code()), format!(": {lock}; {}", lock.remedy())),
@@ -135,7 +137,8 @@ impl Journal {
                 };
                 tracing::warn!(hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
             }
-            // A move that merely failed is reported by the same event, and loses nothing.
+            // Count only if the core's number of lost states has risen: the same event also reports a move that failed
+            // without losing state.
             HookEvent::MigrationFailed { reason, .. } if hub.lost_states() > hub_log.counts.lost_states => {
                 (hub_log.counts.lost_states, hub_log.last_loss) = (hub.lost_states(), reason.clone());
             }
@@ -149,7 +152,8 @@ impl Journal {
         }
     }
 
-    /// Counts the states that a hub reports as it closes, when the core no longer has that hub.
+    /// Counts the lost child states that a hub reports while it closes. By then the core no longer has the hub, so its
+    /// count cannot be read.
     pub(super) fn closing(&mut self, hub: &HubId, event: &HookEvent) {
         if let HookEvent::MigrationFailed { reason, .. } = event {
             let hub_log = self.hub_log(hub);
@@ -198,7 +202,8 @@ impl Journal {
         }
     }
 
-    /// Counts a running instance that is being stopped, if it is a duplicate. `counter` is that of its token.
+    /// Counts a running instance that is being stopped, if it is a duplicate. `counter` is the counter of the
+    /// instance's fencing token.
     pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64) {
         if let Some(other) = duplicates::rival(hub, child, why, counter) {
             let hub_log = self.hub_log(&hub.config().id);
@@ -313,7 +318,7 @@ impl Journal {
 }
 
 impl HubLog {
-    /// Warns of the states that were lost since the last warning.
+    /// Logs a warning about the child states that were lost since the last warning.
     fn log_losses(&mut self, hub: &HubId) {
         let states = self.counts.lost_states - std::mem::replace(&mut self.logged_losses, self.counts.lost_states);
         if states > 0 {
@@ -335,7 +340,7 @@ impl HubLog {
     }
 }
 
-/// Logs that a member no longer owns children: it has left the view, or is moving them to others.
+/// Logs that a member no longer owns children: it is no longer in the hub, or is moving its children to other nodes.
 fn gone(hub: &Hub, node: &Member) {
     let (id, view) = (&hub.config().id, hub.view());
     let (name, nodes) = (&node.node, view.len());

@@ -9,9 +9,10 @@ use process_hub_core::{Hub, Time};
 
 use super::seconds;
 
-/// A batch ends after this long without a move, if the hub has settled. Other nodes may be about to send more children.
+/// A batch of moves ends after this long without a move, if this node has nothing left to move, start or stop. The wait
+/// is needed because other nodes may be about to send more children.
 const QUIET_PERIOD: Duration = Duration::from_secs(1);
-/// A batch ends after this long without a move even if the hub has not settled, as when a child cannot start.
+/// A batch of moves ends after this long without a move even if work is still pending, as when a child cannot start.
 const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
 
 /// A batch of moves that share one log line.
@@ -23,7 +24,7 @@ pub(super) struct Moving {
     went: BTreeMap<NodeId, usize>,
     /// Children that started on this node during the batch.
     pub(super) started: usize,
-    /// Local children that received their predecessor's state.
+    /// Children whose state was handed over, to or from this node, during the batch.
     pub(super) with_state: usize,
 }
 
@@ -54,7 +55,8 @@ impl Moving {
         }
         let (from, to) = (listed(&self.came), listed(&self.went));
         let (came, went): (usize, usize) = (self.came.values().sum(), self.went.values().sum());
-        // A node that has just joined does not know where all its new children ran before. Count those separately.
+        // A node that has just joined does not know where some of its new children ran before, so they are missing from
+        // `came`. Count them as `others`.
         let others = self.started.saturating_sub(came);
         let took = self.last.since(self.began);
         let (with_state, seconds) = (self.with_state, seconds(took));

@@ -1,4 +1,5 @@
-//! Notices when the node has stood still: its process was stopped or starved, or user code blocked its thread.
+//! Detects stalls, in which the node did not run: its process was stopped or starved of CPU, or user code blocked its
+//! thread.
 
 use std::time::Duration;
 
@@ -7,10 +8,10 @@ use process_hub_core::Time;
 use super::seconds;
 use crate::log_backoff::Trouble;
 
-/// The shortest delay that counts as a stall. It is the default `pause_bound`.
+/// The shortest delay that counts as a stall. It equals the default of the hub setting `pause_bound`.
 const STALL: Duration = Duration::from_secs(1);
-/// For how long after a stall a lock is attributed to it. If peers have given up on this node, that takes a moment to
-/// show.
+/// If a hub loses its quorum within this time after a stall, the log names the stall as the cause. The node needs a
+/// moment to notice that its peers have given up on it.
 const AFTERMATH: Duration = Duration::from_secs(2);
 
 #[derive(Debug, Default)]

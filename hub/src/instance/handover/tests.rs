@@ -1,4 +1,5 @@
-//! Tests of one copy without a driver: freezing it, passing it a state, and letting it serve.
+//! Tests of handover on a single instance, without a driver: freezing it (it prepares its state and stops handling
+//! messages), passing it a state, and letting it handle messages.
 
 use std::time::Duration;
 
@@ -119,7 +120,7 @@ async fn frozen_instances_return_queued_messages_in_order() {
     let numbers =
         |queued: &[QueuedMessage]| queued.iter().map(|one| one.call.as_ref().unwrap().number).collect::<Vec<_>>();
     assert_eq!(numbers(&queued), [2, 3]);
-    // The move is aborted: the instance resumes with a new token, and can be frozen again.
+    // Abort the move: the instance resumes with a new fencing token, and can be frozen for another handover.
     for QueuedMessage { call, payload, trace, .. } in queued {
         mailbox
             .push(crate::instance::Envelope { payload, call, trace }, 10)

@@ -1,4 +1,5 @@
-//! Follows an ordinary child. Each instance numbers its own events, so a change of instance is a gap.
+//! Follows the events of an ordinary (not durable) child. Each instance numbers its own events, so subscribers get a
+//! gap (a notice that they may have missed events) whenever the instance changes.
 
 use std::time::Duration;
 
@@ -8,7 +9,8 @@ use process_hub_core::id::Pid;
 use super::{Follower, Input, Output, REPEAT, advance};
 use crate::streams::wire::{Batch, Position, Topic};
 
-/// How long a follower waits for the last events of an instance, and then for its successor.
+/// How long a follower waits for the last events of an instance that has left the registry. It then waits equally long
+/// for a successor instance.
 const LINGER: Duration = Duration::from_secs(1);
 /// The longest time that a datagram may be in transit, and so how long entries stay in `left`.
 const LATEST: Duration = Duration::from_secs(120);
@@ -18,8 +20,8 @@ pub(in crate::streams) struct InstanceFollower {
     /// The instance that the registry shows.
     located: Option<Pid>,
     source: Option<Source>,
-    /// The position and time at which the follower left each earlier instance. If it returns to one of them, a late
-    /// batch must not move its position backwards.
+    /// For each instance that the follower has stopped following: the position that it had reached, and when it
+    /// stopped. If the follower returns to such an instance, a late batch must not move its position backwards.
     left: Vec<(Position, Time)>,
     /// When to report that the child has no instance. Initially time zero, so that a subscription to a child without an
     /// instance begins at once.
@@ -30,7 +32,7 @@ pub(in crate::streams) struct InstanceFollower {
 struct Source {
     pid: Pid,
     epoch: u64,
-    /// `None` until the instance's node has answered.
+    /// How far the follower has read this instance's events; `None` until the instance's node has answered.
     position: Option<Position>,
     fetch_at: Time,
     /// When to stop following this instance.
@@ -71,7 +73,8 @@ impl Source {
 
 impl Follower for InstanceFollower {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>) {
-        // An instance may have come and gone between two looks at the registry, so each change counts.
+        // Treat every `Located` input as a change, even if it shows the same value: an instance may have started and
+        // ended between two reads of the registry.
         let mut has_changed = matches!(input, Input::Located(_));
         match (input, &mut self.source) {
             (Input::Located(pid), _) => self.located = pid,

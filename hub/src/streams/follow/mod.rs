@@ -1,8 +1,9 @@
-//! The subscribers' side of a subscription, as state machines. One follower serves all subscribers of a child on a
-//! node. It fetches from the child's node, drops repeats, and decides when the subscribers get a gap.
+//! The subscribers' side of a subscription, as state machines called followers. One follower serves all subscribers of
+//! a child on a node. It fetches events from the child's node, drops duplicates, and decides when the subscribers get a
+//! gap (a notice that they may have missed events).
 //!
-//! A follower asks for the next batch only when it has the last one, so each event crosses to its node once. It repeats
-//! an unanswered fetch, which makes up for any lost datagram.
+//! A follower asks for the next batch of events only after it has received the previous batch, so each event is sent to
+//! the follower's node once. It repeats an unanswered fetch, which makes up for any lost datagram.
 
 mod instance;
 mod stored;
@@ -22,7 +23,8 @@ pub(super) const REPEAT: Duration = Duration::from_secs(2);
 
 #[derive(Debug)]
 pub(super) enum Input {
-    /// The registry may have changed, and now shows this instance of the child, or of its shard.
+    /// The registry may have changed. The value is the child's current instance, if any; for a durable child, it is the
+    /// instance of the shard that hosts the child.
     Located(Option<Pid>),
     Batch(Batch),
     /// The result of [`Output::Check`]; `None` if the store has failed.
@@ -33,7 +35,7 @@ pub(super) enum Input {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Output {
     Fetch(NodeId, Topic, Option<Position>),
-    /// Read the child's position from the store.
+    /// Read from the store how far the child's events have advanced (its position).
     Check,
     /// The events after this position.
     Events(Position, Vec<Bytes>),
@@ -44,12 +46,12 @@ pub(super) enum Output {
 pub(super) trait Follower: Send + 'static {
     fn step(&mut self, now: Time, input: Input, outputs: &mut Vec<Output>);
 
-    /// When the follower wants a tick.
+    /// When the follower next needs an `Input::Tick`, if at all.
     fn deadline(&self) -> Option<Time>;
 }
 
-/// Outputs the events of a batch that come after `position`, which must have the batch's epoch. Returns whether the
-/// position has advanced.
+/// Outputs the events of a batch that come after `position`, and returns whether the position has advanced. The
+/// position and the batch must have the same epoch, that is, use the same numbering of events.
 fn advance(position: &mut Position, Batch { before, mut events, .. }: Batch, outputs: &mut Vec<Output>) -> bool {
     let after = before.plus(events.len());
     if after.number <= position.number {

@@ -1,8 +1,9 @@
-//! Follows a child whose events are numbered in a store. Any node's events of the right epoch are valid, so a move
-//! needs no gap.
+//! Follows a child whose events are numbered in a store, such as a durable child. Events from any node are valid if
+//! they have the current epoch (the id of the numbering), so subscribers get no gap when the child moves.
 //!
-//! A node may store events and crash before it sends them, and the child may then sleep for good. So the follower also
-//! reads the position from the store now and then, which does not wake the child. Only the store changes the epoch.
+//! A node may store events and crash before it sends them, and the child may never wake again. So the follower also
+//! reads the latest event position from the store periodically, which does not wake the child. The follower switches to
+//! another epoch only when the store reports one.
 
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use crate::streams::wire::{Position, Topic};
 
 const CHECK_EVERY: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_millis(500);
-/// How long stored events may take to arrive: time for one repeated fetch.
+/// How long the follower waits for events that the store has confirmed before it reports a gap. This leaves time for
+/// one repeated fetch.
 const GRACE: Duration = REPEAT.saturating_add(Duration::from_secs(1));
-/// If two checks are less than this apart, no epoch can have come and gone between them: the store keeps each epoch for
-/// at least twice this time.
+/// If two checks of the store are less than this far apart, the follower cannot have missed a whole epoch (one
+/// numbering of the child's events) between them: the store keeps each epoch for at least twice this time.
 const RECENT: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
@@ -25,15 +27,16 @@ pub(in crate::streams) struct StoredFollower {
     topic: Topic,
     /// The instance that hosts the child.
     host: Option<Pid>,
-    /// `None` until the store has answered.
+    /// How far the follower has read the child's events; `None` until the store has answered.
     position: Option<Position>,
     fetch_at: Time,
     check_at: Time,
-    /// When the running check began, and the follower's position at that time.
+    /// When the check of the store that is now in progress began, and the follower's position at that time.
     checking: Option<(Time, Option<Position>)>,
     /// When the last successful check began.
     checked_at: Time,
-    /// A stored position that the follower has not reached, and when it stops waiting for those events.
+    /// A position read from the store that the follower has not reached yet, and the time at which the follower stops
+    /// waiting for the events up to that position.
     owed: Option<(Position, Time)>,
 }
 
@@ -46,11 +49,13 @@ impl StoredFollower {
     fn checked(&mut self, now: Time, stored: Position, then: Option<Position>, outputs: &mut Vec<Output>) {
         match then {
             Some(then) if then.epoch == stored.epoch && then.number <= stored.number => {}
-            // The child has published its first events.
+            // Epoch 0 means that the child had no events, so it has just published its first ones. Fetch them from the
+            // start.
             Some(Position { epoch: 0, .. }) if now.since(self.checked_at) < RECENT => {
                 (self.position, self.fetch_at) = (Some(Position { number: 0, ..stored }), now);
             }
-            // The subscription begins, or the record was removed or replaced.
+            // The subscription has just begun, or the child's record in the store was removed or replaced. Skip to the
+            // stored position.
             _ => return self.skip_to(now, stored, outputs),
         }
         self.owed.get_or_insert((stored, now + GRACE)).0 = stored;

@@ -1,4 +1,4 @@
-//! The decisions of both ends of a streamed reply, as state machines.
+//! The logic of both ends of a streamed reply, as state machines.
 
 use bytes::Bytes;
 use process_hub_core::Time;
@@ -11,9 +11,10 @@ use crate::streams::wire::{Address, Body, Part};
 /// The child's end of a streamed reply.
 #[derive(Debug)]
 pub(super) struct Sender {
-    /// The first port that sent a pull. Any other port is answered with `Gone`.
+    /// The address of the first port that asked for a part of the reply (`Body::Pull`). Any other port is answered with
+    /// `Gone`.
     pub(super) receiver: Option<Address>,
-    /// The last part, until it is acknowledged.
+    /// The most recently sent part, kept until it is acknowledged.
     sent: Option<Part>,
     next: u64,
     /// Whether the receiver waits for part `next`.
@@ -60,7 +61,7 @@ pub(super) struct Receiver {
     has_room: bool,
     pull_at: Time,
     heard_at: Time,
-    /// Set once the stream is over.
+    /// How the stream ended; `None` while it is still open.
     pub(super) end: Option<Result<(), StreamError>>,
 }
 
@@ -74,7 +75,8 @@ impl Receiver {
         (self.has_room, self.pull_at) = (true, now);
     }
 
-    /// Handles a datagram, and returns its items if it is the awaited part. The caller then has no room left.
+    /// Handles a datagram. If it is the awaited part, returns its items; no further part is then accepted until
+    /// `make_room` is called.
     pub(super) fn receive(&mut self, now: Time, body: Body) -> Option<Vec<Bytes>> {
         self.heard_at = now;
         match body {
@@ -89,7 +91,8 @@ impl Receiver {
         None
     }
 
-    /// The pull that is due, if any. A pull without room keeps the stream alive while the caller is busy.
+    /// Returns the request for the next part (`Body::Pull`), if one is due. It is sent even while the caller has no
+    /// room for a part, to keep the stream alive.
     pub(super) fn tick(&mut self, now: Time) -> Option<Body> {
         if now.since(self.heard_at) >= SILENCE {
             self.end.get_or_insert(Err(StreamError::Timeout));

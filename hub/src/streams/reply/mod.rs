@@ -1,5 +1,6 @@
-//! Streamed replies. The reply to a call names a port on the child's node, from which the caller pulls the items in
-//! numbered parts, one at a time. Both ends give up on a peer that is silent for [`SILENCE`].
+//! Streamed replies. The reply to a call holds the address of a task on the child's node. The caller pulls the items
+//! from that task in numbered parts (batches of items), one part at a time. Each end gives up if the other end is
+//! silent for [`SILENCE`].
 
 mod machine;
 mod receive;
@@ -39,7 +40,7 @@ impl<T> fmt::Debug for Streamed<T> {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum StreamError {
-    /// The instance has ended or moved, or the stream was opened late or twice.
+    /// The child's instance has ended or moved, or the stream was opened too late or a second time.
     #[error("the child no longer sends this stream: call it again")]
     Gone,
     /// The child's node has not answered for 15 s.

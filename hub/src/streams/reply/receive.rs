@@ -21,7 +21,7 @@ use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body};
 use crate::wait::unless;
 
-/// The items of a part, or the end of the stream.
+/// An input for the caller's stream: the next batch of items, or the end of the stream.
 enum Received {
     Items(Vec<Bytes>),
     End(Result<(), StreamError>),
@@ -31,7 +31,7 @@ enum Received {
 /// an error. Dropping it cancels the child's work.
 #[must_use = "dropping the stream cancels it"]
 pub struct ReplyStream<T> {
-    /// `None` after the end.
+    /// The channel on which batches of items arrive; `None` once the stream has ended.
     parts: Option<mpsc::Receiver<Received>>,
     items: vec::IntoIter<Bytes>,
     item: PhantomData<fn() -> T>,
@@ -53,7 +53,8 @@ impl<T: DeserializeOwned> Streamed<T> {
     }
 }
 
-/// Pulls a part whenever `parts` has room, until the stream is over.
+/// Requests the next batch of items from the sender at `from` whenever the channel `parts` has room, until the stream
+/// ends.
 async fn pull(hub: &Hub, port: &mut Port, from: &Address, parts: &mpsc::Sender<Received>) -> Result<(), StreamError> {
     let now = || hub.runtime().now();
     let (mut machine, mut room) = (Receiver::new(now()), None);

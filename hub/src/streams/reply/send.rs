@@ -18,16 +18,19 @@ use crate::shared::Hub;
 use crate::streams::port::{Mail, Port};
 use crate::streams::wire::{Address, Body, MAX_EVENT};
 
-/// The most items in a part. A part is also full once it has `PART_BYTES` bytes.
+/// The maximum number of items in a part (one batch of a streamed reply). A part is also full once it has `PART_BYTES`
+/// bytes.
 const PART_ITEMS: usize = 256;
 const PART_BYTES: usize = 64 << 10;
 
 impl<C: Child> Context<C> {
-    /// Makes a reply whose items follow as a stream, while the child handles other messages. The caller gets them from
-    /// [`ChildRef::stream`](crate::ChildRef::stream) or [`Streamed::open`]. Each item may take 256 KiB.
+    /// Makes a reply whose items follow as a stream, while the child handles other messages. The caller gets the items
+    /// from [`ChildRef::stream`](crate::ChildRef::stream) or [`Streamed::open`]. Each encoded item may be up to 256
+    /// KiB.
     ///
-    /// `items` is polled only when the caller has room, at most 512 items ahead of it. It is dropped when the caller
-    /// drops its stream or is lost, and when this instance ends. A panic in it fails the instance.
+    /// `items` is polled only when the caller has room for more, and runs at most 512 items ahead of the caller.
+    /// `items` is dropped when the caller drops its stream or becomes unreachable, and when this instance ends. A panic
+    /// in `items` fails the instance.
     pub fn stream<T: Serialize + 'static>(&mut self, items: impl Stream<Item = T> + Send + 'static) -> Streamed<T> {
         let (hub, port) = (self.hub().clone(), Port::open(self.hub()));
         let sender = Address { node: hub.member().node.clone(), port: port.number() };
@@ -89,7 +92,8 @@ impl Drop for Sending {
     }
 }
 
-/// Takes the items that are ready, as far as a part has room. Drops the stream at its end.
+/// Takes the items that `stream` has ready, up to the size limits of one part (batch). Drops the stream once it has
+/// ended.
 fn poll_items<S: Stream<Item: Serialize>>(mut stream: Pin<&mut Option<S>>, cx: &mut task::Context<'_>) -> Poll<Woken> {
     let (mut items, mut bytes) = (Vec::new(), 0);
     while items.len() < PART_ITEMS && bytes < PART_BYTES {

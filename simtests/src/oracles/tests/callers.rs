@@ -188,7 +188,8 @@ fn wait_lost_call_is_never_recovered() {
     let body = HubMessage::Call { number: 1, id: child(), sequence: 1, reply: true, payload: reply_to(7, 0) };
     let reply = HubMessage::CallReply { number: 1, reply: Ok(reply_to(7, 1)) };
     let packet = |body: &HubMessage| Packet(Message::Hub { hub: hub_id(), body: body.clone() });
-    // The call is lost, is still being handled, or its reply is lost; then the link returns or does not.
+    // `steps` selects whether the call is lost (0), is still being handled (1), or its reply is lost (2). `returns`
+    // selects whether the link then comes back up.
     for (steps, returns, fires) in [(0, true, true), (1, true, false), (2, true, true), (0, false, false)] {
         let mut bench = Bench::settled(2);
         bench.run(1, 1, 10);
@@ -229,7 +230,7 @@ fn heard_message_is_never_delivered() {
         effect: &Effect::Deliver { hub: hub_id(), id: child(), sequence: 1, call: None, payload: Bytes::new() },
     });
     bench.see(&over);
-    // A duplicate of the message may be dropped.
+    // The same message arrives again. Dropping this duplicate is no violation.
     comes(&mut bench);
     bench.see(&over);
     bench.assert_quiet();

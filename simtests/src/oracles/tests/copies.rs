@@ -1,4 +1,4 @@
-//! How many copies run, and in which order they start.
+//! Tests of the oracles that check how many copies of a child run, and in which order they start.
 
 use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
@@ -127,8 +127,8 @@ fn s14_start_before_predecessor_ends() {
     bench.assert_quiet();
 }
 
-/// Right after two nodes meet, one may start a child that the other already runs. A copy that comes up later is known
-/// to both, so it gets no such exemption.
+/// Right after two nodes meet, one may start a child that the other already runs. If the first copy comes up some time
+/// after they have met, both nodes know of it, so a second copy is a violation.
 #[test]
 fn s14_exempts_only_copies_from_partitions() {
     for (before, after, fires) in [(true, 0, false), (false, 0, false), (false, SECOND / 2, true)] {
@@ -215,7 +215,8 @@ fn s25_more_restarts_than_allowed() {
 
 #[test]
 fn s25_a_restart_that_does_not_wait() {
-    // A frozen instance continues in its successor, so its failure causes no back-off.
+    // An instance that is frozen for a handover (`given`) is continued by its successor, so no restart back-off is
+    // required when it fails.
     for (waits, given, fires) in [(SECOND / 10, false, false), (SECOND / 20, false, true), (SECOND / 20, true, false)] {
         let mut bench = Bench::settled(2);
         for (sequence, waits) in [(1, 0), (2, waits)] {

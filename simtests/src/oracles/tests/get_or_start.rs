@@ -1,5 +1,5 @@
-//! Get-or-start: ONCE and GOT, and the other oracles on its starts. `simtests/README.md` lists the invariants by these
-//! ids.
+//! Tests of the oracles ONCE and GOT for get-or-start, and of how the other oracles treat children started that way.
+//! `simtests/README.md` lists the invariants by these ids.
 
 use process_hub_core::request::GetOrStartOutcome::{self, Found, Started};
 
@@ -18,7 +18,7 @@ impl Bench {
         version
     }
 
-    /// The host declares the child for a new get-or-start.
+    /// Sends a new get-or-start to `host` and shows the child as declared there. Returns the version of the start.
     fn declare(&mut self, host: HostId, id: u64) -> u64 {
         let version = self.get_or_start(host, id, counter());
         self.show(host, Some(&row(version, &[])), 0);

@@ -1,4 +1,4 @@
-//! Children stay on the nodes that they were mapped to.
+//! Tests of the oracles that check that children stay on the nodes to which their callers mapped them.
 
 use std::collections::BTreeMap;
 
@@ -51,7 +51,7 @@ fn s19_a_copy_is_missing_at_rest() {
     }
 }
 
-/// Operator actions that only restore defaults do not exempt children from the check.
+/// Operator actions that only restore defaults do not turn off S20, the check that all nodes compute the same owners.
 #[test]
 fn s20_applies_after_noop_steering() {
     let acts = [

@@ -1,4 +1,4 @@
-//! Moves of children, with and without their states.
+//! Tests of the oracles for moves of children, with and without a handover of their state.
 
 use bytes::Bytes;
 use process_hub_core::driver::Packet;
@@ -18,7 +18,7 @@ fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
     bench
 }
 
-/// A copy has ended on the first host, and left its state for the next one.
+/// Sets up a copy on host 0 that has ended for a move, and has left its state for a successor.
 fn left() -> Bench {
     let mut bench = bench(cold);
     bench.run(0, 1, 10);
@@ -90,7 +90,8 @@ fn nothing_is_wrong_with_a_hot_move() {
     bench.assert_quiet();
 }
 
-/// The predecessor dies before the handover. The standby may serve only if nothing was written since it read.
+/// The old copy dies before the handover. The standby read the child's database when it started, so it may serve only
+/// if the old copy has written nothing since then.
 #[test]
 fn read_standby_serves_stale_data() {
     for writes in [false, true] {
@@ -125,7 +126,7 @@ fn s15_copy_ends_before_successor_serves() {
     }
 }
 
-/// The other copy has ended. A node that knows this must keep its own copy.
+/// The copy on host 1 has failed. Once host 0 knows that, it must not end its own copy for a move.
 #[test]
 fn s15_copy_ends_for_dead_successor() {
     for heard in [false, true] {
@@ -300,7 +301,8 @@ fn s16_state_is_dropped_silently() {
     }
 }
 
-/// A host that is cut off keeps the state until it expires, and the others cannot know of it.
+/// An unadopted state on a host that is cut off for good is no violation: the host keeps the state until it expires,
+/// and the other hosts cannot know of it.
 #[test]
 fn s16_exempts_permanently_isolated_nodes() {
     let mut bench = left();
@@ -309,7 +311,7 @@ fn s16_exempts_permanently_isolated_nodes() {
     bench.assert_quiet();
 }
 
-/// Another copy was serving when this one ended. Only `Divergence` must merge the two states.
+/// The copy on host 0 ends while host 1 already serves. The two states must be merged only under `Divergence`.
 #[test]
 fn s16_a_state_that_is_not_merged() {
     for merges in [false, true] {
@@ -350,7 +352,8 @@ fn s16_node_leaves_with_running_child() {
     }
 }
 
-/// The next owner had lost the leaving node and started the child afresh. Only `Divergence` must merge the state.
+/// If `apart`, the next owner lost contact with the leaving node and started the child afresh. The leaving node may
+/// then drop its state, except under `Divergence`, which must merge it.
 #[test]
 fn s16_node_leaves_with_unmerged_state() {
     for (apart, merges) in [(true, false), (true, true), (false, false)] {
@@ -370,7 +373,7 @@ fn s16_node_leaves_with_unmerged_state() {
     }
 }
 
-/// Leaving with a state is also a violation under a quorum with leases, unless the hub is locked.
+/// Even under a quorum with leases, a node must not leave before it hands over a state, unless it has lost the quorum.
 #[test]
 fn s16_a_node_that_leaves_with_a_state() {
     for locked in [false, true] {
@@ -489,7 +492,7 @@ fn s18_copy_returns_in_same_view() {
     bench.assert_fired("S18");
 }
 
-/// Operator actions that only restore defaults, like those at the end of the faults, are no excuse for undoing a move.
+/// A moved child must not return merely because an operator restored a default, as happens when the faults end.
 #[test]
 fn s18_copy_returns_after_heal() {
     for (act, moves) in [(Steer::Weight(1), false), (Steer::Undrain, false), (Steer::Cordon, true)] {
@@ -572,7 +575,7 @@ fn drop_a_state_that_is_not_offered_again() {
     }
 }
 
-/// The repeated offer has arrived, and the source still abandons the state.
+/// DROP fires if the source node gives up on a state although its repeated offer of that state has arrived.
 #[test]
 fn drop_a_state_that_has_arrived() {
     let mut bench = offered(true);

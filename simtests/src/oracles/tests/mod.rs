@@ -1,4 +1,5 @@
-//! Every oracle fires on a bad trace made by hand, and not on the same trace without the defect.
+//! Tests that every oracle reports a violation ("fires") on a hand-written bad trace, and reports none on the same
+//! trace without the defect.
 
 mod callers;
 mod copies;
@@ -252,7 +253,7 @@ impl Bench {
     }
 }
 
-/// The census of a host whose registry has the given rows of the test child.
+/// Builds the state snapshot of a host whose registry lists the test child with the versions and pids in `rows`.
 fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
     Census {
         copies: 1,
@@ -273,7 +274,7 @@ fn census(rows: &[(u64, Pid)], owner: HostId, local: &[u64]) -> Census {
     }
 }
 
-/// The list of oracles is complete: each has a test below that names it.
+/// Each oracle must have a test, in one of the files listed here, that asserts that the oracle fires.
 #[test]
 fn each_oracle_has_a_test_that_it_fires() {
     let tests = [

@@ -1,4 +1,5 @@
-//! Tests of the oracles for needless losses, needless locks, false readiness and the answers of stops.
+//! Tests of the oracles that detect children ended needlessly, hubs that stay without a quorum needlessly, nodes that
+//! become ready wrongly, and false replies to stop requests.
 
 use process_hub_core::DialFailure;
 use process_hub_core::driver::{LinkEvent, Packet, SearchEvent};
@@ -58,7 +59,8 @@ impl Bench {
         bench.cut_and_lock(20 * SECOND, meanwhile)
     }
 
-    /// The third host dies and the second restarts. Then the first stays locked for a long time.
+    /// Of three hosts, the third dies and the second restarts. Then the first stays locked (without a quorum) for a
+    /// long time.
     fn locked_after_restart(with_disk: bool) -> Self {
         let mut bench = Self::healthy(3);
         bench.end_by_lock();
@@ -72,8 +74,8 @@ impl Bench {
         bench
     }
 
-    /// The fourth host dies, and an operator forgets it if `forgotten`. Then the third dies, and the first stays locked
-    /// for a long time.
+    /// Of four hosts, the fourth dies, and an operator makes the hub forget it if `forgotten`. Then the third dies, and
+    /// the first stays locked (without a quorum) for a long time.
     fn locked_after_visit(forgotten: bool) -> Self {
         let mut bench = Self::healthy(4);
         bench.end_by_lock();

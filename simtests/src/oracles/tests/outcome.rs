@@ -114,7 +114,8 @@ fn r6_survives_one_loss_and_not_two() {
     assert!(!bench.fired().contains(&"R6") && !bench.fired().contains(&"L2"));
 }
 
-/// One other node must know of a start when it is answered, or more if the quorum is larger than two.
+/// Before a start request is answered, at least one other node must know of the start. A quorum larger than two
+/// requires more nodes.
 #[test]
 fn r6_an_answer_before_enough_others_know() {
     for (quorum, others, enough) in [(0, 0, false), (0, 1, true), (2, 1, true), (3, 1, false), (3, 2, true)] {
@@ -129,7 +130,8 @@ fn r6_an_answer_before_enough_others_know() {
     }
 }
 
-/// The replying node had not noticed that its peer was dead. That death counts as the one loss that R6 covers.
+/// R6 promises that an acknowledged start survives the loss of one node. A peer that died unnoticed before the reply
+/// counts as that one loss, so a second death may lose the start.
 #[test]
 fn r6_counts_an_unnoticed_loss() {
     for both in [false, true] {

@@ -3,7 +3,7 @@
 use super::*;
 
 impl Bench {
-    /// Three settled hosts under a quorum of two.
+    /// Creates three hosts that have long shared one view, under a quorum of two.
     fn quorate() -> Self {
         let mut bench = Self::settled(3);
         let bounds = &mut bench.watch.truth.bounds;
@@ -144,7 +144,8 @@ fn s6_a_start_without_a_quorum() {
     bench.assert_fired("S6");
 }
 
-/// A locked hub must stop its children within the stop timeout plus slack, unless the host is stalled.
+/// A hub that has lost its quorum must stop its children within the stop timeout plus a margin, unless the host is
+/// stalled.
 #[test]
 fn s6_locked_hub_keeps_running_copy() {
     for (told, stalled) in [(false, false), (true, false), (false, true)] {
@@ -194,7 +195,8 @@ fn s5_promotion_below_known_token() {
     }
 }
 
-/// Under every strategy, a node that knows of a former owner must issue a higher token.
+/// Under every partition strategy, a node that knows the fencing token of a child's former owner must start the child
+/// with a higher token.
 #[test]
 fn s5_start_below_known_token() {
     for (counter, altered) in [(6, false), (7, false), (8, false), (6, true)] {
@@ -213,7 +215,7 @@ fn s5_start_below_known_token() {
     }
 }
 
-/// A copy presents its token as soon as it serves, not only when it handles a message.
+/// S5 checks a copy's fencing token as soon as the copy begins to serve, not only when it handles a message.
 #[test]
 fn s5_an_older_copy_serves_after_a_later_one() {
     let mut bench = Bench::quorate();

@@ -1,4 +1,4 @@
-//! Several copies of a child, and which of them is active.
+//! Tests of the oracles that check how many copies of a child run, and which copy is active.
 
 use process_hub_core::driver::Effect;
 use process_hub_core::request::{StopOutcome, StopResult};

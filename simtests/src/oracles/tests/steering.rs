@@ -5,7 +5,7 @@ use process_hub_core::steering::NodeSteering;
 
 use super::*;
 
-/// Builds the steering state from one keyword per node.
+/// Builds the operators' settings from one keyword per node: "cordoned", "draining" or "weighs nothing".
 fn said(nodes: &[&str]) -> Steering {
     let node = |(host, said): (HostId, &&str)| {
         let (cordoned, draining) = (*said == "cordoned", *said == "draining");

@@ -21,7 +21,7 @@ const FORMAT: u32 = 1;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Decisions {
     format: u32,
-    /// The behaviour that the run guards as a regression test, in one line. Empty in other runs.
+    /// For a regression test, a one-line description of the behaviour that it checks. Empty in other runs.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub guards: String,
     /// The oracle that the run violates, if any.

@@ -150,17 +150,17 @@ impl Script {
         self.act(Act::Crash { host: host(node), silent: true })
     }
 
-    /// A node leaves.
+    /// Makes a node leave the cluster gracefully within `deadline` microseconds.
     pub fn leave(&mut self, node: &str, deadline: u64) -> &mut Self {
         self.act(Act::Leave { host: host(node), deadline, hub_only: false })
     }
 
-    /// The process of a node ends, and starts again at once with other settings of the hub.
+    /// Crashes a node and restarts it at once with different hub settings.
     pub fn skew(&mut self, node: &str) -> &mut Self {
         self.act(Act::Skew { host: host(node) })
     }
 
-    /// The process of a node ends, and starts again at once with types that cannot read the arguments of some children.
+    /// Crashes a node and restarts it at once with child types that cannot decode the arguments of some children.
     pub fn retype(&mut self, node: &str) -> &mut Self {
         self.act(Act::Retype { host: host(node) })
     }
@@ -170,7 +170,7 @@ impl Script {
         self.act(Act::Upgrade { host: host(node), encoding })
     }
 
-    /// From its next start on, a node has this value of a setting.
+    /// Configures the setting `field` as `value` on one node, from that node's next start on.
     pub fn wish(&mut self, node: &str, field: &str, value: &str) -> &mut Self {
         self.act(Act::Wish { host: host(node), field: field.to_owned(), value: value.to_owned() })
     }
@@ -241,7 +241,8 @@ impl Script {
         self.act(Act::Heal { core, crashed, silenced })
     }
 
-    /// A caller starts permanent children and waits. Each start has a unique version.
+    /// A caller starts permanent children through `node` and waits for the result. Each start gets a unique version
+    /// number, by which the oracles recognise it.
     pub fn start(&mut self, node: &str, names: &[&str]) -> &mut Self {
         let declared = |child| {
             self.last += 1;
@@ -272,7 +273,8 @@ impl Script {
         self.act(Act::Operate { host: host(node), what })
     }
 
-    /// Adds a quirk: a single mishap, such as a failed start. `what` is its name in recorded decisions.
+    /// Adds a quirk: a single mishap, such as a failed start. `what` is its name in recorded decisions. It strikes at
+    /// the `nth` opportunity (from 0) on `node` for the child or peer `of`.
     pub fn quirk(&mut self, what: &str, node: &str, of: &str, nth: u32) -> &mut Self {
         let what = serde_json::from_value(serde_json::Value::from(what));
         let what = what.unwrap_or_else(|error| panic!("nothing goes out of the ordinary like that: {error}"));

@@ -30,18 +30,18 @@ pub struct ClockSetup {
 pub struct Setup {
     /// The seed for delays, boot numbers and similar details.
     pub seed: u64,
-    /// How many nodes.
+    /// The number of nodes.
     pub nodes: usize,
-    /// The settings of the hub, as `process-hub` reads them.
+    /// The hub's settings by name, in the text form that the `process-hub` program reads.
     pub hub: BTreeMap<String, String>,
     /// The hub's settings before [`Act::Reconfigure`](super::Act::Reconfigure), if the run has one.
     #[serde(default)]
     pub hub_before: Option<BTreeMap<String, String>>,
     /// The clock of each node.
     pub clocks: Vec<ClockSetup>,
-    /// The longest one-way delay of a link; each has its own.
+    /// The upper limit on the one-way delay of a link. Each link draws its own delay up to this limit.
     pub delay: u64,
-    /// How much longer than its delay a frame may take, in millionths.
+    /// The most extra time that a frame may take, in millionths of its link's delay.
     pub jitter: u64,
     /// How long a dial may take.
     pub dial_timeout: u64,
@@ -69,7 +69,7 @@ pub struct Setup {
     /// Whether processes stall for longer than the hub's `pause_bound`, on which the quorum's guarantees rely.
     #[serde(default)]
     pub overlong: bool,
-    /// Whether drains, cordons and pauses outlast the faults.
+    /// Whether the operators' drains, cordons and pauses stay in force after the faults have ended.
     #[serde(default)]
     pub steered: bool,
     /// Whether relayed messages arrive on time, so that the oracles treat relayed peers like directly linked ones.
@@ -90,7 +90,8 @@ pub struct Setup {
     /// A small limit on the children that one step of a node examines; `None` for the default.
     #[serde(default)]
     pub slice: Option<usize>,
-    /// How many starts each part of a save holds on slow disks; `None` if saves and restores happen at once.
+    /// On slow disks, which save in several parts, the number of child starts in each part; `None` if saves and
+    /// restores happen at once.
     #[serde(default)]
     pub part: Option<usize>,
     /// The gap between two frames on the same link.
@@ -112,7 +113,8 @@ pub struct Setup {
     /// Whether the convergence stage ends early once the nodes have agreed for an eighth of the time allowed for it.
     #[serde(default)]
     pub brief: bool,
-    /// The drill that the run ends with. It replaces the usual final checks: a new node's join and a trial.
+    /// The drill (a fixed procedure, such as a network outage) that ends the run. It replaces the usual final checks,
+    /// in which a new node joins and further operations are tried on the converged cluster.
     #[serde(default)]
     pub drill: Option<Drill>,
     /// The name of a deliberate defect in the core. It needs the `sabotage` feature.
@@ -206,8 +208,8 @@ impl Setup {
         let longest = self.delay + self.delay.saturating_mul(self.jitter) / 1_000_000;
         let mut bounds = bounds(&hub, &MembershipConfig::default(), self.nodes, longest, self.dial_timeout);
         if self.altering {
-            // A hanging alter handler delays a start until the core's timeout, and once more if the child has changed
-            // its node by then.
+            // Allow for two timeouts: a hanging alter handler delays a start until the core's timeout, and does so
+            // again if the child has moved to another node by then.
             bounds.converge += 2 * ALTER_HANDLER_TIMEOUT;
         }
         bounds.mutex &= !self.overlong;
@@ -215,8 +217,8 @@ impl Setup {
             bounds.converge += u64::try_from(hub.recovery_grace.as_micros()).unwrap_or(u64::MAX);
         }
         if self.relays && self.two_releases && bounds.lease > 0 {
-            // A relay on the older release cannot forward a query about a kept state, so the node that asks waits in
-            // vain for the answer.
+            // Allow extra time: a relaying node on the older release cannot forward a query about a child's kept state,
+            // so the node that asks waits for an answer that never comes.
             bounds.converge += 30 * crate::base::SECOND;
         }
         Ok((hub, bounds))
@@ -235,8 +237,9 @@ impl Setup {
         if self.seeds > 0 {
             let seeds: Vec<_> = (0..self.seeds).map(address).collect();
             nodes.iter_mut().for_each(|node| node.join.retain(|addr| seeds.iter().any(|seed| addr.as_str() == seed)));
-            // A node with an empty join list considers itself the first. In half of the runs the only seed node lists
-            // itself instead and waits to be found, as with `process-hub`.
+            // A node with an empty join list considers itself the first node of the cluster. In half of the runs, the
+            // only seed node lists its own address instead and waits for others to contact it, as in the `process-hub`
+            // program.
             if self.seeds == 1 && self.seed.is_multiple_of(2) {
                 nodes[0].join = vec![address(0).into()];
             }

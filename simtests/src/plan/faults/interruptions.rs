@@ -1,5 +1,5 @@
-//! Faults in the middle of an exchange: a node is lost between two parts of a transfer, or an answer is lost with its
-//! link.
+//! Faults in the middle of an exchange: a node is lost between two parts of a transfer, or a link breaks and loses an
+//! answer.
 
 use super::{Chaos, around_a_timeout};
 use crate::base::HostId;
@@ -31,8 +31,8 @@ impl Chaos {
         }
     }
 
-    /// Cuts off or crashes the target of a handover before it receives `Commit`. The source cannot know whether the
-    /// target serves.
+    /// Cuts off or crashes the target node of a handover before it receives `Commit`. The source node then cannot know
+    /// whether the target has begun to serve the child.
     pub(super) fn lose_successor(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
         world.count("successor_lost");
         if self.random.coin() {

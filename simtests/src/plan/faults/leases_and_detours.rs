@@ -17,7 +17,7 @@ impl Chaos {
             runs && world.hub(*host).and_then(Hub::leased_until).is_some()
         };
         let serving: Vec<_> = (0..world.hosts.len()).filter(serves).collect();
-        // The host with the slowest clock serves the longest.
+        // Prefer the host with the slowest clock: its lease expires last, so it keeps serving the longest.
         let slowest = serving.iter().copied().min_by_key(|host| world.hosts[*host].clock.ppm);
         let any = self.random.pick(&serving);
         let Some(host) = (if self.random.chance(700_000) { slowest } else { any }) else { return };

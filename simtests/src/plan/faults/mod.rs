@@ -52,7 +52,7 @@ pub(crate) struct Chaos {
     /// How often each family was drawn.
     drawn: BTreeMap<Family, u64>,
     families: BTreeMap<Family, u64>,
-    /// Faults that fire when the given moment next occurs.
+    /// Faults that are waiting to fire, each with the protocol step (`Moment`) that triggers it.
     armed: Vec<(Family, Moment)>,
     aim: u32,
     target: Option<Moment>,
@@ -148,7 +148,8 @@ impl Chaos {
         self.plan.first_key_value().map(|((time, _), _)| *time)
     }
 
-    /// Schedules the armed faults whose moment has just occurred, each on the host where it occurred.
+    /// Schedules each waiting fault whose protocol step is among `moments`, the steps that have just occurred. The
+    /// fault strikes the host on which the step occurred.
     pub(crate) fn aim(&mut self, now: u64, moments: &[(HostId, Moment)]) {
         for (host, moment) in moments {
             let Some(at) = self.armed.iter().position(|(_, awaited)| awaited == moment) else { continue };
@@ -163,7 +164,8 @@ impl Chaos {
         !self.armed.is_empty()
     }
 
-    /// Takes the next planned item. Returns its decision if it is an action; other items only schedule further ones.
+    /// Removes and processes the next planned item. An action is returned as a `Decision` for the caller to carry out.
+    /// Any other item only schedules further items, and gives `None`.
     pub(crate) fn run_one(&mut self, world: &mut World) -> Option<Decision> {
         let ((time, _), (fault, planned)) = self.plan.pop_first()?;
         match planned {
@@ -231,7 +233,7 @@ impl Chaos {
                 let silent = family == Family::Silence;
                 world.count(if silent { "silent_crash" } else { "crash" });
                 self.at(now, Act::Crash { host, silent });
-                // A supervisor may restart the process before any peer notices the crash.
+                // Sometimes restart at once, as a process supervisor may do before any peer notices the crash.
                 let at_once = self.random.chance(100_000);
                 self.restart(if at_once { now } else { until }, host);
             }
@@ -265,7 +267,8 @@ impl Chaos {
             }
             Family::Disconnect => self.at(now, Act::Disconnect { from: host, to: peer }),
             Family::Leave => self.leave(world, now, host, until),
-            // A slow host's delay is unbounded, which would break the quorum's `pause_bound`.
+            // Skip this fault if stalls must stay within the quorum's `pause_bound`, because a slow host's delay has no
+            // limit.
             Family::SlowNode if self.pause_bound.is_some() => {}
             Family::SlowNode => {
                 world.count("slow_node");
@@ -329,9 +332,8 @@ impl Chaos {
         self.cut_pairs(world, now, until, |one, other| group[one] != group[other]);
     }
 
-    /// Splits the hosts into three groups and cuts off each in turn, as the previous one returns. The group that stays
-    /// connected during such a swap is the only one that knows what the last majority agreed on, and it may restart at
-    /// that very moment.
+    /// Splits the hosts into three groups and cuts off each in turn, just as the previous group returns. During such a
+    /// swap only the third group knows the decisions of the last majority, and it may restart at that very moment.
     fn rotate(&mut self, world: &mut World, now: u64) {
         world.count("rotation");
         let mut parts = [0, 1, 2];
@@ -462,7 +464,8 @@ impl Chaos {
         } else {
             self.random.between(5_000_000, 12_000_000)
         };
-        // A process may leave only the hub, and then exit without notice. The cluster must also detect that exit.
+        // Sometimes the process leaves only the hub, and then exits without notifying its peers. The cluster must
+        // detect that exit too.
         let hub_only = self.random.chance(300_000);
         let waits = !hub_only && self.random.chance(400_000);
         self.at(now, if waits { Act::TryLeave { host, deadline } } else { Act::Leave { host, deadline, hub_only } });
@@ -484,8 +487,8 @@ impl Chaos {
         self.plan.clear();
         self.armed.clear();
         let hosts = world.hosts.len();
-        // A node that lost its quorum state is readmitted only if all nodes are present, and the custom partition rule
-        // never forgets a lost node.
+        // Two cases need all hosts in the core. Under leases, a node that lost its quorum state is readmitted only if
+        // all nodes are present. The custom partition rule never forgets a lost node.
         let needs_all = world.config.bounds.lease > 0 || matches!(world.config.hub.partition, Partition::Custom(_));
         let whole = random.coin() || needs_all || self.has_drill;
         let mut core: Vec<_> = (0..hosts).filter(|_| random.chance(800_000) || whole).collect();

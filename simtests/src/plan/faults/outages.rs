@@ -8,10 +8,11 @@ use crate::base::{HostId, SECOND, custom, micros};
 use crate::world::World;
 use crate::world::act::Act;
 
-/// The longest outage, in microseconds. This cap keeps runs short even if states are kept for minutes.
+/// The longest outage, in microseconds. This cap keeps runs short even if a handover timeout such as `state_ttl` is
+/// minutes long.
 const LONGEST: u64 = 30 * SECOND;
 
-/// How long a cluster is left alone after an outage that it should ride out.
+/// How long a cluster gets to recover after an outage that is short enough for it to tolerate, in microseconds.
 const REST: u64 = 5 * SECOND;
 
 /// A cut or a stall, to be turned into timed actions.
@@ -19,7 +20,7 @@ const REST: u64 = 5 * SECOND;
 pub(crate) struct Outage {
     /// The host that is cut off or stalls, unless the outage affects all hosts.
     pub(crate) host: HostId,
-    /// When the first link is cut, and (`until`) when the last one is back.
+    /// The time at which the first link is cut. `until` is the time at which the last link is restored.
     pub(crate) from: u64,
     pub(crate) until: u64,
     /// The longest stall that the run allows. A longer outage is always a cut.
@@ -27,7 +28,8 @@ pub(crate) struct Outage {
 }
 
 impl Outage {
-    /// Draws the target: one node, one direction of its links, a part of the cluster, or the whole network.
+    /// Returns the timed actions of this outage. It affects a randomly chosen target: one node, one direction of a
+    /// node's links, a part of the cluster, or the whole network.
     pub(crate) fn any(self, world: &mut World, random: &mut Random) -> Vec<(u64, Act)> {
         let Self { host, from, until, .. } = self;
         let span = until - from;
@@ -103,8 +105,8 @@ pub(crate) fn around_a_timeout(world: &World, random: &mut Random) -> u64 {
     if random.coin() { timeout + off } else { timeout - off }
 }
 
-/// Draws an outage duration that a quorum must ride out, usually close to the limit. Returns `None` if the timeouts
-/// tolerate no outage.
+/// Draws the duration of an outage that a quorum must tolerate without stopping children, usually close to the longest
+/// such duration. Returns `None` if the timeouts tolerate no outage.
 pub(crate) fn short_enough(world: &World, random: &mut Random) -> Option<u64> {
     let most = world.config.bounds.rides_out;
     (most > 2_000).then(|| most - random.log_between(most / 200, most / 2))

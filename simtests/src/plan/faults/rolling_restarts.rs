@@ -74,8 +74,8 @@ impl Chaos {
         order
     }
 
-    /// Has the hosts leave one by one. The action from `back` restarts each before the next leaves. Returns the end
-    /// time.
+    /// Has the hosts leave one by one. Each host is restarted, by the action that `back` returns for it, before the
+    /// next host leaves. Returns the time at which the sequence ends.
     fn roll(&mut self, now: u64, order: &[HostId], back: impl Fn(HostId) -> Act) -> u64 {
         let mut at = now;
         for host in order.iter().copied() {

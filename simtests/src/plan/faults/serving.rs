@@ -1,4 +1,4 @@
-//! Finds the part of a cluster that holds the quorum, so that the end of the faults does not destroy it.
+//! Finds the part of a cluster that holds the quorum, so that enough of its hosts are kept alive when the faults end.
 
 use process_hub_core::Phase;
 use process_hub_core::quorum::grants;
@@ -6,12 +6,13 @@ use process_hub_core::quorum::grants;
 use crate::base::HostId;
 use crate::world::World;
 
-/// Under a quorum with leases, returns the hosts of a part that serves now and has no leaving member, and the size of a
-/// quorum. That many of them hold all the quorum's state, so the others may be lost for good.
+/// Under a quorum with leases, returns the hosts of a part of the cluster that serves now and has no leaving member,
+/// together with the number of hosts in a quorum. Any such number of these hosts hold all the quorum's state, so the
+/// remaining hosts may be lost for good.
 pub(crate) fn serving_part(world: &World) -> Option<(Vec<HostId>, usize)> {
     let serves = |host: &HostId| {
         let goes_on = world.hosts[*host].life.as_ref().is_some_and(|life| life.leaving.is_none());
-        // A stalled host may have unread messages which show that the cluster has grown.
+        // Exclude a stalled host: it may have unread messages which show that the cluster has grown.
         let reads = !world.watch.truth.hosts[*host].stalled;
         let hub = world.hub(*host).filter(|_| goes_on && reads && !world.is_odd(*host))?;
         (hub.phase() == Phase::Ready && !hub.is_locked()).then_some(hub)

@@ -20,8 +20,8 @@ impl Chaos {
         if way == 3 {
             order = vec![host];
         }
-        // Also configure the hosts to start with the new values, except in way 2. There the operator changes the
-        // running cluster but forgets the nodes' command-line flags.
+        // Also configure the hosts to start with the new values, unless `way` is 2. In that case the operator changes
+        // the running cluster but forgets to update the nodes' command-line flags.
         if way != 2 {
             for (host, (field, value)) in
                 order.iter().flat_map(|host| changes.iter().map(move |change| (*host, change)))
@@ -52,7 +52,7 @@ impl Chaos {
         }
     }
 
-    /// Cuts some nodes off just as `host` changes a setting, so that the two sides follow different ones for a while.
+    /// Cuts some nodes off just as `host` changes a setting, so that the two sides use different values for a while.
     fn split_change(&mut self, world: &mut World, now: u64, host: HostId) {
         world.count("setting_meets_cut");
         let from = now + self.random.between(0, 2 * self.delay);
@@ -74,8 +74,9 @@ pub(crate) fn other_settings(world: &World, random: &mut Random) -> Vec<(String,
         }
         other.lease = Duration::from_millis(random.between(2_000, 4_000));
     }
-    // The callers depend on whether the hub is guided and, if so, on its number of copies, so neither may change.
-    // Custom strategies cannot be set from text.
+    // The simulated callers depend on whether the distribution is `Guided` (callers name each child's nodes) and, if
+    // so, on the number of copies, so neither may change. Custom strategies are left alone too, because they cannot be
+    // set from text.
     let is_guided = |hub: &HubConfig| hub.distribution == Distribution::Guided;
     let is_custom = |name: &str| {
         let fields = [base.shared_fields(), other.shared_fields()].concat();

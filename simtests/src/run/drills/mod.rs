@@ -1,5 +1,5 @@
-//! Carries out a [`Drill`] on a converged cluster. The oracles judge each step; a drill adds only the checks that
-//! depend on the operator's intent.
+//! Carries out a [`Drill`] on a converged cluster. The oracles (the simulator's invariant checks) run at each step. A
+//! drill adds only the checks that depend on the operator's intent.
 
 mod names;
 mod outages;
@@ -65,7 +65,7 @@ impl Run {
         self.expect(hosts[0], "a drill", lost.map(|id| format!("child {id} is no longer declared")));
     }
 
-    /// Starts a few children, since the callers may have left none.
+    /// Starts a few children, because the random callers may have stopped all the others.
     fn start_some(&mut self, core: &[HostId], random: &mut Random) {
         for _ in 0..random.between(2, 6) {
             self.asked += 1;
@@ -90,7 +90,7 @@ impl Run {
         (!self.is_over()).then_some(())
     }
 
-    /// Reports the outcome of a check to the oracles.
+    /// Reports the outcome of a check to the oracles. `lacks` describes the problem, or is `None` if the check passed.
     fn expect(&mut self, host: HostId, what: &'static str, lacks: Option<String>) -> Option<()> {
         self.goes_on()?;
         self.world.tell(&Seen::Asked { host, what, lacks: lacks.as_deref() });
@@ -112,7 +112,7 @@ impl Run {
         self.goes_on()
     }
 
-    /// Waits until all `hosts` are ready, in one view, and have nothing left to do.
+    /// Waits until all `hosts` are ready, have the same view of the members, and have nothing left to do.
     fn await_ready(&mut self, hosts: &[HostId], what: &'static str) -> Option<()> {
         let busy = |run: &Run| {
             let rests = |host: &HostId| {
@@ -163,7 +163,8 @@ impl Run {
         matches!(self.world.hub_in_effect().partition, Partition::MajorityQuorum { track_max_size: true, .. })
     }
 
-    /// How many nodes the hub needs in order to serve once it knows `names` nodes, if its size is not reset.
+    /// How many nodes the hub needs in order to serve when it has known `names` different nodes, assuming that no
+    /// operator resets the cluster size.
     fn needed_of(&self, names: usize) -> usize {
         let size = u32::try_from(if self.tracks_size() { names } else { self.setup.nodes }).unwrap_or(u32::MAX);
         grants(&self.world.hub_in_effect().partition, size).map_or(1, |needed| needed as usize)

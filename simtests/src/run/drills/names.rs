@@ -70,7 +70,7 @@ impl Run {
         self.answered(hosts[0], "a reset", reset, |reply| matches!(reply, Reply::Reset(Ok(()))));
         self.await_ready(hosts, "a reset to the survivors")?;
         if self.tracks_size() && random.coin() {
-            // One machine was repaired after all.
+            // Sometimes one of the lost machines is repaired and rejoins.
             hosts.push(lost[0]);
             self.world.boot(lost[0], false);
             self.await_ready(hosts, "the return of a lost node")?;
@@ -85,7 +85,8 @@ impl Run {
         self.await_ready(hosts, "a new node")
     }
 
-    /// Waits until the forgotten nodes no longer count towards the cluster size, which an operator sees with `hubs`.
+    /// Waits until the forgotten nodes no longer count towards the cluster size, which the `process-hub hubs` command
+    /// shows to an operator.
     fn await_size(&mut self, hosts: &[HostId]) -> Option<()> {
         let other_size = |run: &Run| {
             let mut sizes = hosts.iter().filter_map(|host| run.world.hub(*host)).map(|hub| hub.cluster_size() as usize);
@@ -94,8 +95,8 @@ impl Run {
         self.pass_until(self.bounds().unlocks, |run| other_size(run).is_none())?;
         let lacks = other_size(self).map(|size| format!("{} nodes count as {size}", hosts.len()));
         self.expect(hosts[0], "a forget", lacks)?;
-        // Wait a little longer: the last step must reach the disks, and a fixed cluster size gives no sign that the
-        // forget is complete.
+        // Wait a little longer: the last step of forgetting a node must reach the disks. Also, if the cluster size is
+        // fixed, the check above cannot show that the node has been forgotten.
         self.pass(SECOND)
     }
 

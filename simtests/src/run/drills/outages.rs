@@ -12,7 +12,7 @@ impl Run {
         for _ in 0..3 {
             let Some(span) = short_enough(&self.world, random) else { break };
             self.rest(hosts, random)?;
-            // The stall may exceed `pause_bound`, because it is shorter than the lease.
+            // It is safe for this stall to exceed `pause_bound`, because the stall is shorter than the lease.
             let outage = Outage { longest_stall: span, ..self.outage(random.pick(hosts)?, span) };
             let acts = outage.any(&mut self.world, random);
             self.play(acts)?;
@@ -39,7 +39,8 @@ impl Run {
         self.play(acts)
     }
 
-    /// Waits until the oracles consider the cluster healthy, and then until a random point in a lease round.
+    /// Waits until the oracles consider the cluster healthy. Then waits a random time, so that the next outage begins
+    /// at a random point between two lease renewals.
     fn rest(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         self.await_ready(hosts, "the end of an outage")?;
         self.pass(REST + PROBE + random.between(0, SECOND))

@@ -53,12 +53,13 @@ impl Run {
         self.goes_on()
     }
 
-    /// Restarts the first node with another cookie. The node must not become ready, so the rolling restart stops there,
-    /// and the operator restores the old cookie.
+    /// Restarts the first node with a different cookie (the cluster's secret). The node must not become ready, so the
+    /// rolling restart stops there, and the operator restores the old cookie.
     pub(super) fn roll_with_other_cookie(&mut self, hosts: &[HostId], random: &mut Random) -> Option<()> {
         let (host, before) = (hosts[0], self.world.hosts[hosts[0]].encoding);
         self.leave(host, TRIAL_TIMEOUT)?;
-        // Simulate the cookie with another encoding: the handshake rejects both in the same way.
+        // Simulate the wrong cookie by giving the node an incompatible encoding: the handshake rejects both in the same
+        // way.
         self.world.speak(host, before.wrapping_add(1));
         self.world.boot(host, false);
         let is_ready = |run: &Run| run.world.hub(host).is_some_and(|hub| hub.readiness().is_ok());
@@ -75,8 +76,8 @@ impl Run {
         changes.retain(|(field, value)| !before.contains(&(field.into(), value.into())));
         random.shuffle(&mut changes);
         let Some((field, value)) = changes.pop() else { return self.goes_on() };
-        // If settings have changed before, the nodes restart with new command-line flags, which end the operator's
-        // override.
+        // If settings have changed earlier in the run, the nodes restart with new command-line flags, and those replace
+        // the value that the operator sets here.
         let keeps_flags = !self.world.may_have_other_settings();
         self.world.set(hosts[0], &field, &value);
         self.agree(hosts);

@@ -7,12 +7,13 @@ use process_hub_core::Hub;
 
 use super::Cluster;
 
-/// Longer than one round of anti-entropy between two nodes.
+/// How long the cluster must stay unchanged to count as idle. It is longer than one round of anti-entropy (the periodic
+/// comparison of registries) between two nodes.
 const IDLE_PERIOD: Duration = Duration::from_secs(5);
 
 impl Cluster {
-    /// Runs until the cluster has been idle for a while, and returns the grants that the children's homes would then
-    /// issue.
+    /// Runs until the cluster has been idle for a while. Returns the orders to run, move or end a copy (grants) that
+    /// the members in charge of placing each child would still issue then.
     ///
     /// # Panics
     /// When something is still under way after two minutes.
@@ -22,7 +23,8 @@ impl Cluster {
         while !lasts {
             self.run_until(until.saturating_sub(self.now()), Self::rests);
             assert!(self.rests() && self.now() < until, "something is under way: {}", self.unsettled());
-            // A child may be waiting for anti-entropy, which does not count as pending work.
+            // Check that nothing changes for `IDLE_PERIOD`. A child may be waiting for the next periodic comparison of
+            // registries, which `rests` does not count as pending work.
             let before = self.placed();
             self.run_for(IDLE_PERIOD);
             lasts = self.rests() && self.placed() == before;

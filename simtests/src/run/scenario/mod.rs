@@ -1,4 +1,5 @@
-//! Whole-cluster tests that read like a script, on the same simulator and under the same oracles as the seeds.
+//! Whole-cluster tests that read like a script. They use the same simulator and the same oracles (invariant checks) as
+//! the random runs.
 //!
 //! ```
 //! use process_hub_simtests::scenario::Cluster;
@@ -45,7 +46,7 @@ use crate::world::{World, WorldConfig};
 const DIAL_TIMEOUT: u64 = 1_000_000;
 const DELAY: u64 = 500;
 
-/// A simulated cluster under a script. Its nodes are called `n1`, `n2` and so on.
+/// A simulated cluster that a test controls step by step. Its nodes are called `n1`, `n2` and so on.
 ///
 /// Every method that lets time pass panics as soon as an oracle finds a violation.
 #[derive(Debug)]
@@ -132,7 +133,7 @@ impl Cluster {
         self.world.boot(self.host(node), false);
     }
 
-    /// Starts a node with a lower boot than its last incarnation, as if its wall clock had stepped back.
+    /// Starts a node with a lower boot number than on its previous start, as if its wall clock had stepped back.
     pub fn boot_with_older_clock(&mut self, node: &str) {
         self.world.boot(self.host(node), true);
     }
@@ -216,19 +217,19 @@ impl Cluster {
         self.world.pause(self.host(node), until);
     }
 
-    /// Holds all frames between two nodes.
+    /// Cuts the link between two nodes in both directions. Its frames are held back, not dropped.
     pub fn cut(&mut self, one: &str, other: &str) {
         self.cut_one_way(one, other);
         self.cut_one_way(other, one);
     }
 
-    /// Holds all frames from one node to another.
+    /// Cuts the link from one node to another in that direction only. Its frames are held back, not dropped.
     pub fn cut_one_way(&mut self, from: &str, to: &str) {
         let (from, to) = (self.host(from), self.host(to));
         self.world.cut(from, to);
     }
 
-    /// Holds all frames between nodes of different groups.
+    /// Cuts all links between nodes of different groups. Their frames are held back, not dropped.
     pub fn partition(&mut self, groups: &[&[&str]]) {
         for (index, group) in groups.iter().enumerate() {
             for other in groups[index + 1..].iter().copied().flatten() {
@@ -273,7 +274,7 @@ impl Cluster {
         self.run_for(Duration::from_secs(seconds));
     }
 
-    /// Lets time pass until `done`, at most `span`.
+    /// Lets time pass until `done` returns true, for at most `span`.
     fn run_until(&mut self, span: Duration, done: impl Fn(&Self) -> bool) {
         let end = self.world.now + micros(span);
         while self.world.now < end && !done(self) {
@@ -287,8 +288,8 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until all nodes that are up have one view and nothing left to do; panics after the convergence
-    /// bound. Returns how long it took.
+    /// Lets time pass until all running nodes have the same view of the members and nothing left to do. Returns how
+    /// long that took, and panics if it exceeds the time allowed for convergence.
     pub fn settle(&mut self) -> Duration {
         let before = self.world.now;
         let bound = Duration::from_micros(self.world.config.bounds.converge);
@@ -297,12 +298,12 @@ impl Cluster {
         Duration::from_micros(self.world.now - before)
     }
 
-    /// The convergence bound.
+    /// The time within which the cluster must converge after the last fault.
     pub(crate) fn bound(&self) -> Duration {
         Duration::from_micros(self.world.config.bounds.converge)
     }
 
-    /// Whether all nodes that are up have one view and nothing left to do.
+    /// Whether all running nodes have the same view of the members and nothing left to do.
     pub(crate) fn has_settled(&self) -> bool {
         self.is_settled()
     }
@@ -336,7 +337,7 @@ impl Cluster {
         lines.collect::<Vec<_>>().join("; ")
     }
 
-    /// Whether each registry shows exactly what runs.
+    /// Whether each node's registry lists exactly the instances that really run.
     fn is_shown_everywhere(&self, up: &[HostId]) -> bool {
         let truth = &self.world.watch.truth;
         let one_active = self.world.config.bounds.one_active;
@@ -380,7 +381,7 @@ impl Cluster {
         }
     }
 
-    /// The spec of a permanent counter.
+    /// Returns the spec of a counter child with the restart rule `Permanent` (always restarted).
     #[must_use]
     pub fn spec(&mut self, child: &str) -> ChildSpec {
         self.version += 1;
@@ -398,12 +399,12 @@ impl Cluster {
         self.world.child_faults.start_slow = if on { 1_000_000 } else { 0 };
     }
 
-    /// Declares permanent counters and does not wait.
+    /// Asks `node` to start counter children that are always restarted, and does not wait for them.
     pub fn declare<S: AsRef<str>>(&mut self, node: &str, children: &[S]) {
         self.ask_for(node, children, StartOptions { wait: false, ..StartOptions::default() });
     }
 
-    /// Declares permanent counters with other options, and does not wait.
+    /// Like `declare`, but with the given `options`. Returns the request's id without waiting for the answer.
     pub fn ask_for<S: AsRef<str>>(&mut self, node: &str, children: &[S], options: StartOptions) -> RequestId {
         let children = children.iter().map(|child| self.spec(child.as_ref())).collect();
         self.ask(node, Request::Start { hub: hub_id(), children, options })
@@ -421,7 +422,7 @@ impl Cluster {
         self.world.replies.remove(&key).unwrap_or_else(|| panic!("{node} does not answer"))
     }
 
-    /// Starts permanent counters, waits for them, and returns the result.
+    /// Starts counter children that are always restarted, waits for them, and returns the result.
     pub fn start<S: AsRef<str>>(&mut self, node: &str, children: &[S]) -> StartResult {
         let children = children.iter().map(|child| self.spec(child.as_ref())).collect();
         match self.start_specs(node, children, StartOptions::default()) {
@@ -430,7 +431,7 @@ impl Cluster {
         }
     }
 
-    /// Starts children with other options.
+    /// Starts children from the given specs with the given `options`, and waits for the answer.
     pub fn start_specs(
         &mut self,
         node: &str,
@@ -503,7 +504,7 @@ impl Cluster {
         }
     }
 
-    /// How many incarnations a node's registry remembers.
+    /// How many node incarnations (separate runs of a node's process) the registry of `node` remembers.
     #[must_use]
     pub fn lives(&self, node: &str) -> usize {
         self.world.hub(self.host(node)).map_or(0, |hub| hub.registry().lives())
@@ -532,7 +533,7 @@ impl Cluster {
         truth.live.iter().map(|(id, keys)| (id.as_str().to_owned(), serving(keys))).collect()
     }
 
-    /// The nodes that a child belongs to, as a node of the cluster sees it.
+    /// The nodes on which `child` should run, according to `node`.
     #[must_use]
     pub fn owners(&self, node: &str, child: &str) -> Vec<String> {
         let owners = self.world.hub(self.host(node)).map(|hub| hub.owners(&id(child))).unwrap_or_default();

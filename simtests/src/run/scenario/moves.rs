@@ -51,7 +51,7 @@ impl Cluster {
         self.world.child_faults.state_hangs = if on { ALWAYS } else { 0 };
     }
 
-    /// Sets whether states are large (0.3 to 3 MB).
+    /// Sets whether the states that children hand over are large (0.3 to 3 MB).
     pub fn states_are_large(&mut self, on: bool) {
         self.world.child_faults.state_big = if on { ALWAYS } else { 0 };
     }
@@ -75,7 +75,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until a child serves on a node, at most `span`.
+    /// Lets time pass until `child` serves on `node`. Panics if that takes longer than `span`.
     pub fn run_until_on(&mut self, child: &str, node: &str, span: Duration) {
         let on = |cluster: &Self| {
             let placed = cluster.placed();

@@ -44,7 +44,8 @@ impl Rolling {
     }
 
     pub(super) fn word(&mut self, word: u64) {
-        // Wegman and Carter's multiply and fold, as in wyhash: both halves of a product by an odd number.
+        // Wegman and Carter's multiply-and-fold mixing, as in wyhash: multiply by an odd constant, then XOR the two
+        // halves of the 128-bit product.
         let product = u128::from(self.state ^ word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.state = ((product >> 64) as u64 ^ product as u64).wrapping_add(0xd1b5_4a32_d192_ed03);
     }
@@ -58,7 +59,7 @@ impl Rolling {
         self.word(bytes.len() as u64);
     }
 
-    /// Hashes the bytes that `encode` writes. A value that cannot be encoded hashes like no bytes.
+    /// Hashes the bytes that `encode` writes. If encoding fails, hashes an empty byte string instead.
     fn encoded<E>(&mut self, encode: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) {
         let mut buffer = std::mem::take(&mut self.buffer);
         buffer.clear();
@@ -80,7 +81,7 @@ pub(super) trait Traced {
     fn trace(&self, hash: &mut Rolling);
 }
 
-/// Implements [`Traced`] for some types with one expression.
+/// Implements [`Traced`] for each group of types, using the given expression as the body of `trace`.
 macro_rules! values {
     ($($($type:ty),+ => |$value:ident, $hash:ident| $body:expr;)+) => {$($(
         impl Traced for $type {
@@ -128,7 +129,7 @@ impl<T: Traced + ?Sized> Traced for &T {
     }
 }
 
-/// Default options add nothing, so a new option changes only the traces that use it.
+/// Options at their default value are not hashed, so adding an option changes only the traces that use it.
 impl Traced for HubOptions {
     fn trace(&self, hash: &mut Rolling) {
         if self.max_protocol != wire::PROTOCOL {
@@ -186,9 +187,9 @@ values! {
     Message => |message, hash| hash.encoded(|out| encode(message, out));
     Box<SavedPart> => |part, hash| hash.encoded(|out| SavedPart::encode(part, out));
     Box<DurableState> => |state, hash| hash.encoded(|out| DurableState::encode(state, out));
-    // The settings' text form, which nodes also exchange.
+    // Hash the settings in their text form, which is also the form that nodes exchange.
     HubConfig => |config, hash| (&config.id, config.fields()).trace(hash);
-    // The wording of an error is not behaviour.
+    // Hash all configuration errors alike, so that rewording one does not change the trace.
     ConfigError => |_error, hash| hash.word(0);
 }
 
@@ -214,7 +215,7 @@ structs! {
     Move { id, from, to }
 }
 
-// Inputs. A message and its encoded frame are the same input.
+// Inputs. `Message` and `Frame` share a tag, so that a message and its encoded frame hash alike.
 enums! {
     Input {
         0 Tick, 1 Message { from, message }, 1 Frame { from, bytes }, 2 Link(event), 3 Request { id, request },

@@ -111,8 +111,8 @@ fn inputs() -> impl Strategy<Value = Vec<(u64, Input)>> {
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
 
-    /// The machine is stepped only for inputs and for its own timeouts. After the inputs, the node sends no renewal for
-    /// a minute.
+    /// Calls `step` only for the generated inputs and at the timeouts that the machine requests. After the last input,
+    /// a minute passes without a renewal of the lease.
     #[test]
     fn no_program_outlives_its_lease_and_grace(inputs in inputs()) {
         let (mut machine, mut now, mut covered, mut spawns, mut runs) = (Machine::default(), ms(0), ms(0), 0, false);

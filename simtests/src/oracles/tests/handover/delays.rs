@@ -1,4 +1,5 @@
-//! Moves that a lock or a fence interrupts.
+//! Tests of the oracles for moves that are interrupted by a loss of quorum, or by a fence (the wait for a lost node's
+//! lease to expire).
 
 use super::*;
 
