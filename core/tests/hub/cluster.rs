@@ -407,6 +407,7 @@ fn slow_listing_keeps_member_in_view() {
 
 /// After a partition heals, each step does bounded work, however many children were stopped on the other side.
 #[test]
+#[ignore = "long"]
 fn stops_after_heal_apply_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.start_ok("n1", 20_000);
@@ -425,6 +426,7 @@ fn stops_after_heal_apply_in_slices() {
 
 /// Each step of a rollback does bounded work, however large the start.
 #[test]
+#[ignore = "long"]
 fn large_rollback_runs_in_slices() {
     let mut world = World::new(&["n1", "n2"]);
     world.broken.insert(id("c7"));

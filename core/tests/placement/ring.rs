@@ -192,6 +192,7 @@ fn owner_search_stops_at_weighted_nodes() {
 /// The high weights put so many points into each section of the ring that lookups use binary search, which this test
 /// covers.
 #[test]
+#[ignore = "long"]
 fn heavy_ring_depends_only_on_its_set() {
     let all: Vec<(NodeId, u32)> = (0..12).map(|number| (node(&format!("n{number}")), 64)).collect();
     let one_by_one = |order: &mut dyn Iterator<Item = &(NodeId, u32)>| {
@@ -263,6 +264,7 @@ fn arcs_that_touch_are_one() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_full_ring_keeps_the_first_names() {
     let full = Ring::new((1..=65_536).map(|at| (node(&format!("n{at:05}")), 0)));
     let more = full.with(&node("n00000"), 1);

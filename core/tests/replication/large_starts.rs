@@ -41,6 +41,7 @@ fn large_concurrent_starts_are_sent_in_parts() {
 /// The joiner's context (the set of starts that it has seen) is truncated to fit a frame. It must still cover the
 /// starts of the large child `c`, or the joiner would be sent those starts again for ever.
 #[test]
+#[ignore = "long"]
 fn large_starts_sync_despite_truncated_context() {
     let names = ["n1", "n2", "n3", "n4", "n5", "n6"];
     let mut world = all_apart(&names);

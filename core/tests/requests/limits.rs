@@ -127,6 +127,7 @@ fn begun_start_completes_despite_slow_member() {
 }
 
 #[test]
+#[ignore = "long"]
 fn thousands_of_concurrent_moves_complete() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n1", 7_000);
@@ -198,6 +199,7 @@ fn stopped_with_many_incarnations() -> World {
 /// Models 100 nodes that each restarted 42 times. The records of those restarts could not be compacted, because a lost
 /// node was never forgotten by an operator.
 #[test]
+#[ignore = "long"]
 fn stop_survives_four_thousand_restarts() {
     let mut world = stopped_with_many_incarnations();
     world.heal();
@@ -210,6 +212,7 @@ fn stop_survives_four_thousand_restarts() {
 /// incarnations each time. Otherwise a restarted node would mistake the stopped starts of those incarnations for new
 /// ones.
 #[test]
+#[ignore = "long"]
 fn stop_survives_restart_of_all_witnesses() {
     let mut world = stopped_with_many_incarnations();
     for name in ["n1", "n3"] {

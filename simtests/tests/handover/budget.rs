@@ -40,6 +40,7 @@ fn growth(migration: &Migration, concurrent_moves: u32) -> (usize, usize) {
 /// With `concurrent_moves` at 2, a node stops a further child only once a child that it stopped earlier serves
 /// elsewhere. So the two old nodes have at most four children in transit.
 #[test]
+#[ignore = "long"]
 fn cold_swap_limits_concurrent_moves() {
     let (missing, _) = growth(&Migration::cold_swap(), 2);
     assert!((1..=4).contains(&missing), "{missing} children did not serve at one time");

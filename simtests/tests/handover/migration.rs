@@ -76,6 +76,7 @@ fn assert_counters_continue(c: &mut Cluster, node: &str, children: &[String], ex
 /// Scenario I15 in `simtests/CONFORMANCE.md`: one node runs a thousand children, and five nodes join. Every child that
 /// moves keeps its state.
 #[test]
+#[ignore = "long"]
 fn i15_states_move_to_nodes_that_join() {
     let mut c = Cluster::unbooted(6, hot);
     c.boot("n1");

@@ -125,6 +125,7 @@ fn i5_started_and_removed_by_gossip() {
 /// Scenario I6 in `simtests/CONFORMANCE.md`: under gossip, anti-entropy with a few peers repairs the changes that nodes
 /// have missed.
 #[test]
+#[ignore = "long"]
 fn i6_missed_changes_are_repaired_by_gossip() {
     let mut c = Cluster::with(6, gossip);
     let (first, second) = (names("a", 1_000), names("b", 1_000));

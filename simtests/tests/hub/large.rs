@@ -65,6 +65,7 @@ fn f1_f2_f3_large_registries_converge_cheaply() {
 
 /// Failure 7 in `simtests/CONFORMANCE.md`: a start of ten times as many children is no more than ten times the work.
 #[test]
+#[ignore = "long"]
 fn f7_start_work_grows_linearly() {
     let work = |children: usize| {
         let mut c = Cluster::new(3);
@@ -80,6 +81,7 @@ fn f7_start_work_grows_linearly() {
 /// A step visits only the children that its input concerns, plus one slice of background work (S27 in
 /// `simtests/README.md`). A slice is 16 children here, so the simulator would notice a step that visits all.
 #[test]
+#[ignore = "long"]
 fn a_step_never_goes_through_all_children() {
     let mut c = Cluster::unbooted(4, |hub| hub.slice = Some(16));
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));

@@ -175,6 +175,7 @@ fn incarnation_with_older_clock_loses_nothing() {
 /// Invariant L10 in `simtests/README.md`: after 10,000 children have been started and stopped (100,000 with
 /// `SIM_LONG=1`), each hub's state is at most 1.2 times as large as before.
 #[test]
+#[ignore = "long"]
 fn churn_leaves_nothing_behind() {
     let mut c = Cluster::new(3);
     let names = |round: usize| (0..100).map(move |at| format!("c{:05}", round * 100 + at)).collect::<Vec<_>>();

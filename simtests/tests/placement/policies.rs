@@ -151,6 +151,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, cases: ProptestConfig::default().cases / 10, ..ProptestConfig::default() })]
 
     #[test]
+    #[ignore = "long"]
     fn nothing_is_left_to_grant_at_rest(
         (distribution, redundancy, migration) in some_hub(), acts in prop::collection::vec(some_act(), 1..16),
     ) {

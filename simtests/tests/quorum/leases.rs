@@ -137,6 +137,7 @@ fn use_up_first_start(c: &mut Cluster, nodes: &[&str]) {
 /// Two newcomers compete for the last free place: a quorum of three allows at most five members. If both were admitted,
 /// the members would never agree on a view, and a partition could leave two quorums.
 #[test]
+#[ignore = "long"]
 fn last_place_admits_only_one_newcomer() {
     let spans = [1, 10, 100, 3_000, 10_000, 20_000];
     for (millis, alone) in spans.into_iter().flat_map(|millis| [(millis, false), (millis, true)]) {

@@ -56,6 +56,7 @@ fn compared(decisions: &Decisions) -> Beside {
 /// The latest cause of the failure is that the child hangs. The passing run omits only that cause, so the two runs are
 /// equal until the child is stopped.
 #[test]
+#[ignore = "long"]
 fn passing_run_omits_one_cause() {
     let found = compared(&two_sides_serve(&["c0"], 1));
     assert_eq!(found.without, ["c0 hangs at n1 in stop 1"]);

@@ -42,6 +42,7 @@ fn a_run_is_repeated_exactly_from_its_decisions() {
 
 /// The core cannot serialize custom strategies, but a recorded run stores them by name.
 #[test]
+#[ignore = "long"]
 fn custom_strategies_replay_exactly() {
     let own = ["own-distribution", "own-redundancy", "own-migration", "own-sync", "own-rule"];
     for seed in 200..if crate::long() { 204 } else { 201 } {

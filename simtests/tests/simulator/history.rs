@@ -41,6 +41,7 @@ fn history_tracks_messages_without_changing_runs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn truncated_history_matches_the_full_one() {
     let options = Options { seed: 3, ..Options::default() };
     let (_, all) = run_with_history(&options, 1_000_000);

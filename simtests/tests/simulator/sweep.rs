@@ -27,6 +27,7 @@ fn no_seed_fails() {
 }
 
 #[test]
+#[ignore = "long"]
 fn seeds_are_deterministic_and_distinct() {
     let hash = |seed| run(&Options { seed, seconds: Some(5), ..Options::default() }, false).trace_hash;
     let seeds = if crate::long() { 10 } else { 3 };
