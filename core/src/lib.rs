@@ -84,6 +84,8 @@ pub mod registry;
 mod replication;
 mod requests;
 mod settings;
+#[doc(hidden)]
+pub mod sorted;
 mod supervision;
 mod swim;
 mod view;

@@ -182,7 +182,7 @@ impl Labels {
 impl<T: AsRef<str>> FromIterator<T> for Labels {
     fn from_iter<I: IntoIterator<Item = T>>(labels: I) -> Self {
         let mut labels: Vec<SmolStr> = labels.into_iter().map(SmolStr::new).collect();
-        labels.sort();
+        labels.sort_unstable();
         labels.dedup();
         labels.retain(|label| !label.is_empty());
         labels.shrink_to_fit();

@@ -157,8 +157,8 @@ fn moves(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move
     let subject = record.subject(key)?;
     let (from, to) = (before.owners(&subject), after.owners(&subject));
     let mut sorted = (from.clone(), to.clone());
-    sorted.0.sort();
-    sorted.1.sort();
+    sorted.0.sort_unstable();
+    sorted.1.sort_unstable();
     let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
     (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
 }

@@ -14,7 +14,7 @@ mod stream;
 mod table;
 mod weight;
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -28,6 +28,7 @@ pub(crate) use weight::body_weight;
 
 use crate::driver::{DialFailure, Effect, Input, Lane, LinkEvent, Packet};
 use crate::id::{Addr, Member};
+use crate::sorted::SortedMap;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Time};
 use stream::{Stage, Stream};
@@ -59,7 +60,7 @@ pub struct Links {
     config: HandshakeConfig,
     nonces: ChaCha20Rng,
     next: u64,
-    streams: BTreeMap<LinkId, Stream>,
+    streams: SortedMap<LinkId, Stream>,
     table: Table<()>,
     events: VecDeque<Event>,
     jobs: VecDeque<Socket>,
@@ -87,7 +88,7 @@ impl Links {
             config,
             nonces: ChaCha20Rng::from_seed(seed),
             next: 0,
-            streams: BTreeMap::new(),
+            streams: SortedMap::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
         }
@@ -190,7 +191,7 @@ impl Links {
     /// full or not established yet. Also closes connections that have timed out.
     pub fn write(&mut self, now: Time, mut socket: impl FnMut(LinkId, &[u8]) -> usize) {
         let mut ended = Vec::new();
-        for (link, stream) in &mut self.streams {
+        for (link, stream) in self.streams.iter_mut() {
             if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
                 let drained = Input::Link(LinkEvent::Drained { member: peer.member.clone() });
                 self.events.push_back(Event::OnLink(*link, peer.member.clone(), drained));

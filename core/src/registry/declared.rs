@@ -167,7 +167,7 @@ impl Registry {
         listed: &[Dot],
         most: usize,
     ) -> (Vec<(Key, Dot)>, u64) {
-        let listed: alloc::collections::BTreeSet<Dot> = listed.iter().copied().collect();
+        let listed: crate::sorted::SortedSet<Dot> = listed.iter().copied().collect();
         let (mut removed, mut last) = (Vec::new(), from);
         for (count, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             if count >= most && key.hash != last {

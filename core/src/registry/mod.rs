@@ -258,7 +258,7 @@ impl Registry {
             .filter(|row| row.state == RowState::Running && self.is_visible(row.host))
             .map(|row| self.placement(row))
             .collect();
-        placements.sort_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));
+        placements.sort_unstable_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));
         Lookup { spec: record.winner().map(|start| start.spec.clone()), placements }
     }
 

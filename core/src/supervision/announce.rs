@@ -93,7 +93,7 @@ impl Hub {
 /// The children that go to each node, sorted.
 fn by_node(going: &mut Vec<(NodeId, ChildId)>) -> Vec<(NodeId, Vec<ChildId>)> {
     let mut going = core::mem::take(going);
-    going.sort();
+    going.sort_unstable();
     let groups = going.chunk_by(|a, b| a.0 == b.0);
     groups.map(|group| (group[0].0.clone(), group.iter().map(|(_, id)| id.clone()).collect())).collect()
 }

@@ -4,7 +4,6 @@
 mod barrier;
 mod install;
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
@@ -17,6 +16,7 @@ use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
+use crate::sorted::{SortedMap, SortedSet};
 use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
@@ -34,7 +34,7 @@ pub(crate) struct Marked {
 pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
 /// The members of a view, by name. A view has one incarnation of each name.
-pub(crate) type Members = BTreeMap<NodeId, Seat>;
+pub(crate) type Members = SortedMap<NodeId, Seat>;
 
 /// One member's entry in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -104,7 +104,7 @@ pub(crate) struct View {
     doubted: bool,
     /// Children that may be running although the registry does not show it. The set is cleared when the view is
     /// complete.
-    left_behind: BTreeSet<Key>,
+    left_behind: SortedSet<Key>,
     barrier: Barrier,
     /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
     /// this value are still unpublished.
@@ -148,7 +148,7 @@ impl View {
             complete: false,
             continuous: false,
             doubted: false,
-            left_behind: BTreeSet::new(),
+            left_behind: SortedSet::new(),
             barrier: Barrier::until(Time::ZERO),
             claiming: None,
             came: Vec::new(),

@@ -1,10 +1,10 @@
 //! Saves the list of children that each hub should run to the store, part by part, between the driver's other work.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
+use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::{Hub, Node, Time};
 use tokio::sync::oneshot;
 
@@ -27,9 +27,9 @@ pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 /// Saves the hubs of one node.
 pub(super) struct Saver {
     store: Store,
-    hubs: BTreeMap<HubId, HubSaveState>,
+    hubs: SortedMap<HubId, HubSaveState>,
     /// Hubs that were not restored completely. Their saved data must not be overwritten.
-    unrestored: BTreeSet<HubId>,
+    unrestored: SortedSet<HubId>,
 }
 
 #[derive(Default)]
@@ -86,7 +86,7 @@ enum Offered {
 
 impl Saver {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hubs: BTreeMap::new(), unrestored: BTreeSet::new() }
+        Self { store, hubs: SortedMap::new(), unrestored: SortedSet::new() }
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.
@@ -171,7 +171,7 @@ impl Saver {
 
     /// Saves the last changes at shutdown, and waits for them to be written, at most until `until`.
     pub(super) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
-        for (id, kept) in &mut self.hubs {
+        for (id, kept) in self.hubs.iter_mut() {
             let Some(hub) = node.hub(id) else { continue };
             while !kept.is_kept(hub, &self.store, runtime.now()) {
                 if runtime.now() >= until {

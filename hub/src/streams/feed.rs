@@ -1,7 +1,6 @@
 //! A feed is the task that gets one child's events to the subscribers on this node. It drives a follower (the state
 //! machine that fetches the events), and fills the ring buffer from which the subscribers read.
 
-use std::collections::btree_map::Entry;
 use std::future::poll_fn;
 use std::sync::Arc;
 use std::task::Poll;
@@ -33,13 +32,12 @@ pub(super) struct Listed {
 /// child, `check` is required: it reads the child's event position from the store.
 pub(super) fn join(hub: &Hub, key: Key, check: Option<Check>) -> Reader {
     let mut feeds = lock(&hub.0.streams.feeds);
-    let vacant = match feeds.entry(key.clone()) {
-        Entry::Occupied(listed) => return listed.get().ring.reader(),
-        Entry::Vacant(vacant) => vacant,
-    };
+    if let Some(listed) = feeds.get(&key) {
+        return listed.ring.reader();
+    }
     let (port, ring) = (Port::open(hub), Arc::<Ring>::default());
     let reader = ring.reader();
-    vacant.insert(Listed { port: port.number(), ring: ring.clone() });
+    feeds.insert(key.clone(), Listed { port: port.number(), ring: ring.clone() });
     drop(feeds);
     let follower: Box<dyn Follower> = match &key.1 {
         Some(topic) => Box::new(StoredFollower::new(topic.clone())),

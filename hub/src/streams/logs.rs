@@ -1,11 +1,12 @@
 //! The publishers' side of subscriptions, as a state machine: the recent events of each child on this node, and the
 //! fetches that wait for more. A publisher never waits for a subscriber.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
+use process_hub_core::sorted::SortedMap;
 
 use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
 
@@ -27,10 +28,10 @@ pub(super) type Answers = Vec<(Address, Batch)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Logs {
-    logs: BTreeMap<Topic, Log>,
+    logs: SortedMap<Topic, Log>,
     /// The number of the last event of each running instance that has published. The key is the instance's epoch (the
     /// id of its event numbering).
-    instances: BTreeMap<u64, u64>,
+    instances: SortedMap<u64, u64>,
     bytes: usize,
 }
 
@@ -41,7 +42,7 @@ struct Log {
     events: VecDeque<(Bytes, Time)>,
     bytes: usize,
     has_ended: bool,
-    fetches: BTreeMap<Address, (Option<Position>, Time)>,
+    fetches: SortedMap<Address, (Option<Position>, Time)>,
 }
 
 impl Logs {

@@ -1,11 +1,10 @@
 //! Checks that a message is handled at most once, by the right child, and its caller gets a true answer: invariant AMO
 //! of `simtests/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::Target;
+use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::payload::{operation_of, replied};
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -16,12 +15,12 @@ use crate::base::HostId;
 /// applied and gets its own reply. A call that is reported as not handled is never applied.
 #[derive(Debug, Default)]
 pub(super) struct AtMostOnce {
-    applied: BTreeMap<u64, u32>,
-    open: BTreeMap<(HostId, RequestId), u64>,
+    applied: SortedMap<u64, u32>,
+    open: SortedMap<(HostId, RequestId), u64>,
     /// The target child of each operation.
-    meant: BTreeMap<u64, ChildId>,
+    meant: SortedMap<u64, ChildId>,
     /// Operations that were reported to their caller as not handled.
-    refused: BTreeSet<u64>,
+    refused: SortedSet<u64>,
 }
 
 impl AtMostOnce {

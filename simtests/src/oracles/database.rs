@@ -1,10 +1,9 @@
 //! Checks that a standby (a copy started ahead of a move) never serves with stale data from the child's database:
 //! invariant READ of `simtests/README.md`.
 
-use std::collections::BTreeMap;
-
 use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
+use process_hub_core::sorted::SortedMap;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -16,9 +15,9 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
-    written: BTreeMap<ChildId, (u64, Key)>,
+    written: SortedMap<ChildId, (u64, Key)>,
     /// The number of writes that each standby saw at its start; `None` once it has received a handed-over state.
-    read: BTreeMap<Key, Option<u64>>,
+    read: SortedMap<Key, Option<u64>>,
 }
 
 impl Oracle for NoStaleRead {

@@ -1,10 +1,9 @@
 //! Checks that a node does not silently drop messages for its children: invariant HEARD of `simtests/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use process_hub_core::driver::{Effect, Input, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -16,13 +15,13 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct NoSilentDrop {
     /// The messages that have arrived: receiving host, its incarnation, sender and message number.
-    came: BTreeSet<(HostId, u32, Member, u64)>,
+    came: SortedSet<(HostId, u32, Member, u64)>,
     /// When each message was sent.
-    sent: BTreeMap<(HostId, u32, u64), u64>,
+    sent: SortedMap<(HostId, u32, u64), u64>,
     /// The message that arrived in this step: host, number, target copy, and whether the caller awaits a reply.
     now: Option<(HostId, u64, Key, bool)>,
     /// Copies that were asked for their state for a handover, and have not been ordered to serve since.
-    asked: BTreeSet<Key>,
+    asked: SortedSet<Key>,
 }
 
 impl Oracle for NoSilentDrop {

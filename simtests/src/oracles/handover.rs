@@ -1,12 +1,11 @@
 //! Moves of children: invariants S15, S16, S17 and S18 of `simtests/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, Pid};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::registry::Lookup;
+use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::Steer;
 use process_hub_core::{Phase, StopReason};
 
@@ -34,7 +33,7 @@ fn key_of(truth: &Truth, host: HostId, sequence: u64) -> Key {
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
     /// The copies of a child that the registry of a host shows.
-    shown: BTreeMap<(HostId, ChildId), Vec<Pid>>,
+    shown: SortedMap<(HostId, ChildId), Vec<Pid>>,
 }
 
 impl Oracle for Continuity {
@@ -97,7 +96,7 @@ impl Oracle for Continuity {
 #[derive(Debug, Default)]
 pub(super) struct Last {
     /// Children that require labels. They are exempt: once their node loses a label, no node may qualify.
-    ask: BTreeSet<ChildId>,
+    ask: SortedSet<ChildId>,
 }
 
 impl Oracle for Last {
@@ -128,17 +127,17 @@ impl Oracle for Last {
 #[derive(Debug, Default)]
 pub(super) struct StateMoves {
     /// The number of operations that each instance has applied, including those of its predecessors.
-    values: BTreeMap<Key, u64>,
+    values: SortedMap<Key, u64>,
     /// The state that each instance has adopted. `merged` holds, for each instance, the instances whose states it has
     /// merged.
-    taken: BTreeMap<Key, SimState>,
-    merged: BTreeMap<Key, BTreeSet<Key>>,
+    taken: SortedMap<Key, SimState>,
+    merged: SortedMap<Key, SortedSet<Key>>,
     /// For each child, the state that its ended copy left behind for a successor.
-    left: BTreeMap<ChildId, Left>,
+    left: SortedMap<ChildId, Left>,
     /// Copies whose nodes reported the loss of their state while they were ending.
-    dropped: BTreeSet<Key>,
+    dropped: SortedSet<Key>,
     /// The deadline of each leaving host.
-    leaving: BTreeMap<HostId, u64>,
+    leaving: SortedMap<HostId, u64>,
     owed: Owed,
     newest: Newest,
 }
@@ -348,7 +347,8 @@ impl Oracle for StateMoves {
                 let deadline = u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX);
                 let until = truth.now.saturating_add(deadline);
                 // A repeated request to leave does not extend the deadline.
-                self.leaving.entry(host).and_modify(|former| *former = until.min(*former)).or_insert(until);
+                let earliest = self.leaving.entry(host).or_insert(until);
+                *earliest = until.min(*earliest);
             }
             Seen::Died { host } => drop(self.leaving.remove(&host)),
             Seen::Effect { host, effect: Effect::Reply { reply: Reply::Left(_) | Reply::HubLeft(Ok(_)), .. } } => {
@@ -371,7 +371,7 @@ impl Oracle for StateMoves {
                 // The report also covers copies that are still stopping: a loss of quorum may drop the state of a copy
                 // that ends only after the quorum is back.
                 let ends = |key: &&Key| key.0 == host && truth.instances[*key].stopping.is_some();
-                self.dropped.extend(truth.live(id).iter().filter(ends));
+                self.dropped.extend(truth.live(id).iter().filter(ends).copied());
             }
             Seen::Effect { effect: Effect::Start { spec, .. }, .. } => {
                 let version = super::ledger::version(spec);
@@ -389,9 +389,9 @@ impl Oracle for StateMoves {
 /// stays frozen once its node's members are all connected and agree on the membership.
 #[derive(Debug, Default)]
 pub(super) struct Abort {
-    frozen: BTreeMap<Key, u64>,
+    frozen: SortedMap<Key, u64>,
     /// When a copy of each child was last ordered to serve. That copy may have failed without its node knowing.
-    let_serve: BTreeMap<ChildId, u64>,
+    let_serve: SortedMap<ChildId, u64>,
 }
 
 impl Oracle for Abort {
@@ -450,10 +450,10 @@ impl Oracle for Abort {
 #[derive(Debug, Default)]
 pub(super) struct Autonomous {
     /// For each host and child: the hash of the host's member list when it last ended its copy of the child for a move.
-    ended: BTreeMap<(HostId, u32, ChildId), u64>,
+    ended: SortedMap<(HostId, u32, ChildId), u64>,
     /// Children that are exempt from the check, because an operator moved them or a node cannot decode their spec.
     /// `all_given` exempts all children.
-    given: BTreeSet<ChildId>,
+    given: SortedSet<ChildId>,
     all_given: bool,
 }
 

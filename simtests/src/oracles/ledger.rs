@@ -4,7 +4,6 @@
 //! entries and acknowledgements to their start. A get-or-start has a range of versions, one for each attempt, and its
 //! starts are recorded here when a node declares them.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -13,6 +12,7 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message, WireEntry};
 use process_hub_core::request::{ChildFailure, GetOrStartOutcome, OnFailure, StartOutcome, StopOutcome};
+use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::ChildSpec;
 
 use super::seen::Seen;
@@ -121,19 +121,19 @@ struct OpenStop {
 #[derive(Clone, Debug, Default)]
 struct LifeLedger {
     /// Stops requested while the node was joining. It applies them once it knows the declared children.
-    early_stops: BTreeSet<ChildId>,
-    known: BTreeMap<ChildId, Vec<u64>>,
-    shown: BTreeMap<ChildId, u64>,
-    starts: BTreeMap<RequestId, OpenStart>,
-    stops: BTreeMap<RequestId, OpenStop>,
-    getters: BTreeMap<RequestId, ChildSpec>,
+    early_stops: SortedSet<ChildId>,
+    known: SortedMap<ChildId, Vec<u64>>,
+    shown: SortedMap<ChildId, u64>,
+    starts: SortedMap<RequestId, OpenStart>,
+    stops: SortedMap<RequestId, OpenStop>,
+    getters: SortedMap<RequestId, ChildSpec>,
 }
 
 /// All starts and stops.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Every start, keyed by its version (its unique number).
-    pub(crate) starts: BTreeMap<u64, Start>,
+    pub(crate) starts: SortedMap<u64, Start>,
     /// The number of node deaths so far.
     pub(crate) deaths: u32,
     /// The versions (unique numbers) of the starts that the latest reply to a start request acknowledged.
@@ -279,7 +279,8 @@ fn note_getter(truth: &mut Truth, host: HostId, spec: &ChildSpec) {
 
 /// Records that the last attempt of a get-or-start to start the child has succeeded.
 fn getter_started(truth: &mut Truth, spec: &ChildSpec) {
-    let Some((version, start)) = truth.ledger.starts.range_mut(attempts(spec)).next_back() else { return };
+    let Some((&version, _)) = truth.ledger.starts.range(attempts(spec)).next_back() else { return };
+    let Some(start) = truth.ledger.starts.get_mut(&version) else { return };
     start.accepted = true;
     // The declaring node acknowledged the start at some unknown time after declaring it. So record the acknowledgement
     // only if the node's member list has not changed since the declaration; otherwise its members at that time are
@@ -287,7 +288,7 @@ fn getter_started(truth: &mut Truth, spec: &ChildSpec) {
     let starter = &truth.hosts[start.by.0];
     let is_there = starter.member.is_some() && starter.lives == start.by.1;
     start.acked = start.declared.filter(|(at, ..)| is_there && starter.view_since < *at);
-    truth.ledger.just_acked.extend(start.acked.map(|_| *version));
+    truth.ledger.just_acked.extend(start.acked.map(|_| version));
 }
 
 fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {

@@ -39,8 +39,7 @@ mod transit;
 pub(crate) mod truth;
 mod waits;
 
-use std::collections::BTreeMap;
-
+use process_hub_core::sorted::SortedMap;
 use seen::{Oracle, Seen, Verdict, Violation, kind};
 use truth::{Bounds, Truth};
 
@@ -180,7 +179,7 @@ impl Watch {
 
     /// The number of checks that each oracle has made.
     #[must_use]
-    pub(crate) fn checked(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn checked(&self) -> SortedMap<&'static str, u64> {
         self.oracles.iter().map(|watcher| (watcher.id, watcher.checked)).collect()
     }
 }

@@ -1,11 +1,10 @@
 //! Checks that a handed-over state is not lost silently: a part of invariant S16 of `simtests/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use process_hub_core::StopReason;
 use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
+use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger::version;
 use super::seen::{Seen, Verdict};
@@ -20,10 +19,10 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     /// Copies that have ended and whose state has not been adopted.
-    states: BTreeMap<Key, ChildId>,
-    taken: BTreeSet<Key>,
+    states: SortedMap<Key, ChildId>,
+    taken: SortedSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
-    reported: BTreeSet<Key>,
+    reported: SortedSet<Key>,
 }
 
 impl Owed {
@@ -80,7 +79,7 @@ impl Owed {
             Seen::Died { host } => self.forget(host, None),
             Seen::Effect { host, effect: Effect::Hook { event: HookEvent::MigrationFailed { id, .. }, .. } } => {
                 self.forget(host, Some(id));
-                self.reported.extend(truth.live(id).iter().filter(|key| key.0 == host));
+                self.reported.extend(truth.live(id).iter().filter(|key| key.0 == host).copied());
             }
             Seen::Row { host, id, lookup, .. } => {
                 let declared = lookup.and_then(|row| row.spec.as_ref()).map(|spec| version(spec));

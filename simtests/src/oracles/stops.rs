@@ -1,10 +1,9 @@
 //! Checks that a successful stop has really ended the child: a part of invariant S22 of `simtests/README.md`.
 
-use std::collections::{BTreeMap, BTreeSet};
-
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::{StopOutcome, StopResult};
+use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger::{LifeKey, version};
 use super::seen::{Seen, Verdict};
@@ -15,9 +14,9 @@ use crate::base::HostId;
 /// of the view in which the stop was carried out.
 #[derive(Debug, Default)]
 pub(super) struct Confirmed {
-    open: BTreeMap<(HostId, RequestId), Open>,
+    open: SortedMap<(HostId, RequestId), Open>,
     /// The versions of stopped starts, with the nodes that must not run them.
-    ended: BTreeSet<(u64, LifeKey)>,
+    ended: SortedSet<(u64, LifeKey)>,
 }
 
 #[derive(Debug)]
@@ -28,7 +27,7 @@ struct Open {
     /// For each child, the version of the start in the node's registry, and whether the node removed that start at
     /// once. If the node queued the request instead, the start and the view may have changed before the stop was
     /// carried out.
-    starts: BTreeMap<ChildId, (u64, bool)>,
+    starts: SortedMap<ChildId, (u64, bool)>,
 }
 
 impl Confirmed {
@@ -55,7 +54,7 @@ impl Confirmed {
                 self.open.insert((host, *id), Open { asked: truth.now, members: members.collect(), starts });
             }
             Seen::Row { host, id, lookup, .. } if lookup.is_none_or(|row| row.spec.is_none()) => {
-                let here = self.open.range_mut((host, RequestId(0))..=(host, RequestId(u64::MAX)));
+                let here = self.open.iter_mut().filter(|((at, _), _)| *at == host);
                 for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {
                     let Some(start) = open.starts.get_mut(id) else { continue };
                     start.1 = true;

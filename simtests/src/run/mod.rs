@@ -573,8 +573,8 @@ impl Run {
             simulated: self.world.now,
             bound: self.bound,
             converged_after: self.converged_after,
-            checked: self.world.watch.checked(),
-            faults: self.world.counts.clone(),
+            checked: self.world.watch.checked().into_iter().collect(),
+            faults: self.world.counts.clone().into_iter().collect(),
             violations: self.world.watch.violations,
         };
         (report, decisions)

@@ -489,7 +489,7 @@ impl World {
         self.tell(&crate::oracles::seen::Seen::Cut { from, to, on: false });
         self.trace.mark(self.now, from, "heal", to as u64);
         let way = self.way(from, to);
-        for (number, link) in &mut self.net.links {
+        for (number, link) in self.net.links.iter_mut() {
             let Some(dir) = (0..2).find(|dir| link.ends[*dir].host == from && link.ends[1 - dir].host == to) else {
                 continue;
             };

@@ -3,7 +3,6 @@
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports the model"))]
 
-use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -12,6 +11,7 @@ use smol_str::SmolStr;
 use super::Due;
 use crate::driver::{ChildEvent, Effect, ExitReason, StateUse};
 use crate::id::{ChildId, HubId, Pid};
+use crate::sorted::{SortedMap, SortedSet};
 
 /// An instance, from [`Effect::Start`] until its end is reported.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -34,9 +34,9 @@ pub struct Instance {
 /// feature `internals` exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Instances {
-    pub(super) all: BTreeMap<(HubId, u64), Instance>,
+    pub(super) all: SortedMap<(HubId, u64), Instance>,
     /// The children that have an instance in `all`, so that a start can detect a duplicate without scanning `all`.
-    children: BTreeSet<(HubId, ChildId)>,
+    children: SortedSet<(HubId, ChildId)>,
 }
 
 impl Instances {
@@ -128,7 +128,9 @@ impl Instances {
     /// Abandons the instances of a closed hub. Returns how many of them the node had not asked to stop.
     pub(super) fn close(&mut self, hub: &HubId) -> usize {
         self.children.retain(|(of, _)| of != hub);
-        self.all.extract_if(.., |(of, _), _| of == hub).filter(|(_, instance)| !instance.ending).count()
+        let abandoned = self.all.iter().filter(|((of, _), instance)| of == hub && !instance.ending).count();
+        self.all.retain(|(of, _), _| of != hub);
+        abandoned
     }
 
     fn instance(&mut self, hub: &HubId, id: &ChildId, sequence: u64) -> &mut Instance {

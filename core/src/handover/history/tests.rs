@@ -33,7 +33,7 @@ impl Cluster {
         cluster
     }
 
-    fn members(&self, view: &[usize]) -> BTreeSet<Member> {
+    fn members(&self, view: &[usize]) -> SortedSet<Member> {
         view.iter().map(|at| self.nodes[*at].0.clone()).collect()
     }
 

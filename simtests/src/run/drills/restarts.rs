@@ -28,9 +28,10 @@ impl Run {
         spared.iter().for_each(|host| self.world.boot(*host, false));
         self.await_exit(needed[0], deadline)?;
         self.world.boot(needed[0], false);
-        let mut instances = self.world.watch.truth.instances.values();
-        let ended = instances.find(|it| it.stopping == Some(StopReason::Locked) && it.gone.is_none_or(|at| at > began));
-        let lacks = ended.map(|instance| format!("a lock has ended {} of child {}", instance.pid, instance.id));
+        let mut instances = self.world.watch.truth.instances.iter();
+        let ended =
+            instances.find(|(_, it)| it.stopping == Some(StopReason::Locked) && it.gone.is_none_or(|at| at > began));
+        let lacks = ended.map(|(_, instance)| format!("a lock has ended {} of child {}", instance.pid, instance.id));
         self.expect(needed[0], "evictions in a row", lacks)
     }
 
