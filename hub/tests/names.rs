@@ -86,7 +86,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
 /// All nodes join through the host name `all`, which resolves to every node, including the node that looks it up.
 #[tokio::test(start_paused = true)]
 async fn one_host_name_forms_one_cluster() {
-    for count in [2, 3, crate::size(4, 5), crate::size(6, 40)] {
+    for count in crate::size(vec![2, 3, 6], vec![2, 3, 5, 40]) {
         let network = Named::default();
         let names: Vec<String> = (0..count).map(|n| format!("n{n:02}")).collect();
         let names: Vec<&str> = names.iter().map(String::as_str).collect();
@@ -96,7 +96,7 @@ async fn one_host_name_forms_one_cluster() {
             nodes.push(network.node(name, "all").await);
         }
         until("all see all", || nodes.iter().all(|node| sees(node, count))).await;
-        if count > 5 {
+        if count > crate::size(2, 5) {
             continue;
         }
         let links: Vec<u64> = nodes.iter().map(|node| node.stats().links_up).collect();

@@ -160,7 +160,7 @@ impl Callers {
     }
 
     /// Adds random amounts to random counters through random nodes until the run ends.
-    fn add(&self, caller: u64) {
+    fn add(&self, caller: u64, pause: Duration) {
         let mut dice = ChaCha8Rng::seed_from_u64(self.seed ^ (caller + 1) << 32);
         while self.is_running() {
             let (counter, amount) = (dice.random_range(0..COUNTERS), dice.random_range(1..1_i64 << 44));
@@ -171,7 +171,7 @@ impl Callers {
             let addition = Addition { amount, asked, done: self.began.elapsed(), value };
             self.additions.lock().unwrap().entry(counter).or_default().push(addition);
             // A dead node refuses connections immediately, so back off after a failure.
-            thread::sleep(Duration::from_millis(if status == 200 { 2 } else { 20 }));
+            thread::sleep(if status == 200 { pause } else { Duration::from_millis(20) });
         }
     }
 
@@ -334,10 +334,12 @@ fn run(between: &str, links: Box<dyn Links>) {
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
 
     let callers = Callers::new(seed, &cluster);
+    // The shortest run is part of `cargo test`, where it must not keep the processors busy.
+    let pause = Duration::from_millis(if seconds == 0 { 50 } else { 2 });
     let faults = thread::scope(|scope| {
         for caller in 0..CALLERS {
             let callers = &callers;
-            scope.spawn(move || callers.add(caller));
+            scope.spawn(move || callers.add(caller, pause));
         }
         scope.spawn(|| callers.start_and_stop());
         let _ends = Ends(&callers.over);

@@ -4,7 +4,7 @@
 //!
 //! - `PROCESS_HUB_PREVIOUS`, `PROCESS_HUB_OLDEST`: the programs that speak the previous and the oldest supported
 //!   protocol version. Default: the current build, limited with `--max-protocol`.
-//! - `UPGRADE_STEPS=all`: rolls out every change. Default: one change of each kind.
+//! - `UPGRADE_STEPS=all`: rolls out every change. Default: only the first, the new release.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -90,10 +90,6 @@ const STEPS: &[Step] = &[
     }),
 ];
 
-/// The steps that run by default. They change the release, a setting, and the type of a child's arguments.
-const FEW_STEPS: [&str; 5] =
-    ["the new release", "hot swap", "back to cold swap", "a user's program", "one more field in the arguments"];
-
 /// Asserts that every node reports this protocol version for every member.
 fn speak(nodes: &[&Node], version: u16) {
     for node in nodes {
@@ -145,8 +141,7 @@ fn changes_roll_out_and_back_under_load() {
     start_counters(&nodes[0], "c", COUNT);
 
     let runs_all = std::env::var("UPGRADE_STEPS").is_ok_and(|steps| steps == "all");
-    let steps: Vec<&Step> = STEPS.iter().filter(|step| runs_all || FEW_STEPS.contains(&step.0)).collect();
-    assert!(steps.len() >= FEW_STEPS.len(), "FEW_STEPS names a step that does not exist");
+    let steps = if runs_all { STEPS } else { &STEPS[..1] };
     for (what, release, has_taken_effect) in steps {
         let children = declared(&nodes[0]);
         let load = Load::begin(&nodes.each_ref(), COUNT, Some(CALLS_A_SECOND));

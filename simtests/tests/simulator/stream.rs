@@ -9,7 +9,7 @@ use proptest::test_runner::RngSeed;
 mod core_cluster;
 
 proptest! {
-    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(if crate::long() { 100 } else { 15 }) })]
+    #![proptest_config(ProptestConfig { failure_persistence: None, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::with_cases(if crate::long() { 100 } else { 5 }) })]
 
     #[test]
     fn any_decisions_are_survived(bytes in proptest::collection::vec(any::<u8>(), 100..400)) {

@@ -63,7 +63,7 @@ fn chaos(seed: u64) -> Duration {
     took
 }
 
-/// Runs 10 seeds, 100 with `SIM_LONG=1`, or as many as `MEMBERSHIP_SEEDS` specifies.
+/// Runs 5 seeds, 100 with `SIM_LONG=1`, or as many as `MEMBERSHIP_SEEDS` specifies.
 #[test]
 fn membership_converges_after_random_faults() {
     let seeds =

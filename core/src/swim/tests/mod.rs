@@ -11,7 +11,12 @@ mod scenarios;
 mod steps;
 mod verdicts;
 
-/// How many seeds a scenario runs: 2, or 20 with `SIM_LONG=1`.
+/// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.
+fn size<T>(small: T, long: T) -> T {
+    if std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") { long } else { small }
+}
+
+/// How many seeds a scenario runs.
 fn seeds() -> u64 {
-    if std::env::var_os("SIM_LONG").is_some_and(|long| long == "1") { 20 } else { 2 }
+    size(1, 20)
 }

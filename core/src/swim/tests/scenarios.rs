@@ -2,7 +2,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::cluster::{Cluster, name};
-use super::{seeds, std};
+use super::{seeds, size, std};
 use crate::id::{Boot, Member};
 use crate::node::MemberState;
 use crate::swim::{Fact, Route};
@@ -65,7 +65,7 @@ fn silence_is_detected_within_four_seconds() {
 
 #[test]
 fn partition_is_detected_and_heals_quickly() {
-    for lost in [secs(5), secs(60), secs(600)] {
+    for lost in [secs(5), secs(size(30, 60)), secs(size(60, 600))] {
         let worst = worst(|seed| {
             let mut cluster = Cluster::formed(10, seed);
             cluster.split(5);
@@ -225,13 +225,13 @@ fn partial_refusals_cause_no_deaths() {
 #[test]
 fn refuted_suspicions_cause_no_deaths() {
     // With so few links, most nodes reach each other only by indirect probes, and many of those are lost.
-    for seed in 0..3 {
+    for seed in 0..size(1, 3) {
         let mut cluster = Cluster::formed(8, seed);
         for one in 2..8 {
             (one + 1..8).for_each(|other| cluster.cut(one, other));
         }
         cluster.loss = 50;
-        cluster.run(secs(300));
+        cluster.run(secs(size(60, 300)));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
     }
 }
@@ -366,13 +366,13 @@ fn lost_datagrams_cause_no_deaths() {
     for seed in 0..seeds().div_ceil(4) {
         let mut cluster = Cluster::formed(10, seed);
         cluster.loss = 50;
-        cluster.run(secs(600));
+        cluster.run(secs(size(60, 600)));
         assert_eq!(cluster.deaths(), 0, "seed {seed}");
     }
 }
 
-/// Runs ten nodes for five minutes (a day with `MEMBERSHIP_HOURS=24`) at 5 % loss: first of datagrams only, then of all
-/// messages.
+/// Runs ten nodes for a minute (five with `SIM_LONG=1`, a day with `MEMBERSHIP_HOURS=24`) at 5 % loss: first of
+/// datagrams only, then of all messages.
 #[test]
 fn sustained_loss_rarely_causes_false_deaths() {
     let hours = std::env::var("MEMBERSHIP_HOURS").ok().and_then(|hours| hours.parse().ok()).unwrap_or(0);
@@ -381,7 +381,7 @@ fn sustained_loss_rarely_causes_false_deaths() {
         cluster.loss = 50;
         cluster.lose_all = lose_all;
         let mut deaths = 0;
-        for _ in 0..(hours * 60).max(5) {
+        for _ in 0..(hours * 60).max(size(1, 5)) {
             cluster.run(secs(60));
             deaths += cluster.deaths();
             cluster.forget_history();
