@@ -6,7 +6,7 @@ FROM rust:1.95-slim-bookworm AS build
 WORKDIR /source
 COPY . .
 RUN --mount=type=cache,target=/usr/local/cargo/registry --mount=type=cache,target=/source/target \
-    cargo install --locked --path cli --target-dir target --root /built
+    cargo install --locked --path cli --features postgres,s3 --target-dir target --root /built
 
 FROM debian:bookworm-slim
 # The stores of durable children need the public authorities. Debian drops old versions, so a pin would break the build.

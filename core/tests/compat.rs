@@ -131,7 +131,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
         RecordedStep::open(Time::from_millis(5), input, &mut written).unwrap();
         RecordedStep::close(9, &mut written);
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/inputs.bin");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/data/inputs.bin");
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
         std::fs::write(path, &written).unwrap();
     }

@@ -1,6 +1,5 @@
 //! A kind for the tests, and nodes that run it.
 
-use std::io::Write;
 use std::time::Duration;
 
 use process_hub::{ChildError, Hub, HubBuilder, HubConfig, HubId, NodeHandle, OpenHubError};
@@ -144,7 +143,10 @@ pub(crate) async fn survives_a_crash<S: StateStore>(connect: impl Fn() -> S) {
 
 /// The URL of a test server, from the environment variable `variable` (see `.ci/servers`). If that is unset, prints
 /// that the test is skipped and returns `None`.
+#[cfg(any(feature = "postgres", feature = "s3"))]
 pub(crate) fn server(variable: &str, store: &str) -> Option<String> {
+    use std::io::Write;
+
     let url = std::env::var(variable).ok();
     if url.is_none() {
         // Avoid `eprintln!`: the test harness hides its output when the test passes.

@@ -102,7 +102,32 @@ fn a_missing_or_bad_store_is_explained_without_its_password() {
     ]);
     let said = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.code() == Some(2) && said.contains("--store: ") && !said.contains("secret"), "{said}");
+}
 
+#[cfg(not(feature = "postgres"))]
+#[test]
+fn a_store_that_was_not_built_in_names_its_feature() {
+    let output = run(&[
+        "node",
+        "--name",
+        "n1",
+        "--admin",
+        "off",
+        "--listen",
+        "127.0.0.1:0",
+        "--store",
+        "postgres://u:secret@h/d",
+    ]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.code() == Some(2) && said.contains("feature `postgres`") && !said.contains("secret"),
+        "{said}"
+    );
+}
+
+#[cfg(feature = "postgres")]
+#[test]
+fn unreachable_postgres_is_explained_without_its_password() {
     let (dir, closed) =
         (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
     std::fs::write(dir.path().join("url"), format!("\u{feff}postgres://u:secret@{closed}/d\r\n")).unwrap();

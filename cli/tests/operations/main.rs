@@ -10,6 +10,7 @@ mod support;
 #[cfg(target_os = "linux")]
 mod alerts;
 mod api_limits;
+#[cfg(feature = "linearizability-tests")]
 mod durable_load;
 mod host;
 mod joining;

@@ -9,14 +9,14 @@ fn read(path: &str) -> String {
 }
 
 fn body(file: &str, method: &str) -> String {
-    let source = read(&format!("src/{file}"));
+    let source = read(&format!("../src/{file}"));
     let (_, rest) = source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
     rest.split("\n    }").next().unwrap().to_owned()
 }
 
 #[test]
 fn documented_walks_match_the_code() {
-    let page = read("../docs/architecture.md");
+    let page = read("../../docs/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
     assert_eq!(walks.len(), 4);
     for walk in walks {

@@ -81,7 +81,8 @@ proptest! {
         let ring = Ring::new(members);
         for node in ring.nodes() {
             let arcs = ring.arcs(node);
-            for hash in hashes.iter().copied().chain(arcs.iter().flat_map(|arc| [arc.0, arc.1])).chain([0, u64::MAX]) {
+            let ends = arcs.iter().step_by(crate::size(32, 1)).flat_map(|arc| [arc.0, arc.1]);
+            for hash in hashes.iter().copied().chain(ends).chain([0, u64::MAX]) {
                 let within = arcs.iter().any(|arc| (arc.0..=arc.1).contains(&hash));
                 prop_assert_eq!(within, ring.owner(hash) == Some(node));
             }
@@ -350,7 +351,7 @@ fn golden_file_is_written_on_request() {
             text.push('\n');
         }
     }
-    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/ring.txt"), text).unwrap();
+    std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/data/ring.txt"), text).unwrap();
 }
 
 #[test]

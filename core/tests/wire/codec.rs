@@ -48,15 +48,15 @@ fn golden_file_is_written_on_request() {
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_none() {
         return;
     }
-    let core = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+    let tests = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut lines = String::new();
     for (name, message) in one_of_each() {
         let bytes = encoded(&message);
         lines += &format!("{name} {}\n", hex(&bytes));
         // Each message is also a seed for the `wire_decode` fuzzer.
-        std::fs::write(core.join("../fuzz/seeds/wire_decode").join(name), bytes).unwrap();
+        std::fs::write(tests.join("../../fuzz/seeds/wire_decode").join(name), bytes).unwrap();
     }
-    std::fs::write(core.join("tests/data/messages.txt"), lines).unwrap();
+    std::fs::write(tests.join("data/messages.txt"), lines).unwrap();
 }
 
 /// Mutations of valid messages: truncated, extended, spliced with another message, or with some bytes changed.
@@ -93,7 +93,7 @@ fn near_messages() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(crate::size(200, 2_000)))]
 
     #[test]
     fn near_messages_decode_or_fail_cleanly(bytes in near_messages()) {

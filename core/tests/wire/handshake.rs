@@ -106,7 +106,7 @@ fn the_handshakes_bytes_never_change() {
     // Every message contains the version range, so use the range of the release that first wrote the golden file.
     let mut pair = Pair::new(config("n1").versions(2..=2), config("n2").versions(2..=2));
     pair.run().0.unwrap();
-    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/handshake.txt");
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/data/handshake.txt");
     let words: String =
         pair.sent.iter().map(|sent| sent.iter().map(|byte| format!("{byte:02x}")).collect::<String>() + "\n").collect();
     // Regenerate the file only for a deliberate change of protocol.
@@ -429,7 +429,7 @@ fn acts() -> impl Strategy<Value = Vec<u8>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(2_000))]
+    #![proptest_config(ProptestConfig::with_cases(crate::size(200, 2_000)))]
 
     #[test]
     fn man_in_the_middle_cannot_authenticate(script in acts()) {
