@@ -51,19 +51,20 @@ fn started_and_removed_everywhere() {
 #[test]
 fn missed_changes_are_repaired() {
     let mut c = Cluster::new(6);
-    let (first, second) = (names("a", 1_000), names("b", 1_000));
+    let count = if crate::long() { 1_000 } else { 100 };
+    let (first, second) = (names("a", count), names("b", count));
     c.start("n1", &first);
     c.partition(&[&["n1", "n2"], &["n3", "n4", "n5", "n6"]]);
     c.run_for_secs(6);
     c.stop("n1", &first);
     c.start("n2", &second);
-    assert_eq!((c.declared("n1"), c.declared("n3")), (1_000, 1_000));
+    assert_eq!((c.declared("n1"), c.declared("n3")), (count, count));
     assert!(c.lookup("n3", "b0").is_none() && c.lookup("n3", "a0").is_some());
     c.heal();
     c.settle();
     c.assert_converged();
     for node in c.up() {
-        assert_eq!(c.declared(&node), 1_000);
+        assert_eq!(c.declared(&node), count);
         assert!(c.lookup(&node, "a0").is_none() && c.lookup(&node, "b0").is_some());
     }
 }

@@ -9,7 +9,7 @@ use stateright::{Checker, Expectation, Model};
 
 /// A quick run explores a model completely if it has at most this many states. It stops a larger one
 /// after this many transitions.
-const QUICK: usize = 5_000;
+const QUICK: usize = 2_000;
 
 /// Whether the larger spaces of the nightly run are to be explored.
 pub(crate) fn large() -> bool {
@@ -22,7 +22,6 @@ fn long() -> bool {
 }
 
 /// Chooses a value by the kind of run: the default, `SIM_LONG=1` or `MODEL=large`.
-#[allow(dead_code, reason = "only the protocol's tests, which share this file, have walks and traces")]
 pub(crate) fn size<T>(in_quick: T, in_long: T, in_large: T) -> T {
     match (large(), long()) {
         (true, _) => in_large,

@@ -126,8 +126,9 @@ fn counting_direct_neighbours_is_unsafe() {
 /// lease has expired.
 #[test]
 fn any_two_leases_share_a_granter() {
+    let (most_nodes, fewest_leases) = crate::counts::size((4, 1_000), (5, 1_000_000), (5, 1_000_000));
     let mut leases = 0_u64;
-    for nodes in 1..=5_u32 {
+    for nodes in 1..=most_nodes {
         let safe: Vec<u32> =
             rules(nodes).iter().filter(|rule| is_safe(rule, nodes)).filter_map(|rule| grants(rule, nodes)).collect();
         for graph in directed(nodes as usize) {
@@ -143,5 +144,5 @@ fn any_two_leases_share_a_granter() {
             }
         }
     }
-    assert!(leases > 1_000_000);
+    assert!(leases > fewest_leases);
 }
