@@ -85,44 +85,24 @@ fn an_export_of_format_1_is_imported_whole() {
     says(&node, &["durable", "list", "tally", "--limit", "1"], "b\n");
 }
 
+/// Asserts that a node refuses the store `url` for this `reason`, and does not print the password `secret`.
+fn assert_refused(url: &str, reason: &str) {
+    let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--store", url]);
+    let said = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(2) && said.contains(reason) && !said.contains("secret"), "{said}");
+}
+
 #[test]
 fn a_missing_or_bad_store_is_explained_without_its_password() {
     let (status, said) = client(&Node::start("n1", &[]), &["durable", "list"]);
     assert!(status == 1 && said.contains("--store URL"), "{said}");
-    let output = run(&[
-        "node",
-        "--name",
-        "n1",
-        "--admin",
-        "off",
-        "--listen",
-        "127.0.0.1:0",
-        "--store",
-        "postgress://u:secret@h/d",
-    ]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.code() == Some(2) && said.contains("--store: ") && !said.contains("secret"), "{said}");
+    assert_refused("postgress://u:secret@h/d", "--store: ");
 }
 
 #[cfg(not(feature = "postgres"))]
 #[test]
 fn a_store_that_was_not_built_in_names_its_feature() {
-    let output = run(&[
-        "node",
-        "--name",
-        "n1",
-        "--admin",
-        "off",
-        "--listen",
-        "127.0.0.1:0",
-        "--store",
-        "postgres://u:secret@h/d",
-    ]);
-    let said = String::from_utf8_lossy(&output.stderr);
-    assert!(
-        output.status.code() == Some(2) && said.contains("feature `postgres`") && !said.contains("secret"),
-        "{said}"
-    );
+    assert_refused("postgres://u:secret@h/d", "feature `postgres`");
 }
 
 #[cfg(feature = "postgres")]
