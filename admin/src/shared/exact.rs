@@ -24,7 +24,7 @@ pub fn beyond_64_bits(json: &str) -> Option<&str> {
 pub(super) fn after_text(text: &str) -> Option<&str> {
     let mut rest = text;
     loop {
-        let at = rest.find(['"', '\\'])?;
+        let at = memchr::memchr2(b'"', b'\\', rest.as_bytes())?;
         let is_end = rest.as_bytes().get(at) == Some(&b'"');
         // Skip the closing quote, or a backslash and the next byte. In malformed JSON that may split a character, and
         // `get` returns `None`.
@@ -55,6 +55,8 @@ mod tests {
             ("[1.2345678901234567890123, 12345678901234567890123e0, 1E+400]", None),
             ("\"12345678901234567890123\\\\\"", None),
             ("\"12345678901234567890123", None),
+            ("[\"é€\\n𝄞\", 18446744073709551616]", Some("18446744073709551616")),
+            ("\"\\é\" 18446744073709551616", None),
             ("", None),
         ] {
             assert_eq!(beyond_64_bits(text), found, "{text}");
