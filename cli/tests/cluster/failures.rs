@@ -1,7 +1,11 @@
 //! Tests clusters whose nodes crash, restart or leave.
 
+use std::process::Command;
+
 use rustix::process::Signal;
 use serde_json::json;
+use tokio::runtime::Runtime;
+use tokio::signal::unix::{SignalKind, signal};
 
 use crate::support::cluster::{CHILDREN, add, agreed, boot_of, call, cluster, meet, sees, start_counters, with_state};
 use crate::support::http::{self, refused};
@@ -102,6 +106,7 @@ fn sigterm_is_a_graceful_leave() {
 /// Closing a terminal sends two SIGHUPs, from the shell and the kernel. The second must not abort the leave.
 #[test]
 fn a_closed_terminal_is_a_graceful_leave() {
+    let_nodes_receive_hangups();
     let [n1, n2] = cluster(["n1", "n2"]);
     start_counters(&n1, "c", 30);
     agreed(&[&n1, &n2], 30);
@@ -115,6 +120,15 @@ fn a_closed_terminal_is_a_graceful_leave() {
     sees(&n1, &["n1"]);
     assert_eq!(with_state(&n1, "left"), ["n2"]);
     agreed(&[&n1], 30);
+}
+
+/// If the tests run under `nohup`, replaces the ignored SIGHUP with a handler, which new processes do not inherit.
+fn let_nodes_receive_hangups() {
+    let is_ignored = Command::new("sh").args(["-c", "kill -s HUP $$"]).status().unwrap().success();
+    if is_ignored {
+        // Tokio never removes a handler.
+        Runtime::new().unwrap().block_on(async { drop(signal(SignalKind::hangup()).unwrap()) });
+    }
 }
 
 #[cfg(target_os = "linux")]
