@@ -1,7 +1,5 @@
 //! The command line of `process-hub-sim`: its final output and its exit status.
 
-#![allow(clippy::unwrap_used, reason = "a test")]
-
 #[path = "../../cli/tests/guide/shell.rs"]
 mod shell;
 
