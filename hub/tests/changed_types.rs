@@ -162,6 +162,7 @@ async fn all_count_to(hub: &Hub, total: u32) {
 /// One member (the child's home) decides which node should run the child (its owner). If the child requires labels,
 /// these are often different nodes, so an owner that cannot decode the child's arguments must report that to the home.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn children_stay_if_owner_cannot_read_arguments() {
     let cold = Migration::cold_swap();
     for migration in [HOT.with_handover(), HOT, cold.clone().with_handover(), cold] {

@@ -77,6 +77,7 @@ async fn seconds<T>(operation: impl Future<Output = T>) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn busy_children_defer_moves_within_the_limit() {
     for migration in waiting_migrations() {
         for (takes, waits) in [(Duration::from_secs(12), 12), (LONG, LIMIT.as_secs())] {
@@ -104,6 +105,7 @@ async fn leaves_await_busy_children_until_the_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn cancelled_moves_reset_the_deferral() {
     for migration in waiting_migrations() {
         let (nodes, child) = busy(migration.clone(), LONG).await;

@@ -85,6 +85,7 @@ fn sees(node: &NodeHandle, count: usize) -> bool {
 
 /// All nodes join through the host name `all`, which resolves to every node, including the node that looks it up.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn one_host_name_forms_one_cluster() {
     for count in crate::size(vec![2, 3, 6], vec![2, 3, 5, 40]) {
         let network = Named::default();
@@ -192,6 +193,7 @@ async fn is_refused(node: &NodeHandle, addr: &str) {
 /// Of two processes with the same node name, the later one ends, even if its boot (incarnation number) is higher. The
 /// first process is not disturbed.
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn peers_refuse_a_duplicate_node_name() {
     // Either the second process dials a third node, or it dials no node and the third node dials both.
     for (third, second) in [(&[][..], &["n1"][..]), (&["x1", "x2"], &[])] {

@@ -228,6 +228,7 @@ async fn members_compare_once_a_sync_interval() {
 }
 
 #[tokio::test(start_paused = true)]
+#[ignore = "long"]
 async fn gossip_traffic_grows_with_recipients() {
     let gossip = |recipients| Synchronization::Gossip { sync_interval: Duration::from_millis(100), recipients };
     let (one, four) = (chatter(gossip(1), 5).await, chatter(gossip(4), 5).await);

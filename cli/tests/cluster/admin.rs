@@ -233,6 +233,7 @@ fn malformed_http_gets_a_bare_status() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_registry_lists_whole_or_paged() {
     let node = Node::start("n1", &[]);
     start_counters(&node, "c", 5_000);

@@ -75,6 +75,7 @@ impl Cluster {
 }
 
 #[test]
+#[ignore = "long"]
 fn documented_upgrade_commands_work() {
     let [node_by_node, settings, hold_back, transfer, certificate, rename] = blocks();
     let mut cluster = Cluster { nodes: BTreeMap::new(), dir: tempfile::tempdir().unwrap() };

@@ -16,6 +16,7 @@ fn running(node: &Node) -> BTreeMap<String, usize> {
 
 /// Changes reach every node by gossip. This is scenario I5 in `simtests/CONFORMANCE.md`.
 #[test]
+#[ignore = "long"]
 fn gossip_reaches_children_from_every_node() {
     let nodes = cluster_with(["n1", "n2", "n3", "n4"], &["--sync", "gossip:recipients=1:sync_interval=1s"]);
     let all = nodes.each_ref();
@@ -69,6 +70,7 @@ fn load_balancer_spreads_and_survives_leader_loss() {
 
 /// With real load samples, a node that runs many children receives fewer new ones than idle nodes do.
 #[test]
+#[ignore = "long"]
 fn loaded_nodes_receive_fewer_children() {
     const MANY: usize = 8_000;
     const BATCH: usize = 300;

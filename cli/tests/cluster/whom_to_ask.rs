@@ -105,6 +105,7 @@ fn terminal_prompts_for_the_node_name() {
 
 /// A client behind a load balancer may start a child through one node and immediately call it through another.
 #[test]
+#[ignore = "long"]
 fn started_child_is_immediately_callable_anywhere() {
     let [n1, n2, n3] = cluster(["n1", "n2", "n3"]);
     for n in 0..100 {

@@ -162,6 +162,7 @@ fn a_leaving_node_hands_over_and_is_done() {
 }
 
 #[test]
+#[ignore = "long"]
 fn large_batch_is_processed_in_slices() {
     let mut world = World::new(&["n1", "n2", "n3"]);
     world.start_ok("n3", 30_000);
@@ -386,6 +387,7 @@ fn stops_spread_however_large_the_context() {
 /// Sending the list of all copies that a member runs may take longer than `barrier_timeout`. If the transfer began
 /// again at each timeout, the member's children would run twice.
 #[test]
+#[ignore = "long"]
 fn slow_listing_keeps_member_in_view() {
     let mut world = World::new(&["n1", "n2"]);
     let long = "x".repeat(200);

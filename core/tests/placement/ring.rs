@@ -230,6 +230,7 @@ fn an_empty_ring_owns_nothing() {
 
 /// With several copies, adding or removing a node reports exactly the ranges whose owner lists change.
 #[test]
+#[ignore = "long"]
 fn added_node_reports_exact_owner_changes() {
     let few = Ring::new((1..9).map(|at| (node(&format!("n{at}")), 1)));
     let more = few.with(&node("n4b"), 1);

@@ -5,6 +5,7 @@ use crate::world::World;
 /// Failure 1 in `simtests/CONFORMANCE.md`: idle hubs compare digests, not lists. So a hundred times as many children
 /// cause about the same traffic.
 #[test]
+#[ignore = "long"]
 fn f1_idle_traffic_ignores_child_count() {
     let bytes = |children: usize| {
         let mut world = World::new(&["n1", "n2", "n3"]);

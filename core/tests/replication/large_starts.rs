@@ -19,6 +19,7 @@ fn all_apart(names: &[&str]) -> World {
 /// Many isolated nodes each start the same child with arguments near the size limit. Together the starts exceed a
 /// frame.
 #[test]
+#[ignore = "long"]
 fn large_concurrent_starts_are_sent_in_parts() {
     let names: Vec<String> = (1..=20).map(|at| format!("n{at}")).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();

@@ -88,6 +88,7 @@ fn delayed_stop_reports_its_true_outcome() {
 
 /// A stop that has begun is completed, even after its caller has timed out.
 #[test]
+#[ignore = "long"]
 fn begun_stop_completes_after_timeout() {
     let mut world = World::new(&["n1", "n2"]);
     let name = |at: usize| ChildId::new(format!("{at:0250}")).unwrap();

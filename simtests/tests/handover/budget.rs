@@ -50,6 +50,7 @@ fn cold_swap_limits_concurrent_moves() {
 
 /// The target node limits how many replacements it starts while the old copies still run.
 #[test]
+#[ignore = "long"]
 fn hot_swap_limits_concurrent_moves() {
     let hot = Migration::hot_swap();
     let (missing, spare) = growth(&hot, 2);

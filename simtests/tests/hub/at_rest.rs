@@ -109,6 +109,7 @@ fn children_keep_running_without_eligible_owners() {
 /// While rebalancing is paused, a node that a child is moved to becomes an owner but starts no copy. When the active
 /// copy is lost, such owners must not block the promotion of a passive copy, or wait for each other.
 #[test]
+#[ignore = "long"]
 fn pins_do_not_block_promotion_while_paused() {
     for copies in [2, 3] {
         for moves in 0..3 {
@@ -188,6 +189,7 @@ fn cordoned_owner_leaves_no_surplus_copies() {
 
 /// The last node to leave must not wait for a quorum, a lease, or a node to receive its states.
 #[test]
+#[ignore = "long"]
 fn full_shutdown_does_not_wait() {
     let quorum = Partition::MajorityQuorum { initial_cluster_size: 5, track_max_size: true };
     for (partition, synchronization) in

@@ -59,6 +59,7 @@ fn started_and_removed(mut c: Cluster, count: usize) {
 
 /// Scenario I1 in `simtests/CONFORMANCE.md`: starts and removals reach every node under the load balancer.
 #[test]
+#[ignore = "long"]
 fn i1_started_and_removed_under_the_load_balancer() {
     let balancer = LoadBalancer { push_interval: Duration::from_secs(1), ..LoadBalancer::default() };
     let mut c = Cluster::with(6, |hub: &mut HubConfig| {

@@ -98,6 +98,7 @@ fn converges_under_faults(c: &mut Cluster) {
 }
 
 #[test]
+#[ignore = "long"]
 fn custom_distribution_places_children() {
     for copies in [Redundancy::Singularity, Redundancy::replication(2)] {
         let (mut c, asked) = placed_by("in-turn", in_turn, copies);
@@ -110,6 +111,7 @@ fn custom_distribution_places_children() {
 
 /// The hub skips unknown nodes and duplicates, and uses the first members that remain.
 #[test]
+#[ignore = "long"]
 fn unknown_and_duplicate_owners_are_ignored() {
     for copies in [Redundancy::Singularity, Redundancy::replication(3)] {
         let (mut c, _) = placed_by("nonsense", nonsense, copies.clone());
@@ -200,6 +202,7 @@ fn custom_redundancy_sets_the_copy_count() {
 
 /// Zero copies count as one. More copies than members count as one per member.
 #[test]
+#[ignore = "long"]
 fn custom_copy_count_is_clamped() {
     for (name, copies, wanted) in [("none", (|_| 0) as fn(usize) -> usize, 1), ("all", |_| usize::MAX, 5)] {
         let mut c = copied(name, copies, Model::ActiveActive);

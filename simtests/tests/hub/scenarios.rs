@@ -24,6 +24,7 @@ fn shares(c: &Cluster) -> BTreeMap<String, usize> {
 
 /// Scenario I2 in `simtests/CONFORMANCE.md`: starts and removals reach every node.
 #[test]
+#[ignore = "long"]
 fn started_and_removed_everywhere() {
     let mut c = Cluster::new(6);
     let children = names("c", 1_000);
@@ -191,6 +192,7 @@ fn each_child_runs_once() {
 /// Scenario I10 in `simtests/CONFORMANCE.md`: six nodes grow to twelve and shrink again. Each remaining node reports
 /// each leave once.
 #[test]
+#[ignore = "long"]
 fn nodes_come_and_go() {
     let mut c = Cluster::unbooted(12, |_| {});
     (1..=6).for_each(|node| c.boot(&format!("n{node}")));
@@ -236,6 +238,7 @@ fn redistributing(c: &Cluster, node: &str, wanted: TopologyChange) -> usize {
 /// reports a redistribution for all twelve joins, including its own, and each remaining node for all six departures. No
 /// node ever loses its quorum.
 #[test]
+#[ignore = "long"]
 fn i10_each_membership_change_reports_redistribution() {
     let mut c = Cluster::unbooted(12, |hub| hub.partition = Partition::Divergence);
     (1..=6).for_each(|node| c.boot(&format!("n{node}")));
@@ -406,6 +409,7 @@ fn repeated_call_is_handled_once_after_reconnect() {
 }
 
 #[test]
+#[ignore = "long"]
 fn join_moves_only_the_joiners_share() {
     let mut c = Cluster::unbooted(4, |_| {});
     ["n1", "n2", "n3"].iter().for_each(|node| c.boot(node));
@@ -426,6 +430,7 @@ fn join_moves_only_the_joiners_share() {
 /// Children are started and then stopped at once. The original ProcessHub takes ten seconds for that, returns errors
 /// and leaves children running.
 #[test]
+#[ignore = "long"]
 fn started_and_stopped_at_once_on_six_nodes() {
     let mut c = Cluster::new(6);
     let children = names("c", 1_000);

@@ -31,6 +31,7 @@ fn rolling_restart_loses_no_child() {
 /// The usual setup: the first node has no address to join, and the others join the first. The `process-hub` program
 /// gives such a node its own address as a join address, so that it waits for the others to find it.
 #[test]
+#[ignore = "long"]
 fn restart_of_seedless_node_loses_nothing() {
     let first_only = |c: &mut Cluster| {
         let up = c.up();

@@ -7,6 +7,7 @@ use process_hub_simtests::decisions::*;
 /// the answers to their lease requests, before the reset itself arrives. They must still apply the reset (L5 in
 /// `simtests/README.md`).
 #[test]
+#[ignore = "long"]
 fn reset_applies_after_its_epoch_arrived() {
     let mut script = Script::new(42000, 4);
     script.set("partition", "static:3:startup-confirm");

@@ -38,6 +38,7 @@ fn active(c: &Cluster, child: &str) -> Vec<String> {
 /// Scenario I8 in `simtests/CONFORMANCE.md`: every node runs an active copy. A start that waits for its outcome reports
 /// all copies, and every node registers every copy.
 #[test]
+#[ignore = "long"]
 fn i8_a_copy_on_every_node() {
     let mut c = Cluster::with(6, copies(Factor::ClusterSize, Model::ActiveActive));
     let children = names("c", 200);

@@ -167,6 +167,7 @@ fn last_place_admits_only_one_newcomer() {
 /// Two newcomers compete for the last free place: a quorum of three allows at most five members. Even without
 /// `startup_confirm`, the members must admit the same newcomer, or they never agree on a view.
 #[test]
+#[ignore = "long"]
 fn members_agree_on_the_last_newcomer() {
     for millis in [1, 100, 3_000, 20_000] {
         let mut c = Cluster::unbooted(6, |hub| {

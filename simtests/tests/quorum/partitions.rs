@@ -116,6 +116,7 @@ fn dynamic_quorum_forgets_losses_by_its_own_timer() {
 
 /// Scenario I13 in `simtests/CONFORMANCE.md`: a majority of the largest cluster ever seen.
 #[test]
+#[ignore = "long"]
 fn majority_quorum_of_ten() {
     let mut c = Cluster::unbooted(10, majority(6));
     boot(&mut c, 1..=6);

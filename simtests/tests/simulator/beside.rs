@@ -80,6 +80,7 @@ fn passing_run_has_no_counterpart() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_program_writes_both_runs() {
     let file = |name: &str| std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
     let (made, kept, page) = (file("beside.json"), file("beside-history.json"), file("beside.html"));

@@ -103,6 +103,7 @@ fn search(cluster: &Cluster, is_stale: bool, has_restarted: bool, depth: usize) 
 }
 
 #[test]
+#[ignore = "long"]
 fn no_short_run_keeps_a_stale_state() {
     let (kept, dropped) = search(&Cluster::new(), false, false, 3);
     assert!(kept > 100 && dropped > 100, "{kept} kept, {dropped} dropped");

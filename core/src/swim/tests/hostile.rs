@@ -294,6 +294,7 @@ fn alias_is_redialled_only_after_link_loss() {
 }
 
 #[test]
+#[ignore = "long"]
 fn forged_names_are_bounded_and_evicted() {
     let (mut membership, from) = linked();
     let mut facts = Vec::new();

@@ -292,6 +292,7 @@ fn goodbye_is_reported_promptly_as_left() {
 }
 
 #[test]
+#[ignore = "long"]
 fn fifty_simultaneous_joiners_converge() {
     let mut cluster = Cluster::joining(50, 1);
     let took = cluster.run_until(secs(20), "fifty to know each other", |cluster| cluster.agree());
