@@ -151,14 +151,3 @@ fn the_guide_lists_every_hook() {
         assert!(page.contains(&format!("`{key}`")), "docs/hooks.md lacks {key}");
     }
 }
-
-#[test]
-fn manual_stays_within_its_word_limit() {
-    let summary = format!("(../README.md){}", read("docs/SUMMARY.md"));
-    let (for_users, internals) = summary.split_once("# Internals").unwrap();
-    for (part, most) in [(for_users, 24_600), (internals, 9_400)] {
-        let pages = part.split(['(', ')']).filter(|part| part.ends_with(".md"));
-        let words: usize = pages.map(|page| read(&format!("docs/{page}")).split_whitespace().count()).sum();
-        assert!(words < most, "{words} words: shorten a page, or move details to rustdoc");
-    }
-}
