@@ -1,5 +1,5 @@
-//! Compares the frozen interface (deprecated, but kept for compatibility) with the current one. `promises/` runs whole
-//! programs that were written against the frozen one.
+//! Compares the frozen interface (deprecated, but kept for compatibility) with the current one. `tests/promises` runs
+//! whole programs that were written against the frozen one.
 
 #![allow(deprecated, reason = "these tests are about the deprecated items")]
 

@@ -1,7 +1,7 @@
 // Tests how the live page condenses events.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Activity } from '../admin/page/activity.js';
+import { Activity } from '../../admin/page/activity.js';
 
 /** @type {Record<string, string>} */
 const EVENTS = { '+': 'child_registered', '-': 'child_unregistered', '~': 'child_pid_updated' };

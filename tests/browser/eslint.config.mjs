@@ -20,7 +20,7 @@ export default [
       ],
     },
   },
-  { files: ['browser/*.mjs'], languageOptions: { globals: globals.node } },
+  { files: ['tests/browser/*.mjs'], languageOptions: { globals: globals.node } },
   // The viewer's files are joined into one script, so each uses names that the others define.
   {
     files: ['viewer/page/*.js'],
