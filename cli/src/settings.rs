@@ -51,8 +51,9 @@ pub(crate) struct Strategies {
     /// How changes reach the other nodes: pubsub or gossip [default: pubsub]
     #[arg(long, value_name = "STRATEGY")]
     sync: Option<Synchronization>,
-    /// What happens during a network partition: divergence (both sides serve), static:N, dynamic:PERCENT or
-    /// majority:N [default: divergence]
+    /// What happens during a network partition: divergence (both sides serve), majority:N, static:N:startup-confirm or
+    /// dynamic:PERCENT. Without startup-confirm, static:N serves before it has seen N nodes, so a child can run twice
+    /// [default: divergence]
     #[arg(long, value_name = "STRATEGY")]
     pub(crate) partition: Option<Partition>,
     /// Any other option of a hub, as under [hub] in a file, such as lease=2s; can be given several times
