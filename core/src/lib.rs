@@ -59,7 +59,9 @@
 
 extern crate alloc;
 
-// Declared first, so that all later modules can use its macro.
+// Declared first, so that all later modules can use their macros.
+#[macro_use]
+mod checks;
 #[macro_use]
 mod rare;
 
@@ -93,6 +95,8 @@ pub mod wire;
 
 use api::time;
 pub use api::{hook, id, request, saved, spec, steering, strategy};
+#[doc(hidden)]
+pub use checks::CHECKS_INVARIANTS;
 pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
 pub use hub::Hub;
 pub use node::{MemberInfo, MemberState, Node};
