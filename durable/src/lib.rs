@@ -44,6 +44,9 @@
 
 #![forbid(unsafe_code)]
 
+#[macro_use]
+extern crate process_hub_core;
+
 mod driver;
 mod error;
 mod handle;
@@ -51,6 +54,7 @@ mod kind;
 mod machine;
 mod messages;
 mod record;
+mod sabotage;
 #[doc(hidden)]
 pub mod simulation;
 pub mod store;

@@ -42,7 +42,10 @@ impl Node {
     async fn offer(&self, is_offered: bool) -> bool {
         let (identity, offers) = {
             let health = lock(&self.state.health);
-            (health.identity(), health.offers(self.layer.now()) || is_offered && self.state.config.breaks(20))
+            (
+                health.identity(),
+                health.offers(self.layer.now()) || is_offered && sabotaged!(self.state.config, KeepStoreLabel),
+            )
         };
         let Some(identity) = identity.filter(|_| offers != is_offered) else { return is_offered };
         let (hub, labels) =
@@ -103,7 +106,9 @@ impl Node {
             if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
                 tracing::error!(hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
             }
-            let may_declare = refusal.is_none() && !hub.is_locked() && !(has_declared && self.state.config.breaks(19));
+            let may_declare = refusal.is_none()
+                && !hub.is_locked()
+                && !(has_declared && sabotaged!(self.state.config, DeclareShardsOnce));
             *lock(&self.state.other_store) = refusal;
             if may_declare && !missing.is_empty() {
                 // If the hub rejects the start, the next round tries again.

@@ -76,7 +76,7 @@ impl Node {
         let before = *lock(known);
         let read = Read { key: self.state.config.key(address), known: before.map(|(version, _)| version) };
         let after = match self.ask_store(self.state.store.load(&[read])).await?.pop() {
-            Some(Loaded::Found(..)) if before.is_some() && self.state.config.breaks(22) => {
+            Some(Loaded::Found(..)) if before.is_some() && sabotaged!(self.state.config, CheckPositionOnce) => {
                 return Err(DurableError::new(ErrorKind::Store, "the rule is broken"));
             }
             Some(Loaded::Found(version, body)) => {

@@ -237,7 +237,7 @@ impl Host {
             self.timers.set(address, due_ms.filter(|at_ms| is_hosted && *at_ms <= horizon_ms(config, now)));
         }
         self.ticks.set(address, child.deadline());
-        let is_idle = child.is_idle() || config.breaks(12) && !is_hosted;
+        let is_idle = child.is_idle() || sabotaged!(config, EvictBusyChild) && !is_hosted;
         let stays = if is_hosted && child.is_loaded() { config.kinds[address.kind].idle } else { Duration::ZERO };
         self.idle.set(address, is_idle.then(|| now.time + stays));
         if child.is_idle() {

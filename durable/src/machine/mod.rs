@@ -28,6 +28,7 @@ use process_hub::layer::Position;
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::record::{Order, Receiver, State};
+use crate::sabotage::Sabotage;
 use crate::simulation::{Applied, Sizes};
 use crate::store::{Key, Profile, Read, Scan, Version, Write, shard_of};
 use crate::wire::{Answer, CallKey, Refusal};
@@ -65,9 +66,8 @@ pub(crate) struct Config {
 }
 
 impl Config {
-    /// Whether a test breaks this rule of the protocol on purpose. Always false without the feature `sabotage`.
-    pub(crate) fn breaks(&self, rule: u8) -> bool {
-        cfg!(feature = "sabotage") && self.broken_rule == rule
+    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
+        self.broken_rule == by as u8
     }
 
     pub(crate) fn key(&self, address: &Address) -> Key {

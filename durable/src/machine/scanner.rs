@@ -67,7 +67,7 @@ impl Scanner {
         if std::mem::take(&mut self.is_outdated) || self.pass.is_none() {
             // Rule 14: each pass starts from the oldest record, because an instance on another node may have set an
             // alarm for any time since the last pass.
-            let after = self.high_water.clone().filter(|_| config.breaks(14));
+            let after = self.high_water.clone().filter(|_| sabotaged!(config, ScanFromNewest));
             self.pass = Some(Pass { until_ms: horizon_ms(config, now), after });
             self.next = Some(now.time + config.profile.scan_every);
         }
@@ -81,12 +81,12 @@ impl Scanner {
         if pass.after.is_none() {
             self.oldest = page.first().map(|Due(at_ms, _)| (*at_ms, Some(now.wall_ms)));
         }
-        if config.breaks(14) {
+        if sabotaged!(config, ScanFromNewest) {
             self.high_water = self.high_water.take().max(page.last().cloned());
         }
         // Rule 18: after a full page, continue with the next. Records that cannot be read stay due, and may fill any
         // number of pages.
-        if page.len() >= config.sizes.page && !config.breaks(18) {
+        if page.len() >= config.sizes.page && !sabotaged!(config, ScanOnePage) {
             self.pass = Some(Pass { after: page.last().cloned(), ..pass });
         }
     }

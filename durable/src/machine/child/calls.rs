@@ -99,10 +99,12 @@ impl Child {
         let Some(draft) = &mut self.draft else { return };
         // Rule 5: when a call runs again after a write conflict, the call keys in the reloaded record show whether its
         // earlier write was stored after all.
-        if let Some(key) = call.op.key().filter(|_| !(step.breaks(5) && call.has_run)) {
+        if let Some(key) = call.op.key().filter(|_| !(sabotaged!(step, RerunWithoutKeys) && call.has_run)) {
             match draft.record.keys.find(key) {
                 Seen::New => draft.record.keys.raise_floor(key),
-                Seen::Done(outcome) if step.breaks(4) => return step.answer(&call, Answer::Done(outcome.clone())),
+                Seen::Done(outcome) if sabotaged!(step, AnswerRepeatEarly) => {
+                    return step.answer(&call, Answer::Done(outcome.clone()));
+                }
                 Seen::Done(outcome) => {
                     let answer = Answer::Done(outcome.clone());
                     return self.hold(Call { has_run: true, ..call }, answer, Needs::Write, step);
@@ -164,7 +166,8 @@ impl Child {
             (CallKey::Named(name), outcome) => (outcome, name.len()),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));
-        if step.breaks(7) && turn.state == draft.record.state && turn.orders.is_empty() || step.breaks(11) && is_failure
+        if sabotaged!(step, SkipUnchangedWrite) && turn.state == draft.record.state && turn.orders.is_empty()
+            || sabotaged!(step, ForgetFailure) && is_failure
         {
             return Ok(outcome);
         }
@@ -182,8 +185,10 @@ impl Child {
     }
 
     fn hold(&mut self, call: Call, answer: Answer, needs: Needs, step: &Step<'_>) {
-        let changes = self.draft.as_ref().filter(|_| !step.breaks(1)).map_or(0, |draft| draft.changes);
-        let trip = if needs == Needs::Proof { call.arrived + u64::from(!step.breaks(8)) } else { 0 };
+        let changes =
+            self.draft.as_ref().filter(|_| !sabotaged!(step, ReplyBeforeWrite)).map_or(0, |draft| draft.changes);
+        let trip =
+            if needs == Needs::Proof { call.arrived + u64::from(!sabotaged!(step, AnswerStaleQuery)) } else { 0 };
         self.watch(call.deadline);
         self.waiting.push(Waiting { call, answer, changes, trip });
     }

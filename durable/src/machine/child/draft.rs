@@ -138,7 +138,7 @@ impl Draft {
     pub(super) fn apply_alarm(&mut self, name: &SmolStr, turn: Turn, step: &mut Step<'_>) {
         self.record.alarms.remove(name);
         self.apply(turn, || Cause::Alarm(name.clone()), Some(Bytes::new()), step);
-        if step.breaks(17) {
+        if sabotaged!(step, DropAlarmAfterRun) {
             self.record.alarms.remove(name);
         }
     }

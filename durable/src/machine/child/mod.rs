@@ -26,6 +26,7 @@ use self::storing::Trip;
 use self::waking::{Deliveries, Wake};
 use super::batcher::Batcher;
 use super::{Address, Config, Delivery, Effect, Job, Note, Now, Ran};
+use crate::sabotage::Sabotage;
 use crate::store::{Loaded, Read, StoreError, Write, Written};
 use crate::wire::{Answer, Refusal};
 
@@ -66,8 +67,8 @@ pub(super) struct Step<'a> {
 }
 
 impl Step<'_> {
-    fn breaks(&self, rule: u8) -> bool {
-        self.shared.config.breaks(rule)
+    fn is_sabotaged(&self, by: Sabotage) -> bool {
+        self.shared.config.is_sabotaged(by)
     }
 
     fn random(&mut self) -> u128 {

@@ -109,7 +109,7 @@ impl Child {
             Ok(Loaded::Found(version, body)) => (Some(version), Some(body)),
             Ok(Loaded::Absent) => (None, None),
             Ok(Loaded::Unchanged) => (self.draft.as_ref().and_then(|draft| draft.stored.version), None),
-            Err(_) if step.breaks(10) => (None, None),
+            Err(_) if sabotaged!(step, DefaultOnFailedLoad) => (None, None),
             // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
@@ -144,7 +144,7 @@ impl Child {
 
     pub(super) fn written(&mut self, result: Written, step: &mut Step<'_>) {
         match result {
-            Written::Unknown(_) if step.breaks(6) => {
+            Written::Unknown(_) if sabotaged!(step, RefuseUnknownWrite) => {
                 let refusal = Refusal::new(Why::Full, "the write has failed");
                 for waiting in std::mem::take(&mut self.waiting) {
                     step.answer(&waiting.call, Answer::Refused { refusal: refusal.clone(), perhaps: false });
@@ -153,7 +153,7 @@ impl Child {
                 self.discard_draft();
             }
             Written::Unknown(error) => self.trip_failed(error, step),
-            Written::Conflict if !step.breaks(2) => {
+            Written::Conflict if !sabotaged!(step, IgnoreConflict) => {
                 step.note(Note::Conflict);
                 self.trip = None;
                 self.discard_draft();
@@ -206,7 +206,7 @@ fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
     let stored = Stored::of(&draft.record, row.is_some().then_some(version), draft.changes);
-    if step.breaks(21) {
+    if sabotaged!(step, PublishBeforeWrite) {
         stored.publish(std::mem::take(&mut draft.events), step);
     }
     let write = Write { key: step.shared.config.key(step.address), expected, version, row };
@@ -216,8 +216,8 @@ fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
 /// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one
 /// row, so they are written together.
 fn row(record: &Record, step: &Step<'_>) -> Option<Row> {
-    if step.breaks(3) || step.breaks(9) && record.state.is_none() {
+    if sabotaged!(step, WriteWithoutKeys) || sabotaged!(step, DeleteWithoutTombstone) && record.state.is_none() {
         return Record { keys: Keys::default(), ..record.clone() }.row();
     }
-    record.row().map(|row| Row { due_ms: row.due_ms.filter(|_| !step.breaks(13)), ..row })
+    record.row().map(|row| Row { due_ms: row.due_ms.filter(|_| !sabotaged!(step, WriteWithoutDueTime)), ..row })
 }

@@ -49,7 +49,7 @@ impl Child {
     pub(super) fn begin_wake(&mut self, step: &Step<'_>) {
         // Rule 15: the in-memory record may be stale and lack the alarm. So note the current request count: only a
         // later store request can show that nothing is due.
-        self.wake.get_or_insert(Wake::Asked(if step.breaks(15) { 0 } else { self.trips }));
+        self.wake.get_or_insert(Wake::Asked(if sabotaged!(step, WakeWithoutCheck) { 0 } else { self.trips }));
     }
 
     pub(super) fn restart_wake(&mut self) {
@@ -95,7 +95,7 @@ impl Child {
         };
         alarm.postpone(wall_ms);
         let name = name.clone();
-        if step.breaks(16) {
+        if sabotaged!(step, DropAlarmBeforeRun) {
             draft.record.alarms.remove(&name);
         }
         let schedule = draft.record.alarms.get(&name).copied();
