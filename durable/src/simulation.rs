@@ -11,7 +11,7 @@ use crate::driver::{Node, Setup};
 pub use crate::record::Order;
 use crate::record::{Outcome, Record, RecordInfo};
 use crate::store::{AnyStore, Key, StateStore, Version};
-use crate::wire::CallKey;
+use crate::wire::{Answer, CallKey, Request};
 
 /// Receives the events that a simulation needs to check that durable children behave correctly.
 pub trait Observer: Send + Sync {
@@ -178,4 +178,24 @@ pub fn fuzz_record(bytes: &[u8]) {
         assert!(written.len() <= record.size());
         assert_eq!(Record::decode(&written), Ok(record));
     }
+}
+
+/// Decodes `bytes` as a list of requests, and sends each twice to the child `id` of the hub's first kind. Returns how
+/// many had an outcome both times.
+///
+/// # Panics
+/// When the shard does not answer, or a repeated call has another outcome.
+pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
+    let (Some(node), mut done) = (Node::of(Layer::of(hub)), 0) else { return 0 };
+    for request in process_hub::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
+        let request = Request { id: id.clone(), ..request };
+        let send = || node.state.kinds[0].call(&node, request.clone(), std::time::Duration::from_secs(60));
+        let answers = (send().await, send().await);
+        assert!(answers.0.is_ok() && answers.1.is_ok(), "{request:?} gets {answers:?}");
+        if let (Ok(Answer::Done(first)), Ok(Answer::Done(second))) = answers {
+            assert!(first == second || request.op.key().is_none(), "{request:?} gets {first:?}, then {second:?}");
+            done += 1;
+        }
+    }
+    done
 }

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 
+mod any_request;
 mod bad_days;
 mod children;
 #[cfg(feature = "postgres")]

@@ -89,6 +89,8 @@ pub use spec::SpecExt;
 pub use start::start;
 pub use state::State;
 pub use stats::StatsSnapshot;
+#[cfg(all(fuzzing, feature = "streams"))]
+pub use streams::fuzz::fuzz_datagrams;
 #[cfg(feature = "streams")]
 pub use streams::{Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};

@@ -13,6 +13,8 @@
 
 mod feed;
 mod follow;
+#[cfg(any(test, fuzzing))]
+pub(crate) mod fuzz;
 mod logs;
 pub(crate) mod observer;
 mod port;

@@ -2,8 +2,12 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use process_hub_core::id::{Boot, NodeId, Pid};
+use proptest::prelude::*;
+use proptest::sample::{Index, select};
+use proptest::test_runner::RngSeed;
 
 use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
+use super::fuzz::{EPOCH, fuzz_datagrams};
 use super::logs::CAPACITY;
 use super::ring::{Chunk, Ring};
 use super::wire::{Address, Batch, Datagram, Part, Topic};
@@ -138,4 +142,32 @@ fn datagrams_keep_their_bytes() {
     }
     assert_eq!(std::fs::read(path).unwrap(), bytes);
     assert_eq!(crate::layer::decode::<[Datagram; 8]>(&bytes).unwrap(), datagrams);
+}
+
+fn datagram() -> impl Strategy<Value = Datagram> {
+    let (epoch, number) = (select(&[EPOCH, EPOCH, 0]), select(&[0, 0, 1, 1, 2, 3, 5, u64::MAX - 1, u64::MAX]));
+    let body = (0..32, epoch, number, 0..4_usize, prop::bool::weighted(0.2));
+    let body = body.prop_map(|(kind, epoch, number, count, rare)| match kind {
+        0..6 => Body::Fetch { topic: Topic::Instance(epoch), after: (!rare).then_some(at(epoch, number)) },
+        6..16 => Body::Batch(Batch { before: at(epoch, number), events: events(count), is_last: rare }),
+        16..22 => Body::Pull { next: number, has_room: !rare },
+        22..28 => Body::Part(Part { number, items: events(count), end: rare.then_some(Ok(())) }),
+        28 => Body::Fetch { topic: room(), after: None },
+        29 => Body::Pending,
+        30 => Body::Cancel,
+        _ => Body::Gone,
+    });
+    (0..2_u64, 0..16_u64, body).prop_map(|(from, to, body)| Datagram { from, to, body })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
+
+    #[test]
+    fn any_datagrams_keep_streams_in_order(datagrams in prop::collection::vec(datagram(), 0..40), at: Index, byte: u8) {
+        let mut bytes = crate::layer::encode(&datagrams, MAX_EVENT).unwrap().to_vec();
+        prop_assert_eq!(fuzz_datagrams(&bytes), datagrams.len());
+        *at.get_mut(&mut bytes) = byte;
+        fuzz_datagrams(&bytes);
+    }
 }

@@ -2,7 +2,7 @@
 //! from that task in numbered parts (batches of items), one part at a time. Each end gives up if the other end is
 //! silent for [`SILENCE`].
 
-mod machine;
+pub(super) mod machine;
 mod receive;
 mod send;
 

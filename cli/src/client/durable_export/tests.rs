@@ -1,0 +1,27 @@
+use rand::{RngExt, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::format;
+
+#[path = "../../../../fuzz/bodies/durable_export.rs"]
+mod body;
+
+const EXPORT: &[u8] = include_bytes!("../../../tests/data/durable-export-1.jsonl");
+
+#[test]
+fn truncated_exports_are_rejected() {
+    for len in 0..=EXPORT.len() {
+        assert_eq!(body::run(&EXPORT[..len]), len >= EXPORT.trim_ascii_end().len(), "{len} bytes");
+    }
+}
+
+#[test]
+fn mutated_exports_are_read_or_rejected() {
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    let accepted = (0..1_000).filter(|_| {
+        let mut bytes = EXPORT.repeat(2);
+        bytes[random.random_range(0..2 * EXPORT.len())] = random.random();
+        body::run(&bytes)
+    });
+    assert!((100..900).contains(&accepted.count()));
+}

@@ -1,0 +1,7 @@
+//! Fuzz target for `hub/src/streams/fuzz.rs`, which the tests of streams run as well.
+
+#![no_main]
+
+use libfuzzer_sys::fuzz_target;
+
+fuzz_target!(|bytes: &[u8]| _ = process_hub::fuzz_datagrams(bytes));

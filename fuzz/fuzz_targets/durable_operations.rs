@@ -1,0 +1,16 @@
+//! Fuzz target for `bodies/durable_operations.rs`, which the tests of durable children run as well.
+
+#![no_main]
+
+use std::sync::{LazyLock, Mutex};
+
+use libfuzzer_sys::fuzz_target;
+use tokio::runtime::{Builder, Runtime};
+
+#[path = "../bodies/durable_operations.rs"]
+mod body;
+
+static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().enable_all().build().unwrap());
+static TARGET: LazyLock<Mutex<body::Target>> = LazyLock::new(|| Mutex::new(RUNTIME.block_on(body::Target::start())));
+
+fuzz_target!(|bytes: &[u8]| _ = RUNTIME.block_on(TARGET.lock().unwrap().run(bytes)));

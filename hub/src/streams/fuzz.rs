@@ -1,0 +1,136 @@
+//! The body of the fuzz target `datagrams`. It is in this crate because the state machines are private.
+
+#![allow(unreachable_pub, clippy::unwrap_used, reason = "compiled only for tests and fuzzing")]
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub_core::Time;
+use process_hub_core::id::{Boot, NodeId, Pid};
+
+use super::follow::{Follower, Input, InstanceFollower, Output, StoredFollower};
+use super::logs::{Answers, Logs};
+use super::reply::machine::{Receiver, Sender};
+use super::wire::{Address, Batch, Body, Datagram, Position, Topic};
+use crate::codec;
+
+/// The epoch of the publisher, and of the stored record.
+pub(super) const EPOCH: u64 = 7;
+
+/// Decodes `bytes` as a list of datagrams, and passes all of them to each state machine that receives any. A datagram's
+/// `to` is not needed for routing, so it selects the delay and the local event before it. Returns the list's length.
+pub fn fuzz_datagrams(bytes: &[u8]) -> usize {
+    let (mut now, mut arrivals) = (Time::ZERO, Vec::new());
+    for datagram in codec::decode::<Vec<Datagram>>(bytes).unwrap_or_default() {
+        assert_eq!(codec::decode::<Datagram>(&codec::encode_named(&datagram, 1 << 30).unwrap()).unwrap(), datagram);
+        let Datagram { from, to, body } = datagram;
+        now += Duration::from_millis([0, 1, 1_000, 10_000][(to / 4 % 4) as usize]);
+        arrivals.push(Arrival { now, event: to % 4, from: Address { node: pid(0).node, port: from }, body });
+    }
+    publish(&arrivals);
+    follow(StoredFollower::new(Topic::Instance(EPOCH)), EPOCH, &arrivals);
+    follow(InstanceFollower::new(), Position::start_of(&pid(0)).epoch, &arrivals);
+    send_reply(&arrivals);
+    receive_reply(&arrivals);
+    arrivals.len()
+}
+
+struct Arrival {
+    now: Time,
+    /// Selects one of four local events.
+    event: u64,
+    from: Address,
+    body: Body,
+}
+
+fn pid(sequence: u64) -> Pid {
+    Pid { node: NodeId::new("n1").unwrap(), boot: Boot(1), sequence }
+}
+
+fn payload(number: u64) -> Bytes {
+    number.to_string().into()
+}
+
+/// A log sends each event under its own number, and no fetch occupies it for ever.
+fn publish(arrivals: &[Arrival]) {
+    let (mut logs, mut answers, mut published) = (Logs::default(), Answers::new(), 0);
+    for Arrival { now, event, from, body } in arrivals {
+        logs.sweep(*now);
+        for _ in 0..*event {
+            published = logs.publish(*now, EPOCH, Some(payload(published + 1)), &mut answers);
+        }
+        if let Body::Fetch { topic, after } = body {
+            answers.extend(logs.fetch(*now, from.clone(), topic.clone(), *after).map(|batch| (from.clone(), batch)));
+        }
+    }
+    for (_, Batch { before, events, .. }) in answers {
+        assert_eq!(events, Vec::from_iter((1..=events.len()).map(|at| payload(before.plus(at).number))));
+    }
+    logs.sweep(arrivals.last().map_or(Time::ZERO, |last| last.now) + super::RETENTION);
+    assert!(logs.is_empty());
+}
+
+/// Subscribers get consecutive events or a gap, and the follower never spins. `epoch` replaces [`EPOCH`] in batches,
+/// because a fuzzer would not guess the epoch of an instance.
+fn follow(mut follower: impl Follower, epoch: u64, arrivals: &[Arrival]) {
+    let (mut next, mut outputs) = (None, Vec::new());
+    for Arrival { now, event, from, body } in arrivals {
+        let mut inputs = vec![match event {
+            0 => Input::Located(Some(pid(0))),
+            1 => Input::Located((from.port > 0).then(|| pid(from.port))),
+            2 => Input::Checked(Some(Position { epoch, number: from.port })),
+            _ => Input::Tick,
+        }];
+        if let Body::Batch(mut batch) = body.clone() {
+            batch.before.epoch ^= EPOCH ^ epoch;
+            inputs.push(Input::Batch(batch));
+        }
+        for input in inputs {
+            follower.step(*now, input, &mut outputs);
+            assert!(follower.deadline().is_none_or(|at| at > *now));
+        }
+    }
+    for output in outputs {
+        match output {
+            Output::Gap => next = None,
+            Output::Events(before, events) => {
+                assert_eq!(next.replace(before.plus(events.len())).unwrap_or(before), before);
+            }
+            Output::Fetch(..) | Output::Check => {}
+        }
+    }
+}
+
+/// Only the first caller gets parts, and only the part that it asks for.
+fn send_reply(arrivals: &[Arrival]) {
+    let (mut sender, mut made) = (Sender::new(Time::ZERO), 0);
+    for Arrival { now, from, body, .. } in arrivals {
+        let mut answer = sender.receive(*now, from, body);
+        if sender.is_wanted {
+            answer = Some(sender.part(vec![payload(made)], None));
+            made += 1;
+        }
+        if let Some(Body::Part(part)) = answer {
+            assert_eq!((from, body), (&arrivals[0].from, &Body::Pull { next: part.number, has_room: true }));
+            assert_eq!(part.items, [payload(part.number)]);
+        }
+    }
+}
+
+/// The caller gets each part once, in order, and only when it has room.
+fn receive_reply(arrivals: &[Arrival]) {
+    let (mut receiver, mut next, mut has_room) = (Receiver::new(Time::ZERO), 0, false);
+    for Arrival { now, event, body, .. } in arrivals {
+        if *event == 0 {
+            receiver.make_room(*now);
+            has_room = true;
+        }
+        assert!(receiver.tick(*now).is_none_or(|pull| pull == Body::Pull { next, has_room }));
+        if receiver.end.is_none()
+            && let Some(items) = receiver.receive(*now, body.clone())
+        {
+            assert!(has_room && matches!(body, Body::Part(part) if part.number == next && part.items == items));
+            (next, has_room) = (next + 1, false);
+        }
+    }
+}
