@@ -1,5 +1,6 @@
 //! Three nodes serve durable children under load, while nodes are killed, stalled and cut off, and the store crashes.
-//! Porcupine, a linearizability checker, judges the callers' history. `DURABLE_SECONDS` sets the length of a run.
+//! Porcupine, a linearizability checker, judges the callers' history. `DURABLE_SEED` draws the faults and the
+//! operations, and `DURABLE_FAULTS` is the number of faults.
 
 use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,6 +9,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use porcupine_rs::{CheckResult, Model, Operation, check_operations_timeout};
+use rand::seq::SliceRandom;
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
@@ -21,6 +23,17 @@ const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const CALLERS: u32 = 8;
 const TALLIES: usize = 12;
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
+/// How many operations and alarms the callers complete before each fault, and after the last one.
+const WORK: (usize, usize) = (50, 3);
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Cut,
+    Kill,
+    CrashStore,
+    KillAll,
+    Stall,
+}
 
 /// The linearizability checker's model of a tally (a durable counter). It describes how a single copy would behave.
 #[derive(Clone)]
@@ -89,8 +102,24 @@ impl Run {
         });
     }
 
-    fn call(&self, caller: u32) {
-        let mut random = ChaCha8Rng::seed_from_u64(caller.into());
+    /// The numbers of completed operations and of alarms.
+    fn work(&self) -> (usize, usize) {
+        let operations = self.histories.lock().unwrap().iter().map(Vec::len).sum();
+        (operations, self.alarms.lock().unwrap().len())
+    }
+
+    /// Waits for [`WORK`]. The deadline applies to each operation, so a slow machine only takes longer.
+    fn await_work(&self) {
+        let before = self.work();
+        let mut done = before;
+        while done.0 < before.0 + WORK.0 || done.1 < before.1 + WORK.1 {
+            done = until("a caller gets an answer", || when(self.work() != done, self.work()));
+        }
+    }
+
+    fn call(&self, seed: u64, caller: u32) {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        random.set_stream(u64::from(caller) + 1);
         for number in (0_u64..).take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
             let key = format!("{caller}-{number}");
             let (tally, add) = (random.random_range(0..TALLIES), random.random_range(1..1_000_000));
@@ -143,26 +172,26 @@ impl Cluster<'_> {
         node.kill();
     }
 
-    fn disturb(&mut self, fault: usize, at: usize, span: Duration, crash_store: Option<&str>) {
+    fn disturb(&mut self, fault: Fault, at: usize, span: Duration, crash_store: Option<&str>) {
         match fault {
-            0 => {
+            Fault::Cut => {
                 self.network.cut(&[NAMES[at]], &[NAMES[(at + 1) % 3], NAMES[(at + 2) % 3]]);
                 thread::sleep(span + Duration::from_secs(4));
                 self.network.heal();
             }
-            1 => {
+            Fault::Kill => {
                 self.kill(at);
                 thread::sleep(span / 2);
                 self.start(at);
             }
-            2 => crash_store
+            Fault::CrashStore => crash_store
                 .into_iter()
                 .for_each(|command| assert!(Command::new("sh").args(["-c", command]).status().unwrap().success())),
-            3 => {
+            Fault::KillAll => {
                 (0..3).for_each(|at| self.kill(at));
                 (0..3).for_each(|at| self.start(at));
             }
-            _ => {
+            Fault::Stall => {
                 let node = self.nodes[at].as_ref().unwrap();
                 node.signal(Signal::STOP);
                 thread::sleep(span + Duration::from_secs(1));
@@ -173,7 +202,9 @@ impl Cluster<'_> {
 }
 
 fn under_load(store: &str, crash_store: Option<&str>) {
-    let seconds = std::env::var("DURABLE_SECONDS").map_or(0, |seconds| seconds.parse().unwrap());
+    let number = |name, usual: u64| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
+    let (seed, faults) = (number("DURABLE_SEED", 1), number("DURABLE_FAULTS", 5));
+    println!("to repeat these faults: DURABLE_SEED={seed} DURABLE_FAULTS={faults}");
     let (admins, histories) = (RwLock::new(vec![String::new(); 3]), Mutex::new(vec![Vec::new(); TALLIES]));
     let run =
         Run { began: Instant::now(), admins, is_over: AtomicBool::new(false), histories, alarms: Mutex::default() };
@@ -185,21 +216,25 @@ fn under_load(store: &str, crash_store: Option<&str>) {
         nodes: vec![None, None, None],
     };
     (0..3).for_each(|at| cluster.start(at));
-    let (mut random, mut faults) = (ChaCha8Rng::seed_from_u64(seconds), 0);
+    let (mut random, mut round) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
     thread::scope(|scope| {
         let ending = Ending(&run);
-        (0..CALLERS).for_each(|caller| drop(scope.spawn(move || ending.0.call(caller))));
-        // Each kind of fault happens at least once.
-        while faults < 5 || run.began.elapsed().as_secs() < seconds {
-            thread::sleep(Duration::from_millis(random.random_range(500..2_500)));
-            cluster.disturb(
-                faults % 5,
-                random.random_range(0..3),
-                Duration::from_millis(random.random_range(500..5_000)),
-                crash_store,
-            );
-            faults += 1;
+        (0..CALLERS).for_each(|caller| drop(scope.spawn(move || ending.0.call(seed, caller))));
+        for _ in 0..faults {
+            // Each kind of fault happens once before any happens again.
+            if round.is_empty() {
+                round = vec![Fault::Cut, Fault::Kill, Fault::KillAll, Fault::Stall];
+                round.extend(crash_store.map(|_| Fault::CrashStore));
+                round.shuffle(&mut random);
+            }
+            let (fault, at) = (round.pop().unwrap(), random.random_range(0..3));
+            let [pause, span] = [500..2_500, 500..5_000].map(|ms| Duration::from_millis(random.random_range(ms)));
+            thread::sleep(pause);
+            run.await_work();
+            println!("{fault:?}, {}, {span:?}", NAMES[at]);
+            cluster.disturb(fault, at, span, crash_store);
         }
+        run.await_work();
     });
     // Query each tally once more. Its final value shows whether every addition took effect exactly once.
     (0..TALLIES).for_each(|tally| run.operate(&mut random, CALLERS, "last", tally, 0));
@@ -230,7 +265,6 @@ fn under_load(store: &str, crash_store: Option<&str>) {
     }
     let operations: usize = histories.iter().map(Vec::len).sum();
     println!("{faults} faults, {operations} calls and queries, {} alarms", alarms.len());
-    assert!(operations > 200 && alarms.len() > 10, "the run had too little load to show anything");
 }
 
 #[test]
