@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{self, ExitCode};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 use process_hub_simtests::decisions::Decisions;
@@ -456,7 +457,12 @@ fn many(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -
     let jobs = jobs.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from));
     // Read the commit first: the source tree may change during a long sweep.
     let commit = commit();
+    let (all, done) = (seeds.end.saturating_sub(seeds.start), AtomicU64::new(0));
     let summary = sweep(seeds, options, jobs, |report| {
+        let done = done.fetch_add(1, Ordering::Relaxed) + 1;
+        if done.is_multiple_of(100) {
+            eprintln!("{done} of {all} seeds");
+        }
         if !json && let Some(violation) = report.violations.first() {
             println!("seed {}: VIOLATION {violation}\n  repeat: {}", report.seed, report.repeat);
         }

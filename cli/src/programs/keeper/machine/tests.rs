@@ -1,5 +1,5 @@
 use proptest::prelude::*;
-use proptest::test_runner::RngSeed;
+use proptest::test_runner::{RngSeed, TestCaseResult, TestRunner};
 
 use super::Action::{Finish, Kill, Signal, Spawn};
 use super::Input::{AllReaped, Idle, Locked, MainEnded, NodeGone, Stop};
@@ -103,38 +103,56 @@ fn inputs() -> impl Strategy<Value = Vec<(u64, Input)>> {
         3 => Just(Locked),
         1 => Just(Stop(Cause::Asked)),
         1 => Just(NodeGone),
+        1 => Just(AllReaped),
         1 => Just(MainEnded(Exit::Status(1))),
     ];
     prop::collection::vec((0..2_000_u64, input), 0..30)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), failure_persistence: None, ..Default::default() })]
-
-    /// Calls `step` only for the generated inputs and at the timeouts that the machine requests. After the last input,
-    /// a minute passes without a renewal of the lease.
-    #[test]
-    fn no_program_outlives_its_lease_and_grace(inputs in inputs()) {
-        let (mut machine, mut now, mut covered, mut spawns, mut runs) = (Machine::default(), ms(0), ms(0), 0, false);
-        for (wait, input) in inputs.into_iter().chain([(60_000, lease(0))]) {
-            let next = now + ms(wait);
-            loop {
-                let timeout = machine.next_timeout().filter(|at| runs && *at < next);
-                now = timeout.unwrap_or(next);
-                prop_assert!(!runs || now <= covered + ms(GRACE), "it runs at {now:?}");
-                if let (None, Input::Lease { until, .. }) = (timeout, input) && (spawns == 0 || now < covered) {
-                    covered = until.max(now);
-                }
-                for action in machine.step(now, timeout.map_or(input, |_| Idle)) {
-                    prop_assert!(action != Spawn || (now < covered && spawns == 0));
-                    spawns += u32::from(action == Spawn);
-                    runs = (runs || action == Spawn) && action != Kill;
-                }
-                if timeout.is_none() {
-                    break;
-                }
+/// Calls `step` only for the generated inputs and at the timeouts that the machine requests. After the last input, a
+/// minute passes without a renewal of the lease.
+fn check(inputs: Vec<(u64, Input)>) -> TestCaseResult {
+    let (mut machine, mut now, mut covered, mut spawns, mut runs) = (Machine::default(), ms(0), ms(0), 0, false);
+    let (mut has_lock, mut is_stopped, mut has_finished) = (false, false, false);
+    for (wait, input) in inputs.into_iter().chain([(60_000, lease(0))]) {
+        let next = now + ms(wait);
+        loop {
+            let timeout = machine.next_timeout().filter(|at| runs && *at < next);
+            now = timeout.unwrap_or(next);
+            prop_assert!(!runs || now <= covered + ms(GRACE), "it runs at {now:?}");
+            if let (None, Input::Lease { until, .. }) = (timeout, input)
+                && (spawns == 0 || now < covered)
+            {
+                covered = until.max(now);
+            }
+            let input = timeout.map_or(input, |_| Idle);
+            has_lock |= input == Locked;
+            is_stopped |= matches!(input, Stop(_) | NodeGone);
+            for action in machine.step(now, input) {
+                prop_assert!(!has_finished, "{action:?} follows the end");
+                has_finished = matches!(action, Finish(_));
+                prop_assert!(!has_finished || spawns == 0 || input == AllReaped, "descendants outlive the keeper");
+                prop_assert!(action != Spawn || (now < covered && spawns == 0 && has_lock && !is_stopped));
+                spawns += u32::from(action == Spawn);
+                runs = (runs || action == Spawn) && action != Kill && !has_finished;
+            }
+            prop_assert!(!runs || input != NodeGone, "it outlives its node");
+            if timeout.is_none() {
+                break;
             }
         }
-        prop_assert!(!runs);
+    }
+    prop_assert!(!runs);
+    Ok(())
+}
+
+/// Each seed of `SIM_SEEDS` draws 256 sequences of inputs.
+#[test]
+fn no_program_outlives_its_lease_and_grace() {
+    let seeds = std::env::var("SIM_SEEDS").unwrap_or_else(|_| "1..3".to_owned());
+    let seeds = seeds.split_once("..").and_then(|(from, to)| Some(from.parse::<u64>().ok()?..to.parse().ok()?));
+    for seed in seeds.filter(|seeds| !seeds.is_empty()).expect("SIM_SEEDS must be a range, such as 0..100") {
+        let config = ProptestConfig { rng_seed: RngSeed::Fixed(seed), failure_persistence: None, ..Default::default() };
+        TestRunner::new(config).run(&inputs(), check).unwrap_or_else(|error| panic!("seed {seed}: {error}"));
     }
 }
