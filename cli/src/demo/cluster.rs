@@ -6,11 +6,11 @@ use std::time::Instant;
 use process_hub_core::request::Status;
 use serde_json::json;
 
-use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
+use super::sight::{Places, agreed, all_see_each_other, balanced, count_on, shares};
 use super::stage::{CHILDREN, all_nodes_leave, all_run, call, gather, start, value};
 use super::story::{Story, span, until};
+use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::StopResultRow;
 use crate::client::table;
 use crate::failure::{Failure, Outcome};
@@ -100,7 +100,7 @@ fn a_node_joins(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, befor
     let count = before.len();
     let (after, _) = until("four nodes share the children", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
-        let places = agreed(nodes, count)?;
+        let places = balanced(nodes, count)?;
         let owned = count_on(&places, "n4");
         if owned * 8 > count { Ok(places) } else { Err(format!("n4 has {owned} children")) }
     })?;
@@ -154,7 +154,7 @@ fn a_node_dies(story: &mut Story, crew: &mut Crew, nodes: &mut Vec<Node>, before
 fn everything_stops(story: &mut Story, crew: &mut Crew, nodes: &[Node], places: &Places) -> Outcome {
     story.step("Everything is stopped");
     let ids: Vec<&String> = places.keys().collect();
-    let body = json!({ "ids": ids, "await": true, "timeout_ms": 10_000 });
+    let body = json!({ "ids": ids, "await": true, "timeout_ms": WAIT_MS });
     let result: StopResultRow = nodes[0].client.delete(CHILDREN, &body, WAIT_LIMIT)?;
     let all = result.status == Status::Ok && result.stopped.len() == places.len();
     story.check(all, &format!("all {} children ended, as their nodes confirm", places.len()))?;

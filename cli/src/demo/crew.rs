@@ -9,14 +9,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use super::WAIT_LIMIT;
 use super::network::Network;
 use crate::client::http::Client;
 use crate::failure::{Failure, Outcome};
 
 /// How many of a node's last log lines are kept for a post-mortem.
 const LOG_TAIL_LINES: usize = 15;
-const START_LIMIT: Duration = Duration::from_secs(10);
-const END_LIMIT: Duration = Duration::from_secs(15);
 
 type Running = Arc<Mutex<BTreeMap<String, Child>>>;
 type Log = Arc<Mutex<VecDeque<String>>>;
@@ -87,7 +86,7 @@ impl Crew {
         let program = std::env::current_exe().map_err(Failure::failed)?;
         let mut command = Command::new(program);
         command.args(["node", "--name", name, "--listen", "127.0.0.1:0", "--admin", "127.0.0.1:0", "--hub", "demo"]);
-        command.args(["--cluster", "process-hub-demo", "--leave-timeout", "5", "--until-stdin-closes"]);
+        command.args(["--cluster", "process-hub-demo", "--leave-timeout", "60", "--until-stdin-closes"]);
         command.args(&self.told).env_remove(crate::store::VARIABLE);
         for addr in join {
             command.args(["--join", addr]);
@@ -133,7 +132,7 @@ impl Crew {
         if let Some(child) = locked(&self.running).get_mut(name) {
             drop(child.stdin.take());
         }
-        let status = self.wait_for(name, Instant::now() + END_LIMIT)?;
+        let status = self.wait_for(name, Instant::now() + WAIT_LIMIT)?;
         locked(&self.running).remove(name);
         if status.success() { Ok(()) } else { Err(Failure::failed(format!("{name} ended with {status}"))) }
     }
@@ -143,7 +142,7 @@ impl Crew {
         for child in locked(&self.running).values_mut() {
             drop(child.stdin.take());
         }
-        let until = Instant::now() + END_LIMIT;
+        let until = Instant::now() + WAIT_LIMIT;
         let mut ended = Vec::new();
         let names: Vec<String> = locked(&self.running).keys().cloned().collect();
         for name in names {
@@ -218,7 +217,7 @@ fn ready_line(stdout: impl Read + Send + 'static) -> Option<String> {
             let _ = tell.send(line);
         }
     });
-    told.recv_timeout(START_LIMIT).ok().filter(|line| line.starts_with("ready "))
+    told.recv_timeout(WAIT_LIMIT).ok().filter(|line| line.starts_with("ready "))
 }
 
 /// The value of `key=value` in a line of such pairs.

@@ -8,10 +8,10 @@ use serde_json::{Value, json};
 
 use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
+use super::sight::{Places, agreed, all_see_each_other, count_on, explain, shares};
 use super::stage::{CHILDREN, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
-use crate::api::steering::{Done, DrainedRow, ExplanationRow, MigratedRow, ObstacleRow, RuleRow, SteeringRow};
+use crate::api::steering::{Done, DrainedRow, MigratedRow, ObstacleRow, RuleRow, SteeringRow};
 use crate::failure::Outcome;
 
 const COUNT: usize = 90;
@@ -54,7 +54,7 @@ fn a_plan(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome<Plan> {
 fn a_drain(story: &mut Story, nodes: &[Node], before: &Places, plan: &Plan) -> Outcome<Places> {
     story.step("n3 is drained");
     let began = std::time::Instant::now();
-    let drained: DrainedRow = nodes[2].client.post(&format!("{HUB}/drain?timeout_ms=10000"), &json!({}), WAIT_LIMIT)?;
+    let drained: DrainedRow = nodes[2].client.post(&format!("{HUB}/drain"), &json!({}), WAIT_LIMIT)?;
     let took = span(began.elapsed());
     let (after, _) = until("the registries agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
@@ -143,10 +143,6 @@ fn a_migration(story: &mut Story, nodes: &[Node], before: &Places) -> Outcome {
 
 fn steering(node: &Node) -> Result<SteeringRow, String> {
     node.client.get(&format!("{HUB}/steering")).map_err(|failure| failure.to_string())
-}
-
-fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
-    node.client.get(&format!("{CHILDREN}/{id}/explain")).map_err(|failure| failure.to_string())
 }
 
 fn two_counts(nodes: &[Node], before: &Places, after: &Places) -> Vec<[String; 3]> {

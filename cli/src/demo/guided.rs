@@ -7,10 +7,10 @@ use serde_json::{Map, Value};
 
 use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
-use super::sight::{Copies, all_see_each_other, copies, shares};
-use super::stage::{CHILDREN, all_nodes_leave, all_run, gather, start_with, value};
+use super::sight::{Copies, all_see_each_other, copies, explain, shares};
+use super::stage::{all_nodes_leave, all_run, gather, start_with, value};
 use super::story::{Story, span, until};
-use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
+use crate::api::steering::{ObstacleRow, RuleRow};
 use crate::api::{Mapping, NewChild, StartBody};
 use crate::client::table;
 use crate::failure::Outcome;
@@ -183,8 +183,4 @@ fn counts(nodes: &[Node], places: &Copies) -> comfy_table::Table {
     let nowhere = places.values().filter(|places| places.is_empty()).count();
     let rest = (nowhere > 0).then(|| ["(nowhere)".to_owned(), nowhere.to_string()]);
     shares(["NODE", "LAMPS"], rows.chain(rest))
-}
-
-fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
-    node.client.get(&format!("{CHILDREN}/{id}/explain")).map_err(|failure| failure.to_string())
 }

@@ -10,7 +10,7 @@ use serde_json::json;
 
 use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
-use super::sight::{Places, agreed, all_see_each_other, count_on, shares};
+use super::sight::{Places, agreed, all_see_each_other, balanced, count_on, shares};
 use super::stage::{add, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::steering::DrainedRow;
@@ -37,7 +37,7 @@ pub(super) fn tell(crew: &mut Crew) -> Outcome {
 
     story.step("n2 is drained meanwhile");
     let (nodes, before) = moved(&mut story, &before, &mut ledger, &nodes[0].clone(), || {
-        let path = "/v1/hubs/demo/drain?timeout_ms=10000";
+        let path = "/v1/hubs/demo/drain";
         let drained: DrainedRow = nodes[1].client.post(path, &json!({}), WAIT_LIMIT)?;
         if drained.left > 0 {
             return Err(Failure::failed(format!("{} children are left on n2", drained.left)));
@@ -147,7 +147,7 @@ fn a_crash(story: &mut Story, crew: &mut Crew, nodes: &[Node], before: &Places, 
 /// Returns the placement if node `name` runs more than `least` children. If `least` is 0, the node must run none.
 fn share_of(nodes: &[Node], name: &str, least: usize) -> Result<Places, String> {
     all_see_each_other(nodes)?;
-    let places = agreed(nodes, COUNT)?;
+    let places = balanced(nodes, COUNT)?;
     let own = count_on(&places, name);
     if (least == 0 && own == 0) || (least > 0 && own > least) { Ok(places) } else { Err(format!("{name} has {own}")) }
 }
@@ -192,7 +192,7 @@ impl Callers {
 fn call_all(through: &Node, ids: &[String], stop: &AtomicBool) -> BTreeMap<String, Tally> {
     let mut tallies: BTreeMap<String, Tally> = BTreeMap::new();
     for id in ids.iter().cycle() {
-        if stop.load(Ordering::SeqCst) {
+        if stop.load(Ordering::SeqCst) && !tallies.is_empty() {
             break;
         }
         let tally = tallies.entry(id.clone()).or_default();

@@ -19,8 +19,9 @@ use crate::args::{DemoArgs, Scenario};
 use crate::failure::Outcome;
 use crew::Crew;
 
-/// The default timeout for each wait in a scenario.
-const WAIT_LIMIT: Duration = Duration::from_secs(15);
+/// The timeout of each wait and request in a scenario. It is generous, because the machine may be busy.
+const WAIT_MS: u64 = 90_000;
+const WAIT_LIMIT: Duration = Duration::from_millis(WAIT_MS);
 
 /// Runs one scenario. Stops at the first failed check, and leaves no process behind.
 pub(crate) fn run(args: &DemoArgs) -> Outcome {

@@ -2,14 +2,14 @@
 //! partition heals.
 
 use std::collections::BTreeSet;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use serde_json::Value;
 
 use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::network::Network;
-use super::sight::{Copies, agreed_copies, all_see_each_other, copies, hub, shares};
+use super::sight::{Copies, agreed_copies, all_see_each_other, balanced, copies, hub, shares};
 use super::stage::{CHILDREN, add, all_nodes_leave, all_run, gather, start_counters, value};
 use super::story::{Story, span, until};
 use crate::api::{ChildRow, StopResultRow};
@@ -34,9 +34,6 @@ const NODE_FLAGS: [&str; 10] = [
 ];
 const MAJORITY: [&str; 3] = ["n1", "n2", "n3"];
 const MINORITY: [&str; 2] = ["n4", "n5"];
-/// How long to wait for the majority to take over the minority's children. It is generous, because the minority's
-/// leases (time-limited rights to serve) must expire first and the machine may be busy.
-const TAKEOVER: Duration = Duration::from_secs(25);
 
 pub(super) fn tell(crew: &mut Crew) -> Outcome {
     let mut story = Story::begin("ProcessHub: a partition, and a quorum that says who goes on");
@@ -102,7 +99,7 @@ fn majority_takes_over(
 ) -> Outcome<Copies> {
     story.step("The majority takes over, once the leases of n4 and n5 must have run out");
     let mut watch = Watch::default();
-    let (after, _) = until("the majority takes over", TAKEOVER, || {
+    let (after, _) = until("the majority takes over", WAIT_LIMIT, || {
         watch.look(&majority[0], minority)?;
         all_see_each_other(majority)?;
         agreed_copies(majority, COUNT, 1)
@@ -145,8 +142,9 @@ fn majority_keeps_serving(story: &mut Story, majority: &[Node]) -> Outcome {
 fn the_heal(story: &mut Story, network: &Network, nodes: &[Node], before: &Copies) -> Outcome {
     story.step("The network heals");
     network.heal();
-    let (after, took) = until("all five agree", TAKEOVER, || {
+    let (after, took) = until("all five agree", WAIT_LIMIT, || {
         all_see_each_other(nodes)?;
+        balanced(nodes, COUNT)?;
         let copies = agreed_copies(nodes, COUNT, 1)?;
         let own = MINORITY.map(|name| count_on(&copies, name));
         if own.iter().all(|own| own * 12 > COUNT) {

@@ -6,6 +6,7 @@ use comfy_table::{CellAlignment, Table};
 use process_hub_core::MemberState;
 
 use super::crew::Node;
+use crate::api::steering::ExplanationRow;
 use crate::api::{HubRow, MemberRow, PlacementRow, RegistryRows};
 use crate::client::table;
 
@@ -88,6 +89,22 @@ pub(crate) fn agreed(nodes: &[Node], count: usize) -> Result<Places, String> {
     let one = |mut places: Vec<PlacementRow>| places.pop().map(|place| (place.node, place.pid));
     let copies = agreed_copies(nodes, count, 1)?;
     Ok(copies.into_iter().filter_map(|(id, places)| Some((id, one(places)?))).collect())
+}
+
+/// Why the child `id` runs where it does, as `node` reports it.
+pub(crate) fn explain(node: &Node, id: &str) -> Result<ExplanationRow, String> {
+    node.client.get(&format!("/v1/hubs/demo/children/{id}/explain")).map_err(|failure| failure.to_string())
+}
+
+/// Like [`agreed`], but every child must also run on its owner. Registries may agree between two moves.
+pub(crate) fn balanced(nodes: &[Node], count: usize) -> Result<Places, String> {
+    let places = agreed(nodes, count)?;
+    for (id, (at, _)) in &places {
+        if explain(&nodes[0], id)?.owners != [at.as_str()] {
+            return Err(format!("{id} has yet to move from {at}"));
+        }
+    }
+    Ok(places)
 }
 
 /// The number of children that run on the node `name`.

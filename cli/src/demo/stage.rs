@@ -1,15 +1,15 @@
 //! Steps shared by all scenarios: starting nodes, starting and calling children, and shutting down.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use process_hub_core::request::Status;
 use serde_json::{Map, Value, json};
 
-use super::WAIT_LIMIT;
 use super::crew::{Crew, Node};
 use super::network::Network;
 use super::sight::all_see_each_other;
 use super::story::{Story, span, until};
+use super::{WAIT_LIMIT, WAIT_MS};
 use crate::api::{NewChild, StartBody, StartResultRow};
 use crate::client::http::segment;
 use crate::client::table;
@@ -61,7 +61,7 @@ pub(super) fn start_counters(node: &Node, prefix: &str, count: usize) -> Outcome
 
 /// Starts children by a request to `node`, and waits until they run.
 pub(super) fn start(node: &Node, children: Vec<NewChild>) -> Outcome<StartResultRow> {
-    start_with(node, &StartBody { timeout_ms: Some(10_000), ..StartBody::of(children) })
+    start_with(node, &StartBody { timeout_ms: Some(WAIT_MS), ..StartBody::of(children) })
 }
 
 /// Sends a start request with the given body to `node`.
@@ -77,8 +77,8 @@ pub(super) fn all_run(result: &StartResultRow, count: usize) -> bool {
 
 /// Calls a child through `node` and returns its reply.
 pub(super) fn call(node: &Node, id: &str, message: &Value) -> Outcome<Value> {
-    let path = format!("{CHILDREN}/{}/call?timeout_ms=5000", segment(id));
-    node.client.post(&path, message, Duration::from_secs(5))
+    let path = format!("{CHILDREN}/{}/call?timeout_ms={WAIT_MS}", segment(id));
+    node.client.post(&path, message, WAIT_LIMIT)
 }
 
 /// Adds to a counter through `node`.

@@ -111,24 +111,31 @@ async fn demonstrate() -> Outcome {
 /// Waits until all counters run on `nodes` nodes and have stopped moving. Prints each node's share, and returns each
 /// counter's node.
 async fn settled(hub: &Hub, nodes: usize) -> Outcome<BTreeMap<ChildId, String>> {
-    let deadline = Instant::now() + Duration::from_secs(30);
-    let mut previous = BTreeMap::new();
-    loop {
-        let shares = hub.children().copies_by_node();
-        if shares == previous && shares.len() == nodes && shares.values().sum::<usize>() == COUNTERS {
-            break;
-        }
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while hub.children().copies_by_node().len() != nodes || !all_run_on_their_owners(hub).await? {
         if Instant::now() > deadline {
-            return Err(format!("the counters did not settle on {nodes} nodes within 30 s: {shares:?}").into());
+            let shares = hub.children().copies_by_node();
+            return Err(format!("the counters did not settle on {nodes} nodes within 120 s: {shares:?}").into());
         }
-        previous = shares;
-        tokio::time::sleep(Duration::from_millis(500)).await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
     }
-    for (node, count) in &previous {
+    for (node, count) in hub.children().copies_by_node() {
         println!("  {node} {count:>4} {}", "#".repeat(count / 3));
     }
     let node_of = |id: ChildId| Some((id.clone(), hub.child(&id).pid()?.node.to_string()));
     Ok(hub.children().lookups().into_keys().filter_map(node_of).collect())
+}
+
+/// Whether each counter runs once, on the node that the hub has chosen for it.
+async fn all_run_on_their_owners(hub: &Hub) -> Outcome<bool> {
+    for id in hub.children().lookups().into_keys() {
+        let why = hub.operator().explain(&id).await?;
+        let node = hub.child(&id).pid().map(|pid| pid.node);
+        if why.copies.len() != 1 || !why.obstacles.is_empty() || node.as_ref() != why.owners.first() {
+            return Ok(false);
+        }
+    }
+    Ok(true)
 }
 
 /// Calls every counter, and counts those that hold 7.
