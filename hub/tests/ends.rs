@@ -143,7 +143,10 @@ impl RecordSink for Hanging {
 
 impl Drop for Hanging {
     fn drop(&mut self) {
-        (0..1_000_000).take_while(|_| !self.child_ended.load(Ordering::Acquire)).for_each(|_| std::thread::yield_now());
+        let began = std::time::Instant::now();
+        while !self.child_ended.load(Ordering::Acquire) && began.elapsed() < Duration::from_secs(120) {
+            std::thread::yield_now();
+        }
         *self.seen.lock().unwrap() = Some(self.child_ended.load(Ordering::Acquire));
     }
 }

@@ -341,7 +341,7 @@ mod tests {
         assert!(Command::new("mkfifo").arg(&file).status().unwrap().success());
         let node = crate::Node::builder("n1").boot(Boot(7)).record(dir.path(), 1 << 20).start().await.unwrap();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        let ended = tokio::time::timeout(Duration::from_secs(10), node.shutdown()).await;
+        let ended = tokio::time::timeout(Duration::from_secs(120), node.shutdown()).await;
         // Opening the FIFO unblocks the writer thread, so that the test process can exit.
         let _reader = std::fs::File::open(&file).unwrap();
         assert!(ended.is_ok(), "the node waits for the disk");

@@ -404,12 +404,23 @@ mod tests {
         Box::new(hub.save_part(&mut hub.begin_saving()).unwrap())
     }
 
+    /// Saves `hub` and waits for the outcome, since `drop` gives up on a slow disk.
+    fn save(data: &DataDir, hub: &str) -> Outcome {
+        data.save(part(hub)).unwrap();
+        let (hub, began) = (HubId::new(hub).unwrap(), Instant::now());
+        while data.outcome(&hub) == Outcome::Pending {
+            assert!(began.elapsed() < Duration::from_secs(120), "the save does not end");
+            thread::sleep(Duration::from_millis(1));
+        }
+        data.outcome(&hub)
+    }
+
     #[test]
     fn each_hub_restores_from_its_own_file() {
         let dir = tempfile::tempdir().unwrap();
         let hubs = ["a/b", "a_b", "ü"];
         let data = DataDir::open(dir.path(), "c").unwrap();
-        hubs.iter().for_each(|hub| data.save(part(hub)).unwrap());
+        hubs.iter().for_each(|hub| assert_eq!(save(&data, hub), Outcome::Written));
         assert!(matches!(DataDir::open(dir.path(), "c"), Err(DataDirError::InUse { .. })), "it is locked");
         drop(data);
         fs::write(dir.path().join("a-0.phsaved.new"), "half").unwrap();
@@ -437,7 +448,7 @@ mod tests {
     #[test]
     fn unrestorable_files_are_reported_and_kept() {
         let dir = tempfile::tempdir().unwrap();
-        DataDir::open(dir.path(), "c").unwrap().save(part("h")).unwrap();
+        save(&DataDir::open(dir.path(), "c").unwrap(), "h");
         let other = DataDir::open(dir.path(), "other").unwrap_err().to_string();
         assert!(other.ends_with("belongs to cluster `c`, and the node to `other`: name another directory"), "{other}");
         let path = dir.path().join(name(&HubId::new("h").unwrap()));
@@ -451,7 +462,7 @@ mod tests {
     #[test]
     fn copies_are_rejected_and_foreign_files_kept() {
         let dir = tempfile::tempdir().unwrap();
-        DataDir::open(dir.path(), "c").unwrap().save(part("h")).unwrap();
+        save(&DataDir::open(dir.path(), "c").unwrap(), "h");
         let (own, copy) = (name(&HubId::new("h").unwrap()), dir.path().join("backup.phsaved"));
         fs::write(dir.path().join("config.yaml.new"), "not ours").unwrap();
         fs::write(dir.path().join("x.phsaved.new"), "half").unwrap();
@@ -507,24 +518,16 @@ mod tests {
         let hub = HubId::new("h").unwrap();
         let path = dir.path().join(name(&hub));
         let data = DataDir::open(dir.path(), "c").unwrap();
-        let outcome = |data: &DataDir| {
-            while data.outcome(&hub) == Outcome::Pending {
-                thread::sleep(Duration::from_millis(1));
-            }
-            data.outcome(&hub)
-        };
-        assert_eq!(outcome(&data), Outcome::Written, "nothing was to be written");
-        data.save(part("h")).unwrap();
-        assert_eq!(outcome(&data), Outcome::Written);
+        assert_eq!(data.outcome(&hub), Outcome::Written, "nothing was to be written");
+        assert_eq!(save(&data, "h"), Outcome::Written);
         let before = fs::read(&path).unwrap();
         let in_the_way = path.with_added_extension(UNFINISHED);
         fs::create_dir(&in_the_way).unwrap();
-        data.save(part("h")).unwrap();
-        data.save(part("other")).unwrap();
-        assert_eq!((outcome(&data), fs::read(&path).unwrap()), (Outcome::Lost, before));
+        save(&data, "h");
+        save(&data, "other");
+        assert_eq!((data.outcome(&hub), fs::read(&path).unwrap()), (Outcome::Lost, before));
         fs::remove_dir(&in_the_way).unwrap();
-        data.save(part("h")).unwrap();
-        assert_eq!(outcome(&data), Outcome::Written);
+        assert_eq!(save(&data, "h"), Outcome::Written);
         drop(data);
         assert_eq!(DataDir::open(dir.path(), "c").unwrap().load(&hub).len(), 1);
     }
