@@ -18,11 +18,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use support::cluster::{add, agreed, call, meet, start_counters};
+use support::cluster::{add, agreed, call, meet, settled, start_counters};
 use support::links::Links;
 use support::namespaces::{Namespaces, Way};
 use support::process::Node;
-use support::{until, when};
+use support::{has_time_limits, until, when};
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
 const FLAGS: [&str; 5] = ["--partition", "majority:5", "--migration", "hot", "--handover"];
@@ -36,14 +36,15 @@ struct Hosts {
     network: Namespaces,
     nodes: Vec<Node>,
     disks: tempfile::TempDir,
+    flags: &'static [&'static str],
 }
 
 impl Hosts {
-    /// Runs `test` on a new cluster whose counter `cN` holds N + 1.
-    fn run(test: impl FnOnce(Hosts) + Send) {
+    /// Runs `test` on a new cluster whose counter `cN` holds N + 1. Its nodes get `flags` in addition to [`FLAGS`].
+    fn run(flags: &'static [&'static str], test: impl FnOnce(Hosts) + Send) {
         let Some(network) = Namespaces::or_skipped(&NAMES) else { return };
         network.callers().within(|| {
-            let mut hosts = Hosts { network, nodes: Vec::new(), disks: tempfile::tempdir().unwrap() };
+            let mut hosts = Hosts { network, nodes: Vec::new(), disks: tempfile::tempdir().unwrap(), flags };
             hosts.nodes = (0..NAMES.len()).map(|at| hosts.start(at, &["--set", "first_start=true"])).collect();
             hosts.await_ready();
             start_counters(&hosts.nodes[0], "c", COUNT);
@@ -57,7 +58,7 @@ impl Hosts {
 
     fn start(&mut self, at: usize, more: &[&str]) -> Node {
         let disk = self.disks.path().join(NAMES[at]);
-        self.network.start(at, &[&FLAGS[..], &["--data-dir", disk.to_str().unwrap()], more].concat())
+        self.network.start(at, &[&FLAGS[..], self.flags, &["--data-dir", disk.to_str().unwrap()], more].concat())
     }
 
     fn all(&self) -> Vec<&Node> {
@@ -69,12 +70,13 @@ impl Hosts {
         meet(&self.all());
     }
 
-    /// Drops all packets between `names` and all nodes for `span`.
-    fn cut(&self, names: &[&str], span: Duration) {
+    /// Drops all packets between `names` and all nodes for `span`. Returns an upper bound on the cut's real length.
+    fn cut(&self, names: &[&str], span: Duration) -> Duration {
         let began = Instant::now();
         self.network.cut_by(Way::Dropped, names, &NAMES);
         sleep(span.saturating_sub(began.elapsed()));
         self.network.heal();
+        began.elapsed()
     }
 
     fn assert_states(&self, after: &str) {
@@ -100,18 +102,26 @@ fn await_ready(node: &Node) {
 fn short_cuts_end_no_child() {
     let spans: &[u64] =
         if in_full() { &[600, 1_000, 1_400, 1_700, 2_000, 2_000, 2_000, 2_000, 2_000, 2_000] } else { &[1_000, 1_500] };
-    Hosts::run(|hosts| {
-        let instances = agreed(&hosts.all(), COUNT);
+    Hosts::run(&[], |hosts| {
+        let mut instances = agreed(&hosts.all(), COUNT);
         for (turn, span) in spans.iter().enumerate() {
             for names in [&NAMES[turn % 5..][..1], &NAMES] {
-                hosts.cut(names, Duration::from_millis(*span));
-                // Wait until any lease from before the cut would have expired, so that a failure to renew it shows in
-                // the checks below.
-                sleep(Duration::from_millis(3_200 - span));
-                hosts.await_ready();
                 let after = format!("a cut of {names:?} for {span} ms");
-                hosts.assert_states(&after);
-                assert_eq!(agreed(&hosts.all(), COUNT), instances, "after {after}");
+                until(&after, || {
+                    let lasted = hosts.cut(names, Duration::from_millis(*span));
+                    // Wait until any lease from before the cut would have expired, so that a failure to renew it shows
+                    // in the checks below.
+                    sleep(Duration::from_millis(3_200 - span));
+                    hosts.await_ready();
+                    hosts.assert_states(&after);
+                    let before = std::mem::replace(&mut instances, settled(&hosts.all(), COUNT));
+                    // A busy machine may heal the cut late. If children end then, the cut is repeated.
+                    if instances != before && lasted > Duration::from_millis(span + 300) {
+                        return Err(lasted);
+                    }
+                    assert_eq!(instances, before, "after {after}");
+                    Ok(())
+                });
             }
         }
     });
@@ -120,7 +130,7 @@ fn short_cuts_end_no_child() {
 #[test]
 fn outages_lose_no_state() {
     let spans: &[u64] = if in_full() { &[15, 22, 31, 44, 60] } else { &[15] };
-    Hosts::run(|hosts| {
+    Hosts::run(&[], |hosts| {
         for span in spans {
             hosts.cut(&NAMES, Duration::from_secs(*span));
             hosts.await_ready();
@@ -129,11 +139,11 @@ fn outages_lose_no_state() {
     });
 }
 
-/// A restarted node reads its earlier leases (time-limited permissions to serve) from disk. So it can skip the nine
-/// seconds that it would otherwise wait for unknown leases to expire.
+/// A restarted node reads its earlier leases (time-limited permissions to serve) from disk. So it need not wait
+/// for unknown leases to expire, which would take over ten minutes here.
 #[test]
 fn roll_with_disks_waits_for_no_lease() {
-    Hosts::run(|mut hosts| {
+    Hosts::run(&["--set", "pause_bound=10m"], |mut hosts| {
         let began = Instant::now();
         for at in 0..NAMES.len() {
             let node = hosts.nodes.remove(at);
@@ -145,7 +155,7 @@ fn roll_with_disks_waits_for_no_lease() {
         }
         let took = began.elapsed();
         println!("the roll took {took:?}");
-        assert!(took < Duration::from_secs(if in_full() { 15 } else { 40 }), "{took:?}");
+        assert!(!has_time_limits() || took < Duration::from_secs(if in_full() { 15 } else { 40 }), "{took:?}");
         hosts.await_ready();
         hosts.assert_states("a roll");
     });

@@ -2,13 +2,12 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, start_counters};
 use crate::support::process::{Node, run};
-use crate::support::{until, when};
+use crate::support::{PATIENCE, until, when};
 
 /// Runs the program and asserts that it exits with `status` and prints all of `words` to standard error.
 fn fails(args: &[&str], status: i32, words: &[&str]) {
@@ -255,7 +254,7 @@ fn garbage_on_the_node_port_is_harmless() {
     for bytes in &shapes {
         for node in [&n1, &n2] {
             let mut stream = TcpStream::connect(&node.listen).unwrap();
-            stream.set_read_timeout(Some(Duration::from_secs(15))).unwrap();
+            stream.set_read_timeout(Some(PATIENCE)).unwrap();
             // Ignore errors: the node may close the connection at any point.
             let _ = stream.write_all(bytes);
             let _ = stream.shutdown(std::net::Shutdown::Write);

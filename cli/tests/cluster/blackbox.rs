@@ -1,8 +1,9 @@
 //! Black-box test: pauses, kills and partitions five node processes under load, then checks the callers' history.
 //!
-//! `BLACKBOX_SECONDS` sets the duration; by default the test ends after four faults. `BLACKBOX_SEED` determines the
-//! faults, but their effects depend on the machine's timing. On failure the test saves the history and the nodes' logs.
-//! To provoke a failure, set `BLACKBOX_PARTITION=divergence`, which lets both sides of a partition serve.
+//! `BLACKBOX_SECONDS` sets the duration; by default the test ends after four faults. Either way it goes on until the
+//! callers have seen enough answers. `BLACKBOX_SEED` determines the faults, but their effects depend on the machine's
+//! timing. On failure the test saves the history and the nodes' logs. To provoke a failure, set
+//! `BLACKBOX_PARTITION=divergence`, which lets both sides of a partition serve.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
@@ -16,15 +17,15 @@ use std::time::{Duration, Instant, SystemTime};
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 use rustix::process::Signal;
-use serde_json::{Value, json};
+use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, call, meet, same_places};
+use crate::support::cluster::{CHILDREN, call, meet, same_places, start_counters};
 use crate::support::history::{Addition, Chain, chains, one_at_a_time};
 use crate::support::links::{Doors, Links};
 #[cfg(target_os = "linux")]
 use crate::support::namespaces::Namespaces;
 use crate::support::process::Node;
-use crate::support::{http, until, when};
+use crate::support::{PATIENCE, http, until, when};
 
 const NAMES: [&str; 5] = ["alpha", "bravo", "cedar", "delta", "eagle"];
 /// The number of counters that callers keep adding to.
@@ -154,6 +155,30 @@ impl Callers {
         !self.over.load(Ordering::Relaxed)
     }
 
+    /// The number of children whose start, and stop if any, was answered.
+    fn known(&self) -> usize {
+        self.started.lock().unwrap().values().flatten().count()
+    }
+
+    /// Waits until every counter has answered a new call, and more starts have succeeded.
+    fn await_progress(&self) {
+        let (now, known) = (self.began.elapsed(), self.known());
+        let is_new = |addition: &Addition| addition.asked >= now && addition.value.is_some();
+        until("every counter answers", || {
+            let count = self.additions.lock().unwrap().values().filter(|all| all.iter().any(is_new)).count();
+            when(count == COUNTERS as usize, count)
+        });
+        until("starts succeed", || when(self.known() > known + 2, ()));
+    }
+
+    /// The numbers of answered additions, of known children, and of instances that answered their first addition.
+    fn seen(&self) -> [usize; 3] {
+        let additions = self.additions.lock().unwrap();
+        let answered = || additions.values().flatten().filter(|addition| addition.value.is_some());
+        let first = answered().filter(|addition| addition.value == Some(addition.amount));
+        [answered().count(), self.known(), first.count()]
+    }
+
     fn some_admin(&self, dice: &mut ChaCha8Rng) -> String {
         let admins = self.admins.lock().unwrap();
         admins[dice.random_range(0..admins.len())].clone()
@@ -229,15 +254,24 @@ struct Faults {
     links_cut: usize,
 }
 
-/// Injects each of the four basic faults once, then random faults until `end`. A fault affects at most two of the five
-/// nodes, so the unaffected nodes form a majority.
+/// Injects each of the four basic faults once, then random faults until `end` has passed and the callers have seen
+/// enough. A fault affects at most two of the five nodes, so the unaffected nodes form a majority.
 fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
     let mut faults = Faults::default();
     let wait =
         |dice: &mut ChaCha8Rng, millis: Range<u64>| thread::sleep(Duration::from_millis(dice.random_range(millis)));
+    // The callers must know the first instances to notice their successors.
+    callers.await_progress();
+    let [answered_before, known_before, _] = callers.seen();
     for round in 0.. {
         if round >= 4 && Instant::now() > end {
-            break;
+            // A slow cluster may not recover between two faults unless it is given the time.
+            callers.await_progress();
+            let seen @ [answered, known, instances] = callers.seen();
+            if answered > answered_before + 100 && known > known_before + 10 && instances > COUNTERS as usize {
+                break;
+            }
+            assert!(end.elapsed() < 3 * PATIENCE, "the callers have seen too little: {seen:?}");
         }
         let one = dice.random_range(0..NAMES.len());
         let other = (one + dice.random_range(1..NAMES.len())) % NAMES.len();
@@ -329,9 +363,7 @@ fn run(between: &str, links: Box<dyn Links>) {
     let (seed, seconds) = (number("BLACKBOX_SEED", 1), number("BLACKBOX_SECONDS", 0));
     eprintln!("BLACKBOX_SEED={seed} BLACKBOX_SECONDS={seconds}, {between}");
     let mut cluster = Cluster::start(between, links);
-    let children: Vec<Value> = (0..COUNTERS).map(|n| json!({"id": format!("c{n}"), "kind": "counter"})).collect();
-    let (status, result) = cluster.nodes[0].post(CHILDREN, &json!({ "children": children }));
-    assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
+    start_counters(&cluster.nodes[0], "c", COUNTERS as usize);
 
     let callers = Callers::new(seed, &cluster);
     // The shortest run is part of `cargo test`, where it must not keep the processors busy.
@@ -387,7 +419,6 @@ fn run(between: &str, links: Box<dyn Links>) {
         started.len()
     );
     assert!(faults.killed > 0 && faults.paused > 0 && faults.cut_off > 0 && faults.links_cut > 0, "{faults:?}");
-    assert!(answered > 100 && known > 10 && instances > COUNTERS as usize, "the callers have seen too little");
 }
 
 /// Tests that the link faults really cut links.
@@ -399,7 +430,7 @@ mod cuts {
 
     use crate::support::links::Links;
     use crate::support::namespaces::{Namespaces, Way, host};
-    use crate::support::until;
+    use crate::support::{until, when};
 
     #[test]
     fn every_link_fault_lasts_until_healed() {
@@ -410,8 +441,11 @@ mod cuts {
         for way in [Way::Pulled, Way::Dropped, Way::Muted, Way::Deaf, Way::Reset] {
             until("a link", dial);
             network.cut_by(way, &["left"], &["right"]);
-            let refused = dial().unwrap_err().kind() == ErrorKind::ConnectionRefused;
-            assert_eq!(refused, way == Way::Reset, "{way:?}");
+            // On a busy machine, a dial may time out before it reads the reset.
+            until(&format!("a dial fails as {way:?} should"), || {
+                let kind = dial().unwrap_err().kind();
+                when((kind == ErrorKind::ConnectionRefused) == (way == Way::Reset), kind)
+            });
             network.heal();
         }
         until("a link", dial);

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, add, agreed, call, cluster, meet, places, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, call, cluster, meet, settled, start_counters};
 use crate::support::process::Node;
 use crate::support::{until, when};
 
@@ -98,7 +98,7 @@ fn shared_manifest_runs_each_child_once() {
         let said = n2.log().iter().any(|line| line.contains("manifest's children were started"));
         when(said, ()).map_err(|()| n2.log())
     });
-    assert_eq!(places(&n1).unwrap().len(), 20);
+    settled(&[&n1, &n2], 20);
     assert_eq!(add(&n1, "m20", 1), 8);
 }
 

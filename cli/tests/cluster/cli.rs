@@ -38,6 +38,7 @@ fn one_child_from_start_to_stop() {
     assert_eq!(client(&n1, &start).0, 1, "it exists already");
     let (status, said) = client(&n2, &["stop", "c 1/x"]);
     assert!(status == 0 && said.contains("stopped"), "{said}");
+    agreed(&[&n1, &n2], 0);
     assert_eq!(client(&n1, &["stop", "c 1/x"]).0, 1, "it is gone");
     assert_eq!(client(&n1, &["get", "c 1/x"]).0, 1);
 }

@@ -108,11 +108,13 @@ fn a_store_that_was_not_built_in_names_its_feature() {
 #[cfg(feature = "postgres")]
 #[test]
 fn unreachable_postgres_is_explained_without_its_password() {
-    let (dir, closed) =
-        (tempfile::tempdir().unwrap(), std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap());
+    let (dir, closed) = (tempfile::tempdir().unwrap(), crate::support::ports::closed());
     std::fs::write(dir.path().join("url"), format!("\u{feff}postgres://u:secret@{closed}/d\r\n")).unwrap();
     let node = Node::start("n1", &["--store-file", dir.path().join("url").to_str().unwrap()]);
-    let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));
+    let answer = until("the node has tried its store", || {
+        let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));
+        when(answer.1["error"]["code"] == "store_failed", answer)
+    });
     refused(&answer, 503, "store_failed");
     let said = format!("{answer:?} {:?}", node.log());
     assert!(said.contains(&format!("PostgreSQL at {closed}")) && !said.contains("u:secret"), "{said}");

@@ -7,7 +7,10 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::support::cluster::{CHILDREN, add, agreed, boot_of, call, cluster, meet, sees, start_counters, with_state};
+use crate::support::cluster::{
+    CHILDREN, LONG_SUSPICION, add, agreed, boot_of, call, cluster, cluster_with, meet, sees, settled, start_counters,
+    with_state,
+};
 use crate::support::http::{self, refused};
 use crate::support::process::{Node, PROGRAM};
 use crate::support::{until, when};
@@ -36,7 +39,7 @@ fn killed_nodes_children_restart_elsewhere() {
 
 #[test]
 fn call_to_paused_node_times_out() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &LONG_SUSPICION);
     start_counters(&n1, "c", 10);
     let places = agreed(&[&n1, &n2], 10);
     let (id, _) = places.iter().find(|(_, (node, _))| node == "n2").unwrap();
@@ -61,8 +64,7 @@ fn restarted_node_gets_a_new_incarnation() {
     // Restart immediately, possibly before the other nodes detect the crash.
     let n3 = Node::start("n3", &["--listen", &addr, "--join", &n1.listen]);
     until("the new life is known", || when(boot_of(&n1, "n3") > old, boot_of(&n1, "n3")));
-    meet(&[&n1, &n2, &n3]);
-    let after = agreed(&[&n1, &n2, &n3], 60);
+    let after = settled(&[&n1, &n2, &n3], 60);
     assert!(boot_of(&n1, "n3") > old && boot_of(&n2, "n3") > old);
     let own = after.values().filter(|(node, _)| node == "n3").count();
     assert!(own >= 5, "n3 has {own} of 60 again");

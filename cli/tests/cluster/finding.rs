@@ -2,14 +2,13 @@
 
 use std::fs;
 use std::io::{Write, stderr};
-use std::net::TcpListener;
 use std::process::Command;
 
 use tempfile::NamedTempFile;
 
 use crate::support::cluster::{meet, start_counters, with_state};
 use crate::support::process::{Node, PROGRAM};
-use crate::support::{until, when};
+use crate::support::{ports, until, when};
 
 /// A private `/etc/hosts` for one node, so that each node can resolve a name to addresses in a different order.
 struct Hosts(NamedTempFile);
@@ -59,7 +58,7 @@ fn supports_private_hosts() -> bool {
 /// Starts nodes 1 to `count`, which all join `hubs.test`. On node `n`, that name resolves to the nodes `behind(n)`.
 fn cluster(count: usize, behind: impl Fn(usize) -> Vec<usize>) -> Vec<(Hosts, Node)> {
     // Assume that a port that is free on 127.0.0.1 is also free on the other loopback addresses.
-    let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+    let port = ports::closed().port();
     let join = format!("hubs.test:{port}");
     let start = |number| {
         let hosts = Hosts::new();
@@ -113,7 +112,7 @@ fn records_that_come_late_are_found() {
 /// A comma-separated list lets one environment variable hold several addresses.
 #[test]
 fn addresses_separated_by_commas_are_all_tried() {
-    let [free, other] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string());
+    let [free, other] = [(); 2].map(|()| ports::closed().to_string());
     let first = Node::start("n1", &[]);
     let second = Node::start("n2", &["--join", &[free.as_str(), &first.listen, &other].join(",")]);
     meet(&[&first, &second]);

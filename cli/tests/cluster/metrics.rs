@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::time::{Duration, Instant};
 
 use process_hub::core::config::HubConfig;
 use process_hub::core::id::{ChildId, HubId};
@@ -9,9 +10,9 @@ use process_hub::core::spec::ChildSpec;
 use process_hub::core::steering::Obstacle;
 use process_hub::{Child, ChildError, Context, SpecExt};
 
-use crate::support::cluster::{add, agreed, cluster_with, meet, start_counters};
-use crate::support::process::{Node, says};
-use crate::support::{http, until, when};
+use crate::support::cluster::{add, agreed, cluster_with, settled, start_counters};
+use crate::support::process::{Node, eventually_says};
+use crate::support::{PATIENCE, http, until, when};
 
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
 
@@ -71,10 +72,11 @@ fn lines(node: &Node, parts: &[&str]) -> Vec<String> {
     node.log().into_iter().filter(|line| parts.iter().all(|part| line.contains(part))).collect()
 }
 
-fn logs(node: &Node, parts: &[&str]) {
-    until(&format!("{} logs {parts:?}", node.name), || {
-        when(!lines(node, parts).is_empty(), ()).map_err(|()| node.log())
-    });
+/// Asserts that a problem that has lasted since `began` was logged once, apart from reminders ten seconds apart.
+fn assert_logged_once(node: &Node, parts: &[&str], began: Instant) {
+    node.logs(parts);
+    let lines = lines(node, parts);
+    assert!(lines.len() as u64 <= 1 + began.elapsed().as_secs() / 10, "{lines:#?}");
 }
 
 #[test]
@@ -122,7 +124,7 @@ fn metrics_match_the_operations_performed() {
 
     // A third node joins and receives its share of the children, with their state.
     let n3 = Node::start("n3", &["--migration", "hot", "--handover", "--join", &nodes[0].listen]);
-    meet(&[&nodes[0], &nodes[1], &n3]);
+    settled(&[&nodes[0], &nodes[1], &n3], 40);
     let came = until("n3 has its share", || {
         let (places, came) = (agreed(&[&nodes[0], &nodes[1], &n3], 40), Metrics::of(&n3));
         let here = places.values().filter(|(at, _)| at == "n3").count();
@@ -131,14 +133,19 @@ fn metrics_match_the_operations_performed() {
     let went = || nodes.each_ref().map(|node| Metrics::of(node).get("process_hub_moves_total", &["direction=\"out\""]));
     until("all that came had gone", || when(is(went().iter().sum(), came), went()));
     assert!(Metrics::of(&n3).get("process_hub_handover_bytes_total", &["direction=\"in\""]) > 0.0);
-    logs(&n3, &[" INFO ", "children have moved", " went=0 ", &format!("with_state={came} ")]);
+    // A pause between two moves begins a new line.
+    until("n3 logs all moves", || {
+        let lines = lines(&n3, &[" INFO ", "children have moved", " went=0 "]);
+        let count = |line: &String| line.split_once("with_state=")?.1.split(' ').next()?.parse::<usize>().ok();
+        when(lines.iter().filter_map(count).sum::<usize>() == came, lines)
+    });
 
     // Kill n3. The other nodes take over its children.
     n3.kill();
     agreed(&nodes.each_ref(), 40);
     for node in &nodes {
-        logs(node, &["the hub has lost a node", "node=n3", "nodes=2"]);
-        logs(node, &["children have moved", " n3\"", "with_state=0"]);
+        node.logs(&["the hub has lost a node", "node=n3", "nodes=2"]);
+        node.logs(&["children have moved", " n3\"", "with_state=0"]);
         until("it counts one member less", || {
             let metrics = Metrics::of(node);
             let (up, on) = (
@@ -180,15 +187,16 @@ fn save_failure_and_recovery_log_once() {
     });
     // Make saves fail by creating a directory at the path of the temporary file.
     let in_the_way = file.with_added_extension("new");
+    let began = Instant::now();
     until("it is in the way", || fs::create_dir(&in_the_way));
     start_counters(&node, "d", 1);
     let failures = |node: &Node| Metrics::of(node).get("process_hub_save_failures_total", &[]);
     until("it has failed some times", || when(failures(&node) >= 4.0, failures(&node)));
     let unsaved = Metrics::of(&node).get("process_hub_unsaved_seconds", &[]);
     assert!(unsaved > 2.0, "{unsaved}");
-    assert_eq!(lines(&node, &["ERROR", "is not saved"]).len(), 1, "{:#?}", node.log());
+    assert_logged_once(&node, &["ERROR", "is not saved"], began);
     fs::remove_dir(&in_the_way).unwrap();
-    logs(&node, &[" INFO ", "is saved again", "hub=demo"]);
+    node.logs(&[" INFO ", "is saved again", "hub=demo"]);
     let metrics = until("all is saved", || {
         let metrics = Metrics::of(&node);
         when(is(metrics.get("process_hub_unsaved_seconds", &[]), 0), metrics)
@@ -226,21 +234,23 @@ async fn start_failure_is_logged_and_explained() {
     // node is left.
     let n1 = Node::start("n1", &["--join", own.listens_at()]);
     let said = "unknown kind `foreign`, this node knows: `counter`, `echo`, `program`";
-    logs(&n1, &[" WARN ", "cannot read a child's spec", said]);
+    n1.logs(&[" WARN ", "cannot read a child's spec", said]);
     n1.ready();
     let failed = |obstacle: &Obstacle| matches!(obstacle, Obstacle::Failed { reason, .. } if reason == said);
-    let mut passed_over = 0;
-    for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
-        let why = hub.operator().explain(&id).await.unwrap();
-        assert_eq!(why.copies[0].pid.node.as_str(), "own");
-        passed_over += usize::from(why.obstacles.iter().any(failed));
+    let (mut is_explained, began) = (false, Instant::now());
+    while !is_explained {
+        assert!(began.elapsed() < PATIENCE, "the other node does not say why");
+        for id in (0..20).map(|n| ChildId::new(format!("f{n}")).unwrap()) {
+            let why = hub.operator().explain(&id).await.unwrap();
+            assert_eq!(why.copies[0].pid.node.as_str(), "own");
+            is_explained |= why.obstacles.iter().any(failed);
+        }
     }
-    assert!(passed_over > 0, "the other node says why");
     own.shutdown().await;
-    logs(&n1, &[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", said]);
+    n1.logs(&[" WARN ", "a child cannot be started", "hub=demo", "kind=\"foreign\"", said]);
     let line = lines(&n1, &["a child cannot be started"]).remove(0);
     let id = line.split(" id=").nth(1).unwrap().split(' ').next().unwrap();
-    says(&n1, &["explain", id], &format!("it failed on n1: {said}"));
+    eventually_says(&n1, &["explain", id], &format!("it failed on n1: {said}"));
     let failures = Metrics::of(&n1).get("process_hub_start_failures_total", &[]);
     assert!(failures >= 1.0, "{failures}");
     // Repeated start failures must not flood the log.
@@ -261,15 +271,14 @@ fn descriptor_exhaustion_is_logged_once() {
     let node = Node::start("n1", &[]);
     let pid = Pid::from_raw(i32::try_from(node.os_pid()).unwrap()).unwrap();
     let open = fs::read_dir(format!("/proc/{}/fd", node.os_pid())).unwrap().count();
-    let usual = getrlimit(Resource::Nofile);
+    let (usual, began) = (getrlimit(Resource::Nofile), Instant::now());
     prlimit(Some(pid), Resource::Nofile, Rlimit { current: Some(open as u64), ..usual }).unwrap();
     // These connections wait in the listen backlog until the node has descriptors to accept them.
     let waiting: Vec<_> = (0..4).map(|_| std::net::TcpStream::connect(&node.listen).unwrap()).collect();
-    logs(&node, &[" WARN ", "connections cannot be accepted", "Too many open files"]);
-    std::thread::sleep(std::time::Duration::from_secs(3));
-    let lines = lines(&node, &["connections cannot be accepted"]);
-    assert_eq!(lines.len(), 1, "{lines:#?}");
+    node.logs(&[" WARN ", "connections cannot be accepted", "Too many open files"]);
+    std::thread::sleep(Duration::from_secs(3));
+    assert_logged_once(&node, &["connections cannot be accepted"], began);
     prlimit(Some(pid), Resource::Nofile, usual).unwrap();
-    logs(&node, &[" INFO ", "connections are accepted again"]);
+    node.logs(&[" INFO ", "connections are accepted again"]);
     drop(waiting);
 }

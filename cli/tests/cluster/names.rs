@@ -41,9 +41,7 @@ fn duplicate_node_name_exits_with_error() {
     for id in places.keys() {
         assert_eq!([add(&first, id, 1), add(&n1, id, 1)], [2, 3], "there is one of each");
     }
-    assert!(
-        n1.log().iter().any(|line| line.contains("WARN") && line.contains("`host`") && line.contains(&first.listen))
-    );
+    n1.logs(&["WARN", "`host`", &first.listen]);
 }
 
 /// Restarts the node as a container runtime or service manager would: same name, at the same or a new address.

@@ -35,10 +35,15 @@ fn rules_and_dashboard_name_only_metrics_that_exist() {
 
 #[test]
 fn doctor_fails_on_warnings_but_not_on_notes() {
-    let node = Node::start("n1", &["--set", "first_start=true"]);
-    node.ready();
+    // The warning about a stall lasts, so a node that has stalled is replaced.
+    let start = || Node::start("n1", &["--set", "first_start=true"]);
+    let mut node = start();
     let said = until("the node is calm", || {
+        node.ready();
         let (status, said) = client(&node, &["doctor"]);
+        if status != 0 && said.contains("stalls") {
+            node = start();
+        }
         when(status == 0, said)
     });
     assert!(

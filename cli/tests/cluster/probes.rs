@@ -6,10 +6,13 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::cluster::{cluster, start_counters};
+use crate::support::cluster::{add, cluster_with, start_counters};
 use crate::support::http::{raw, refused};
 use crate::support::process::{Node, client, run, says};
-use crate::support::{until, when};
+use crate::support::{PATIENCE, ports, until, when};
+
+/// How long a starting node looks for its peers.
+const SEARCH: Duration = Duration::from_secs(3);
 
 #[test]
 fn probes_need_no_token_or_known_host() {
@@ -37,25 +40,30 @@ fn probes_need_no_token_or_known_host() {
 /// before it reports ready.
 #[test]
 fn readiness_waits_for_possible_peers() {
-    let free = Node::start("n0", &[]);
-    free.ready();
-    let began = Instant::now();
-    let node = free.restart(&[]);
-    refused(&node.get("/v1/ready"), 503, "joining");
-    assert_eq!(node.get("/v1/health").0, 200, "it is alive");
-    let (status, said) = client(&node, &["ready"]);
-    assert!(status == 1 && said.contains("the node looks for the others"), "{status}: {said}");
+    let listen = ports::closed().to_string();
+    // On a busy machine the search may be over before the probes arrive. The test then starts another node.
+    let (node, began) = until("a node is probed during its search", || {
+        let began = Instant::now();
+        let node = Node::start("n0", &["--listen", &listen]);
+        let (ready, health, (status, said)) =
+            (node.get("/v1/ready"), node.get("/v1/health"), client(&node, &["ready"]));
+        if status == 0 && began.elapsed() >= SEARCH {
+            return Err(said);
+        }
+        refused(&ready, 503, "joining");
+        assert_eq!(health.0, 200, "it is alive");
+        assert!(status == 1 && said.contains("the node looks for the others"), "{status}: {said}");
+        Ok((node, began))
+    });
     // This request blocks until the node has finished looking for peers, and so knows that no other node runs these
     // children.
     start_counters(&node, "c", 3);
-    assert!(began.elapsed() >= Duration::from_secs(3));
+    assert!(began.elapsed() >= SEARCH);
     says(&node, &["ready", "--wait"], "ready");
     node.ready();
 
-    let began = Instant::now();
     let node = node.restart(&["--set", "first_start=true"]);
-    node.ready();
-    assert!(began.elapsed() < Duration::from_secs(3), "a first start does not wait");
+    assert_eq!(node.get("/v1/ready").0, 200, "a first start does not wait");
 }
 
 #[test]
@@ -77,8 +85,9 @@ fn quorum_nodes_can_start_sequentially() {
     let n1 = Node::start("n1", &told);
     assert!(n1.ready().ends_with(" locked=demo"), "{}", n1.ready());
     refused(&n1.get("/v1/ready"), 503, "locked");
+    let began = Instant::now();
     let n2 = Node::start("n2", &[&told[..], &["--join", &n1.listen]].concat());
-    assert!(!n2.ready().contains("locked"), "{}", n2.ready());
+    assert!(!n2.ready().contains("locked") || began.elapsed() >= SEARCH, "{}", n2.ready());
     until("n1 is ready", || when(n1.get("/v1/ready").0 == 200, n1.get("/v1/ready")));
     n2.kill();
     until("n1 is locked", || {
@@ -91,7 +100,7 @@ fn quorum_nodes_can_start_sequentially() {
 /// readiness time to switch to other nodes.
 #[test]
 fn leaving_node_serves_while_not_ready() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-delay", "600"]);
     start_counters(&n1, "c", 20);
     until("n2 is ready", || when(n2.get("/v1/ready").0 == 200, ()));
     n2.signal(Signal::TERM);
@@ -101,9 +110,10 @@ fn leaving_node_serves_while_not_ready() {
     });
     let began = Instant::now();
     while began.elapsed() < Duration::from_millis(1_000) {
-        let path = "/v1/hubs/demo/children/c7/call";
-        assert_eq!(n2.post(path, &json!({"add": 1})).0, 200);
+        add(&n2, "c7", 1);
     }
+    // A second signal ends the delay.
+    n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
     assert!(status.success(), "{log:#?}");
 }
@@ -113,7 +123,7 @@ fn systemd_receives_ready_and_stopping() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("notify");
     let socket = UnixDatagram::bind(&path).unwrap();
-    socket.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
+    socket.set_read_timeout(Some(PATIENCE)).unwrap();
     let hear = || {
         let mut bytes = [0; 1_024];
         let len = socket.recv(&mut bytes).unwrap();

@@ -13,7 +13,7 @@ const START: [&str; 6] = ["start", "w", "--kind", "program", "--args", r#"{"prog
 fn program_answers_in_lines_and_ends_on_stop() {
     let script = Script::new(
         r#"echo "$PROCESS_HUB_ID $PROCESS_HUB_ARGS ${SECRET-hidden} ${PROCESS_HUB_KEEPER-hidden}" >>"$LOG"
-        setsid sleep 60 &
+        setsid sleep 600 &
         while read -r line; do echo 'not a reply'; echo "$line" | sed s/message/reply/; done"#,
     );
     let config = script.config("messages = 'lines'");

@@ -8,8 +8,8 @@ use crate::support::http::refused;
 use crate::support::process::{Node, client, says};
 use crate::support::{until, when};
 
-/// Short quorum timeouts that keep the tests fast.
-const QUICK: [&str; 6] = ["--set", "lease=1s", "--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
+/// Short quorum timeouts that keep the tests fast. The lease has its default, so that a busy node renews it in time.
+const QUICK: [&str; 4] = ["--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
 const STALE: &str = "stale: hub demo is locked on this node, and what it knows may be out of date";
 
 fn told(partition: &str) -> Vec<&str> {

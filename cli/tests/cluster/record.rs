@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{agreed, meet, sees, start_counters};
 use crate::support::process::{Node, run};
+use crate::support::{until, when};
 
 fn replay(args: &[&str]) -> (i32, String, String) {
     let output = run(&[&["replay"], args].concat());
@@ -34,6 +35,7 @@ fn files(dir: &Path) -> Vec<(String, u64)> {
 
 #[test]
 fn killed_nodes_record_replays_exactly() {
+    const START: &str = r#""act":"start","child":"c1"#;
     let dir = tempfile::tempdir().unwrap();
     let (records, page) = (dir.path().join("records"), dir.path().join("page.html"));
     let (records, page) = (records.to_str().unwrap(), page.to_str().unwrap());
@@ -42,6 +44,12 @@ fn killed_nodes_record_replays_exactly() {
     meet(&[&n1, &n2]);
     start_counters(&n1, "c", 200);
     agreed(&[&n1, &n2], 200);
+    // The node writes its record in the background.
+    until("enough steps are written", || {
+        let (_, said, _) = replay(&["--json", records, "--html", page]);
+        let steps = serde_json::from_str::<Value>(&said).unwrap_or_default()["replayed"].as_u64();
+        when(steps > Some(50) && std::fs::read_to_string(page).unwrap().contains(START), said)
+    });
     n2.kill();
     sees(&n1, &["n1"]);
 
@@ -51,10 +59,7 @@ fn killed_nodes_record_replays_exactly() {
     let (status, said, _) = replay(&[records, "--html", page]);
     assert!(status == 0 && said.contains("all with the effects that were recorded"), "{said}");
     let html = std::fs::read_to_string(page).unwrap();
-    assert!(
-        html.contains("flight record of n2/") && html.contains("\"act\":\"start\",\"child\":\"c1"),
-        "the page shows the recorded events"
-    );
+    assert!(html.contains("flight record of n2/") && html.contains(START), "the page shows the recorded events");
 
     // Simulate a kill during file rotation, which leaves the next file empty or with a partial header.
     let next = files(Path::new(records)).remove(0).0.replace("000000.phrec", "000001.phrec");

@@ -7,7 +7,7 @@ use process_hub::saved::{SavedFile, SavedPart};
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, add, agreed, meet, places, start_counters};
+use crate::support::cluster::{CHILDREN, add, agreed, meet, settled, start_counters};
 use crate::support::process::{Node, run};
 use crate::support::{until, when};
 
@@ -88,7 +88,7 @@ fn children_recover_after_killing_all_nodes() {
     let nodes = disks.cluster(Some(listen.clone()));
     nodes.into_iter().for_each(Node::kill);
     let nodes = disks.cluster(Some(listen));
-    let places = agreed(&nodes.each_ref(), 298);
+    let places = settled(&nodes.each_ref(), 298);
     assert!(!places.contains_key("c7") && !places.contains_key("c8"), "they were stopped");
     for id in places.keys() {
         assert_eq!(add(&nodes[2], id, 1), 1, "{id} restarts at 0");
@@ -112,6 +112,7 @@ fn a_cluster_that_was_switched_off_comes_back() {
     let listen = listens(&nodes);
     // A child started just before the shutdown must be saved too.
     start_counters(&nodes[1], "late", 1);
+    agreed(&nodes.each_ref(), 31);
     nodes.iter().for_each(|node| node.signal(Signal::TERM));
     for node in nodes {
         let (status, log) = node.ended();
@@ -138,11 +139,10 @@ fn stale_disk_revives_no_stopped_child() {
     assert_eq!(kept(&disks.dir("n3")), 30);
     let n3 = disks.start("n3", &["--listen", &listen, "--join", &n1.listen]);
     meet(&[&n1, &n2, &n3]);
-    let restored = n3.log().iter().any(|line| line.contains("restored what was saved") && line.contains("children=30"));
-    assert!(restored, "{:#?}", n3.log());
+    n3.logs(&["restored what was saved", "children=30"]);
     agreed(&[&n1, &n2, &n3], 28);
     disks.all_keep(28);
-    assert_eq!(places(&n3).unwrap().len(), 28);
+    settled(&[&n1, &n2, &n3], 28);
 }
 
 #[test]

@@ -1,12 +1,10 @@
 //! Tests changing settings node by node: no child is lost, and nodes report incompatible settings.
 
-use std::time::Duration;
-
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, start_counters, with_state};
-use crate::support::process::{Node, client, says};
+use crate::support::cluster::{add, agreed, cluster, cluster_with, meet, settled, start_counters, with_state};
+use crate::support::process::{Node, client, eventually_says};
 use crate::support::{until, when};
 
 /// Limits a node to protocol version 2, in which it cannot adopt other nodes' settings.
@@ -29,10 +27,7 @@ fn children(node: &Node) -> Value {
 
 /// Waits for an error in a node's log with all of these words.
 fn logs_error(node: &Node, words: &[&str]) {
-    until(&format!("{} logs {words:?}", node.name), || {
-        let is_it = |line: &&String| line.contains("ERROR") && words.iter().all(|word| line.contains(word));
-        node.log().iter().find(is_it).map(drop).ok_or("no such line")
-    });
+    node.logs(&[&["ERROR"], words].concat());
 }
 
 #[test]
@@ -62,13 +57,13 @@ fn settings_show_pending_and_apply_everywhere() {
     start_counters(&n1, "c", 20);
     let n1 = restart(n1, &[&n2, &n3], &["--migration", "hot"]);
     n1.ready();
-    let before = agreed(&[&n1, &n2, &n3], 20);
+    let before = settled(&[&n1, &n2, &n3], 20);
     until("n2 knows the wish", || {
         let (_, settings) = n2.get("/v1/hubs/demo/settings");
         when(settings["waiting"] == json!({"n1": {"migration": "hot"}}), settings)
     });
-    says(&n1, &["settings"], "hot by n1");
-    says(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
+    eventually_says(&n1, &["settings"], "hot by n1");
+    eventually_says(&n1, &["settings"], "this node's wish waits, because other settings are wished by n2, n3");
 
     for (change, status, words) in [
         ("partition", 2, "write it as migration=hot:handover"),
@@ -88,16 +83,24 @@ fn settings_show_pending_and_apply_everywhere() {
 
 #[test]
 fn settings_mismatch_is_reported_without_loss() {
-    let [mut n1, mut n2, mut n3] = cluster_with(["n1", "n2", "n3"], &["--leave-timeout", "60"]);
+    let [mut n1, mut n2, mut n3] = cluster_with(["n1", "n2", "n3"], &["--leave-timeout", "600"]);
     start_counters(&n1, "c", 50);
     agreed(&[&n1, &n2, &n3], 50);
     let changed = [FIXED, ["--migration", "hot"]].concat();
     n1 = restart(n1, &[&n2, &n3], &changed);
     logs_error(&n1, &["migration is hot here and cold there", "n2"]);
     logs_error(&n2, &["migration is cold here and hot there", "n1"]);
-    says(&n1, &["members"], "n2 does not share hub demo with this node: migration is hot here and cold there");
-    says(&n2, &["hubs"], "n1 has other settings and does not share it: migration is cold here and hot there");
-    says(&n3, &["explain", "c7"], "n1 does not share the hub");
+    eventually_says(
+        &n1,
+        &["members"],
+        "n2 does not share hub demo with this node: migration is hot here and cold there",
+    );
+    eventually_says(
+        &n2,
+        &["hubs"],
+        "n1 has other settings and does not share it: migration is cold here and hot there",
+    );
+    eventually_says(&n3, &["explain", "c7"], "n1 does not share the hub");
     let differs = json!([{"setting": "migration", "here": "cold", "there": "hot"}]);
     let (_, members) = n2.get("/v1/members");
     let row = members.as_array().unwrap().iter().find(|row| row["name"] == "n1").cloned().unwrap();
@@ -174,7 +177,7 @@ fn mismatched_nodes_can_all_leave() {
     sees_up(&n1, 2);
     logs_error(&n1, &["do not share this hub"]);
     n1.signal(Signal::TERM);
-    std::thread::sleep(Duration::from_millis(200));
+    logs_error(&n1, &["not leaving"]);
     n2.signal(Signal::TERM);
     assert!(n2.ended().0.success());
     let (status, log) = n1.ended();

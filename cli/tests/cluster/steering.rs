@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::support::cluster::{CHILDREN, add, agreed, cluster, meet, places, start_counters};
 use crate::support::http::refused;
-use crate::support::process::{Node, client, says};
+use crate::support::process::{Node, client, eventually_says, says};
 use crate::support::{until, when};
 
 const HUB: &str = "/v1/hubs/demo";
@@ -26,9 +26,10 @@ fn migrated_child_stays_on_its_target() {
     assert_eq!((after[id].0.as_str(), json!(after[id].1)), ("n2", moved["pid"].clone()));
     assert!(before.iter().all(|(other, place)| other == id || after[other] == *place), "another one moved");
     assert_eq!(add(&n1, id, 2), 2);
-    says(&n2, &["explain", id], "it was given to n2 through n1");
-    says(&n2, &["explain", id], "it is where it belongs");
+    eventually_says(&n2, &["explain", id], "it was given to n2 through n1");
+    eventually_says(&n2, &["explain", id], "it is where it belongs");
     says(&n2, &["migrate", id, "n1"], &format!("{id} runs on n1"));
+    agreed(&[&n1, &n2], 10);
     let migrate = |id: &str, to: &str| n1.post(&format!("{CHILDREN}/{id}/migrate"), &json!({ "to": to }));
     refused(&migrate(id, "n1"), 409, "same_node");
     refused(&migrate(id, "n9"), 409, "not_a_member");
@@ -58,7 +59,7 @@ fn drain_empties_and_undrain_refills() {
         assert_eq!(json!([drained[id].0]), planned["to"], "{id} went elsewhere than planned");
     }
     meet(&[&n1, &n2, &n3]);
-    says(&n1, &["hubs"], "nothing (draining)");
+    eventually_says(&n1, &["hubs"], "nothing (draining)");
     refused(&n3.post(&format!("{HUB}/drain"), &json!({})), 409, "draining");
     assert_eq!(add(&n3, "c1", 1), 1, "it still takes requests");
     says(&n3, &["undrain"], "n3 gets children again");
@@ -133,7 +134,7 @@ fn pause_defers_moves_until_resume() {
         });
         stuck.ok_or("nobody belongs to n3")
     });
-    says(&n1, &["explain", waits], "rebalancing is paused");
+    eventually_says(&n1, &["explain", waits], "rebalancing is paused");
     says(&n1, &["hubs"], "paused: nothing is moved");
     says(&n2, &["resume"], "what belongs elsewhere moves");
     until("n3 has its share", || {
@@ -183,8 +184,8 @@ fn weights_and_labels_change_at_runtime() {
     meet(&[&n1, &n2]);
     let ssd = json!({"children": [{"id": "s", "kind": "counter", "requires": ["ssd"]}], "await": false});
     assert_eq!(n1.post(CHILDREN, &ssd).0, 200);
-    says(&n2, &["explain", "s"], "belongs to no node");
-    says(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
+    eventually_says(&n2, &["explain", "s"], "belongs to no node");
+    eventually_says(&n2, &["explain", "s"], "no eligible node is up and has its required labels");
     says(&n2, &["set-labels", "ssd", "gpu"], "n2 has ssd gpu");
     until("s runs on n2", || {
         let (_, row) = n1.get(&format!("{CHILDREN}/s"));
@@ -220,7 +221,7 @@ fn guided_mappings_are_validated_and_followed() {
     says(&n1, &["start", "c", "--kind", "echo", "--on", "n2"], "n2");
     let places = agreed(&[&n1, &n2], 3);
     assert_eq!(["a", "b", "c"].map(|id| places[id].0.as_str()), ["n2", "n1", "n2"]);
-    says(&n2, &["explain", "a"], "its start named n2");
+    eventually_says(&n2, &["explain", "a"], "its start named n2");
     let other = Node::start("n9", &[]);
     let body = json!({"children": two, "child_mapping": {"a": ["n9"], "b": ["n9"]}});
     refused(&other.post(CHILDREN, &body), 400, "invalid_child_mapping");
@@ -246,8 +247,7 @@ fn manifest_places_guided_children() {
 fn cluster_size_reset_requires_quorum_strategy() {
     let n1 = Node::start("n1", &[]);
     refused(&n1.post(&format!("{HUB}/cluster-size"), &json!({"size": 3})), 409, "no_quorum");
-    let alone =
-        Node::start("alone", &["--partition", "majority:3", "--set", "lease=500ms", "--set", "stop_timeout=500ms"]);
+    let alone = Node::start("alone", &["--partition", "majority:3", "--set", "stop_timeout=500ms"]);
     refused(&alone.post(&format!("{HUB}/cluster-size"), &json!({"size": 0})), 400, "bad_size");
     until("it is locked", || {
         let (_, hubs) = alone.get("/v1/hubs");

@@ -2,11 +2,13 @@
 
 use std::io::Write;
 use std::process::Output;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, agreed, cluster, start_counters};
+use crate::support::cluster::{CHILDREN, agreed, call, cluster, start_counters};
 use crate::support::process::{Node, run, run_with, says};
+use crate::support::{until, when};
 
 fn said(output: &Output) -> (i32, String) {
     (output.status.code().unwrap(), String::from_utf8_lossy(&output.stderr).into_owned())
@@ -112,7 +114,12 @@ fn started_child_is_immediately_callable_anywhere() {
         let id = format!("c{n}");
         start_counters(&n1, &id, 1);
         let other = if n % 2 == 0 { &n2 } else { &n3 };
-        let answer = other.post(&format!("{CHILDREN}/{id}0/call"), &json!({"add": 1}));
+        // A node waits 250 ms for an unknown child. Replication may take longer on a busy machine.
+        let answer = until("the start arrives", || {
+            let began = Instant::now();
+            let answer = call(other, &format!("{id}0"), &json!({"add": 1}));
+            when(answer.0 != 404 || began.elapsed() < Duration::from_millis(250), answer)
+        });
         assert_eq!(answer, (200, json!({"value": 1})), "{id}");
         assert_eq!(other.delete(&format!("{CHILDREN}/{id}0"), &serde_json::Value::Null).0, 200);
     }

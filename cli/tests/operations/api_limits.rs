@@ -3,7 +3,6 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::{Shutdown, TcpStream};
-use std::time::Duration;
 
 use serde_json::{Value, json};
 
@@ -64,7 +63,7 @@ fn waiting_call(node: &Node, timeout_ms: u32) -> String {
 fn waiting_calls_block_no_probe_and_end_with_their_clients() {
     let node = Node::start("n1", &[]);
     let call = waiting_call(&node, 600_000);
-    let get = |path: &str| ask_within(Duration::from_secs(15), "GET", &format!("{}{path}", node.admin), &Value::Null).0;
+    let get = |path: &str| ask_within(PATIENCE / 2, "GET", &format!("{}{path}", node.admin), &Value::Null).0;
     let clients = Vec::from_iter((0..300).map(|_| send(&node.admin, &call)));
     assert_eq!(get("/v1/health"), 200);
     drop(clients);

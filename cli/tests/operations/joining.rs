@@ -65,13 +65,17 @@ fn assert_counts_kept(nodes: &[&Node]) {
 /// Asserts that a rolling restart stops at `node`: it is still not ready after its search for peers, reports `reason`,
 /// and runs nothing.
 fn assert_held_up(node: &Node, reason: &str) {
+    until(reason, || {
+        let answer = node.get("/v1/ready");
+        assert_eq!(answer.0, 503, "{answer:?}");
+        when(answer.1.to_string().contains(&format!("\"{reason}\"")), answer)
+    });
     let (status, said) = client(node, &["ready", "--wait", "--timeout", "5000"]);
     assert!(status == 1 && said.contains("first_start=true"), "{status}: {said}");
     let (status, answer) = node.get("/v1/ready");
     assert!(status == 503 && answer.to_string().contains(&format!("\"{reason}\"")), "{answer}");
     assert_eq!(node.get("/v1/health").0, 200);
-    let warns = |line: &String| line.contains("WARN") && line.contains("not ready") && line.contains(reason);
-    until("the log has the reason", || when(node.log().iter().any(warns), node.log()));
+    node.logs(&["WARN", "not ready", reason]);
     let start = json!({"children": [{"id": "c0", "kind": "counter"}], "timeout_ms": 100});
     assert_eq!(node.post(CHILDREN, &start).0, 503);
     assert_eq!(client(node, &["export"]).0, 1);

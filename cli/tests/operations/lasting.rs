@@ -93,19 +93,13 @@ impl Cluster {
     }
 }
 
-fn logs(node: &Node, words: &[&str]) {
-    until(&format!("{} logs {words:?}", node.name), || {
-        node.log().into_iter().find(|line| words.iter().all(|word| line.contains(word))).ok_or("it does not")
-    });
-}
-
 #[test]
 fn a_set_quorum_survives_a_restart_of_all_nodes() {
-    let mut cluster = Cluster::start("--data-dir NAME --set lease=2s --set stop_timeout=500ms --set recovery_grace=1s");
+    let mut cluster = Cluster::start("--data-dir NAME --set stop_timeout=500ms --set recovery_grace=1s");
     says(&cluster.nodes[0], &["settings", "--set", "partition=majority:3"], "changed on all nodes");
     cluster.kill_and_start_all();
     cluster.has_setting("partition", "majority:initial_cluster_size=3");
-    logs(&cluster.nodes[0], &["WARN", "partition is majority:initial_cluster_size=3 instead of divergence"]);
+    cluster.nodes[0].logs(&["WARN", "partition is majority:initial_cluster_size=3 instead of divergence"]);
 }
 
 #[test]
@@ -137,7 +131,7 @@ fn a_drain_a_cordon_and_a_pause_survive_restarts() {
     };
     assert_eq!(steering(&cluster), [false, false, true]);
     assert!(agreed(&cluster.all(), COUNT).values().all(|(node, _)| node != "n3"));
-    logs(&cluster.nodes[2], &["WARN", "still drained"]);
+    cluster.nodes[2].logs(&["WARN", "still drained"]);
 
     for (commands, holds) in [(["pause", "cordon", "cordon"], true), (["resume", "uncordon", "undrain"], false)] {
         cluster.nodes.iter().zip(commands).for_each(|(node, command)| says(node, &[command], ""));
@@ -177,7 +171,7 @@ fn a_replaced_token_file_takes_effect() {
     assert_eq!(status(&old), 401);
 
     fs::write(&path, "").unwrap();
-    logs(&node, &["ERROR", "keeps its previous token", "one line of visible ASCII"]);
+    node.logs(&["ERROR", "keeps its previous token", "one line of visible ASCII"]);
     assert_eq!([status(""), status(&new)], [401, 200]);
 }
 
@@ -196,7 +190,7 @@ fn a_changed_manifest_is_warned_of() {
     write(2);
     let n2 = Node::start("n2", &[&flags[..], &["--join", &n1.listen]].concat());
     for node in [&n2, &n1] {
-        logs(node, &["WARN", "differ from the manifest", "children=1", "edited (args)"]);
+        node.logs(&["WARN", "differ from the manifest", "children=1", "edited (args)"]);
     }
 
     // Apply the remedy that the warning suggests: stop the edited child and import the manifest again.
@@ -206,7 +200,7 @@ fn a_changed_manifest_is_warned_of() {
     assert_eq!(child["spec"]["args"], 2, "{child}");
 
     fs::write(&path, "[[child]\n").unwrap();
-    logs(&n1, &["ERROR", "would not start again", "line 1"]);
+    n1.logs(&["ERROR", "would not start again", "line 1"]);
 }
 
 #[test]

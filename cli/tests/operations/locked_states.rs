@@ -5,7 +5,7 @@ use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::SeedableRng;
 use serde_json::json;
 
-use crate::support::cluster::{add, agreed, call, meet, start_counters};
+use crate::support::cluster::{add, agreed, call, meet, settled, start_counters};
 use crate::support::http::text;
 use crate::support::links::{Doors, Links};
 use crate::support::process::Node;
@@ -34,7 +34,7 @@ fn metric(node: &Node, name: &str) -> usize {
 #[test]
 fn states_outlast_an_outage_but_not_a_takeover() {
     let mut doors = Doors::new(&NAMES);
-    let args = ["--partition", "majority:3", "--migration", "hot", "--handover", "--set", "lease=2s"];
+    let args = ["--partition", "majority:3", "--migration", "hot", "--handover"];
     let args = [&args[..], &["--set", "stop_timeout=2s", "--set", "first_start=true"]].concat();
     let nodes = [0, 1, 2].map(|at| doors.start(at, &args));
     let (all, [n1, n2, n3]) = (nodes.each_ref(), nodes.each_ref());
@@ -54,8 +54,8 @@ fn states_outlast_an_outage_but_not_a_takeover() {
         assert!(metric(node, "process_hub_locks_total") > 0 && metric(node, "process_hub_lost_states_total") == 0);
     }
 
-    let is_taken = |id: &String| agreed(&all, COUNT)[id].0 == "n3";
-    let taken: Vec<&String> = places.keys().filter(|id| is_taken(id)).collect();
+    let places = settled(&all, COUNT);
+    let taken: Vec<&String> = places.keys().filter(|id| places[*id].0 == "n3").collect();
     doors.cut(&NAMES[..2], &NAMES[2..], random);
     until("n3 is locked", || when(is_locked(n3), ()));
     for id in &taken {

@@ -99,6 +99,7 @@ fn renamed_node_leaves_a_working_quorum() {
     let [n1, n2, n3] = founded(None);
     let renamed = join("n3b", None, &n1);
     stop(n3);
+    meet(&[&n1, &n2, &renamed]);
     assert_eq!(client(&n1, &["forget", "n3"]).0, 0);
     has_shrunk(&n1);
     stop(n2);

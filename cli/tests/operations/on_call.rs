@@ -34,12 +34,6 @@ fn metric(node: &Node, name: &str) -> f64 {
     all.lines().find(|line| line.starts_with(name)).unwrap().rsplit(' ').next().unwrap().parse().unwrap()
 }
 
-fn logs(node: &Node, parts: &[&str]) {
-    until(&format!("{} logs {parts:?}", node.name), || {
-        when(node.log().iter().any(|line| parts.iter().all(|part| line.contains(part))), ())
-    });
-}
-
 fn duplicates_count_but_moves_do_not(args: &[&str]) {
     let mut doors = Doors::new(&["n1", "n2"]);
     let [n1, n2] = &[0, 1].map(|at| doors.start(at, args));
@@ -66,7 +60,7 @@ fn duplicates_count_but_moves_do_not(args: &[&str]) {
     agreed(&[n1, n2], 12);
     until("each child counts once", || when(duplicates() == 12.0, duplicates()));
     let loser = [n1, n2].into_iter().find(|node| metric(node, "process_hub_duplicates_total") > 0.0).unwrap();
-    logs(loser, &["WARN", "children have run twice", "also_on=n"]);
+    loser.logs(&["WARN", "children have run twice", "also_on=n"]);
 }
 
 #[test]
@@ -93,8 +87,8 @@ fn a_lock_after_a_stall_names_the_stall() {
     sleep(Duration::from_secs(4));
     sees(n1, &["n1", "n2"]);
     n3.signal(Signal::CONT);
-    logs(n3, &["WARN", "this node has stalled, so others"]);
-    logs(n3, &["the hub is locked", "cause=\"stalled\""]);
+    n3.logs(&["WARN", "this node has stalled, so others"]);
+    n3.logs(&["the hub is locked", "cause=\"stalled\""]);
     assert!(metric(n3, "process_hub_stalls_total") >= 1.0 && metric(n3, "process_hub_stalled_seconds_total") >= 3.0);
     let (_, found) = findings(&["--admin", &n3.admin]);
     assert!(["stalls", "past_locks", "first_start"].iter().all(|check| found.contains_key(*check)), "{found:#?}");

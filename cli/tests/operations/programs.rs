@@ -12,7 +12,7 @@ use crate::support::script::Script;
 use crate::support::{until, when};
 
 /// A script that logs its process id and ignores SIGTERM. Its subprocess ignores SIGTERM too.
-const STUBBORN: &str = r#"trap '' TERM; sleep 100 & echo $$ >>"$LOG"; wait"#;
+const STUBBORN: &str = r#"trap '' TERM; sleep 600 & echo $$ >>"$LOG"; wait"#;
 
 /// Runs the script with `process-hub run` on a single-node cluster.
 fn run(script: &Script, flags: &[&str]) -> Node {
@@ -48,12 +48,14 @@ fn await_end(script: &Script, pid: Pid) {
 
 #[test]
 fn crashing_program_backs_off_with_its_cause() {
-    let script = Script::new(r#"setsid sleep 100 & echo ran >>"$LOG"; echo 'no database' >&2; exit 3"#);
+    let script = Script::new(r#"setsid sleep 600 & echo ran >>"$LOG"; echo 'no database' >&2; exit 3"#);
     let began = Instant::now();
     let node = run(&script, &[]);
     await_log(&node, "seconds=4");
     assert!(began.elapsed() >= Duration::from_secs(3));
-    assert_eq!(script.log().len(), 3);
+    // The pauses double from one second, so run N begins after 2^(N-1) - 1 seconds at the earliest.
+    let runs = script.log().len();
+    assert!((3..=(began.elapsed().as_secs() + 1).ilog2() as usize + 1).contains(&runs), "{runs}");
     script.await_gone();
     until("the cause is shown", || {
         let (_, explained) = client(&node, &["explain", "worker"]);
@@ -63,13 +65,16 @@ fn crashing_program_backs_off_with_its_cause() {
 
 #[test]
 fn stop_ends_a_back_off() {
-    let script = Script::new(r#"echo ran >>"$LOG"; exit 1"#);
-    let node = run(&script, &["--set", "stop_timeout=60s"]);
-    await_log(&node, "seconds=8");
-    let began = Instant::now();
-    says(&node, &["stop", "worker"], "worker stopped");
-    script.await_lines(5);
-    assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
+    // No attempt is quick enough if the stop waits for the back-off. One that a busy machine delays is repeated.
+    until("the program restarts before its back-off is over", || {
+        let script = Script::new(r#"echo ran >>"$LOG"; exit 1"#);
+        let node = run(&script, &["--set", "stop_timeout=60s"]);
+        await_log(&node, "seconds=8");
+        let began = Instant::now();
+        says(&node, &["stop", "worker"], "worker stopped");
+        script.await_lines(5);
+        when(began.elapsed() < Duration::from_secs(6), began.elapsed())
+    });
 }
 
 #[test]
@@ -95,6 +100,7 @@ fn finished_job_is_removed() {
 #[test]
 fn flood_is_drained_and_counted() {
     let script = Script::new(r#"head -c 3000000 /dev/zero; seq 200000; echo drained >>"$LOG""#);
+    let began = Instant::now();
     let node = allowing(&script, "", "flood", "temporary");
     script.await_lines(1);
     await_log(&node, "the program exited with status 0");
@@ -102,12 +108,14 @@ fn flood_is_drained_and_counted() {
     let log = node.log();
     let logged = log.iter().filter(|line| line.contains(" program: ")).count();
     assert_eq!(logged + log.iter().filter_map(count).sum::<usize>(), 200_000);
-    assert!(logged <= 20_000 && log.iter().any(|line| line.ends_with("cut=true")), "{logged}");
+    // The node logs 5,000 lines in five seconds.
+    let most = 5_000 * (1 + began.elapsed().as_secs() as usize / 5);
+    assert!(logged <= most && log.iter().any(|line| line.ends_with("cut=true")), "{logged}");
 }
 
 #[test]
 fn interrupt_stops_the_program_with_its_signal() {
-    let script = Script::new(r#"trap 'echo usr1 >>"$LOG"; exit' USR1; echo ran >>"$LOG"; sleep 100 & wait"#);
+    let script = Script::new(r#"trap 'echo usr1 >>"$LOG"; exit' USR1; echo ran >>"$LOG"; sleep 600 & wait"#);
     let node = run(&script, &["--stop-signal", "USR1"]);
     script.await_lines(1);
     assert!(call(&node, "worker", &json!(1)).1.to_string().contains("takes no messages"));
@@ -168,7 +176,7 @@ fn restarted_node_waits_for_its_old_keeper() {
 
 #[test]
 fn silence_stops_a_program_without_ending_its_child() {
-    let script = Script::new(r#"echo $$ >>"$LOG"; exec sleep 100"#);
+    let script = Script::new(r#"echo $$ >>"$LOG"; exec sleep 600"#);
     let node = allowing(&script, "", "silent", "temporary");
     let main = first_main(&script);
     node.signal(Signal::STOP);

@@ -6,11 +6,16 @@ use std::time::Duration;
 use rustix::process::Signal;
 use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, add, agreed, call, cluster, meet, start_counters, with_state};
+use crate::support::cluster::{
+    CHILDREN, LONG_SUSPICION, TIMEOUT_MS, add, agreed, call, cluster, cluster_with, meet, start_counters, with_state,
+};
 use crate::support::http::{Answer, ask};
 use crate::support::network::Network;
 use crate::support::process::Node;
 use crate::support::{until, when};
+
+/// Flags that keep anti-entropy from rescuing a stuck call before it times out.
+const RARE_SYNC: [&str; 2] = ["--sync", "pubsub:sync_interval=10m"];
 
 /// Starts counters, and returns those that run on `host`.
 fn counters_on(nodes: &[&Node], host: &str) -> Vec<String> {
@@ -23,7 +28,7 @@ fn counters_on(nodes: &[&Node], host: &str) -> Vec<String> {
 
 /// Adds 1 to each counter through `node`, all at once, and runs `meanwhile` when the calls are under way.
 fn add_to_all(node: &Node, ids: &[String], meanwhile: impl FnOnce()) -> Vec<Answer> {
-    let urls = ids.iter().map(|id| format!("{}{CHILDREN}/{id}/call?timeout_ms=12000", node.admin));
+    let urls = ids.iter().map(|id| format!("{}{CHILDREN}/{id}/call?timeout_ms={TIMEOUT_MS}", node.admin));
     let callers: Vec<_> = urls.map(|url| thread::spawn(move || ask("POST", &url, &json!({"add": 1})))).collect();
     thread::sleep(Duration::from_millis(200));
     meanwhile();
@@ -37,7 +42,8 @@ fn calls_outlast_a_broken_link() {
     let [n1, n2] = ["n1", "n2"].map(|name| {
         let door = network.door(name).unwrap();
         let join_first = join.iter().flat_map(|addr: &String| ["--join", addr]);
-        let node = Node::start(name, &["--advertise", &door.addr].into_iter().chain(join_first).collect::<Vec<_>>());
+        let args = ["--advertise", &door.addr].into_iter().chain(LONG_SUSPICION).chain(RARE_SYNC).chain(join_first);
+        let node = Node::start(name, &args.collect::<Vec<_>>());
         join.push(door.addr.clone());
         network.open(door, &node.listen);
         node
@@ -64,7 +70,7 @@ fn calls_outlast_a_broken_link() {
 
 #[test]
 fn calls_through_a_node_that_has_stalled_do_not_time_out() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &RARE_SYNC);
     let ids = counters_on(&[&n1, &n2], "n2");
     n1.signal(Signal::STOP);
     until("n2 gives n1 up", || when(with_state(&n2, "down") == ["n1"], ()));
@@ -95,14 +101,14 @@ fn a_stop_reports_a_lost_member_that_had_no_copy() {
     let [n1, n2] = cluster(["n1", "n2"]);
     let ids = counters_on(&[&n1, &n2], "n1");
     n2.signal(Signal::STOP);
-    let (status, result) = n1.delete(&format!("{CHILDREN}/{}?timeout_ms=25000", ids[0]), &json!(null));
+    let (status, result) = n1.delete(&format!("{CHILDREN}/{}?timeout_ms={TIMEOUT_MS}", ids[0]), &json!(null));
     let error = &result["errors"][0];
     assert_eq!((status, &error["node"], &error["reason"]), (200, &json!("n2"), &json!("node_down")), "{result}");
 }
 
 #[test]
 fn a_failed_call_says_whether_it_may_have_been_handled() {
-    let [n1, n2] = cluster(["n1", "n2"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &LONG_SUSPICION);
     let id = counters_on(&[&n1, &n2], "n2").remove(0);
     let verdict = |(status, body): Answer| (status, body["error"]["may_have_been_handled"].as_bool());
     assert_eq!(verdict(call(&n1, "missing", &json!({"add": 1}))), (404, Some(false)));

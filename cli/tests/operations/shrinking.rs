@@ -7,9 +7,11 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use crate::support::cluster::{add, agreed, call, cluster, cluster_with, meet, start_counters, with_state};
+use crate::support::cluster::{
+    LONG_SUSPICION, add, agreed, call, cluster, cluster_with, meet, start_counters, with_state,
+};
 use crate::support::http::{self, refused};
-use crate::support::process::{Node, client, says};
+use crate::support::process::{Node, client, eventually_says, says};
 use crate::support::{until, when};
 
 const MAJORITY: [&str; 11] = [
@@ -62,10 +64,6 @@ fn has_line(log: &[String], parts: &[&str]) -> bool {
     log.iter().any(|line| parts.iter().all(|part| line.contains(part)))
 }
 
-fn logs(node: &Node, parts: &[&str]) {
-    until(&format!("{} logs {parts:?}", node.name), || when(has_line(&node.log(), parts), ()));
-}
-
 fn waits_to_leave(node: &Node) -> bool {
     node.get("/v1/ready").1["error"]["code"] == "needed_for_quorum"
 }
@@ -111,12 +109,12 @@ fn forgotten_node_leaves_members_metrics_and_dialling() {
 #[test]
 fn margin_is_shown_before_it_is_used_up() {
     let [n1, n2, n3] = majority(&[]);
-    says(&n1, &["hubs"], "quorum: 2 needed, 3 counting, 1 more may fail");
+    eventually_says(&n1, &["hubs"], "quorum: 2 needed, 3 counting, 1 more may fail");
     says(&n1, &["plan", "leave", "n2"], "if n2 went, 0 more could fail");
     assert_eq!(metric(&n1, "process_hub_quorum_margin", ""), "1");
     leaves(n3);
     meet(&[&n1, &n2]);
-    says(&n1, &["hubs"], "quorum: 2 needed, 2 counting, 0 more may fail; absent: n3");
+    eventually_says(&n1, &["hubs"], "quorum: 2 needed, 2 counting, 0 more may fail; absent: n3");
     says(&n1, &["plan", "leave", "n2"], "if n2 went, the hub would have no quorum");
     assert_eq!(metric(&n1, "process_hub_quorum_margin", ""), "0");
     assert_eq!(metric(&n1, "process_hub_quorum_absent_nodes", ""), "1");
@@ -124,7 +122,7 @@ fn margin_is_shown_before_it_is_used_up() {
     refused(&n2.post("/v1/hubs/demo/leave?timeout_ms=600", &json!({})), 409, "needed_for_quorum");
     assert_states_kept(&n2);
     says(&n2, &["leave-hub", "--force"], "n2 has left hub demo");
-    logs(&n2, &["WARN", "this leave ends a quorum"]);
+    n2.logs(&["WARN", "this leave ends a quorum"]);
 }
 
 #[test]
@@ -132,7 +130,7 @@ fn leaver_is_forgotten_once_the_cluster_has_grown() {
     let [n1, n2, n3] = majority(&["--forget-leavers"]);
     leaves(n3);
     meet(&[&n1, &n2]);
-    says(&n1, &["hubs"], "absent: n3");
+    eventually_says(&n1, &["hubs"], "absent: n3");
     let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
     for node in [&n1, &n2, &n4] {
         until("three nodes count", || {
@@ -146,10 +144,10 @@ fn leaver_is_forgotten_once_the_cluster_has_grown() {
 
 #[test]
 fn second_eviction_waits_for_the_first_node() {
-    let [n1, n2, n3] = majority(&["--leave-timeout", "60"]);
+    let [n1, n2, n3] = majority(&["--leave-timeout", "600"]);
     leaves(n1);
     n2.signal(Signal::TERM);
-    logs(&n2, &["WARN", "waits to leave", "needs 2 nodes", "absent: n1"]);
+    n2.logs(&["WARN", "waits to leave", "needs 2 nodes", "absent: n1"]);
     refused(&n2.get("/v1/ready"), 503, "needed_for_quorum");
     assert_states_kept(&n2);
 
@@ -162,7 +160,7 @@ fn second_eviction_waits_for_the_first_node() {
 
 #[test]
 fn one_of_two_simultaneous_evictions_waits_until_forced() {
-    let [mut n1, mut n2, n3] = majority(&["--leave-timeout", "60"]);
+    let [mut n1, mut n2, n3] = majority(&["--leave-timeout", "600"]);
     n1.signal(Signal::TERM);
     n2.signal(Signal::TERM);
     until("one has left", || when(!n1.runs() || !n2.runs(), ()));
@@ -180,7 +178,7 @@ fn one_of_two_simultaneous_evictions_waits_until_forced() {
 
 #[test]
 fn deadline_forces_a_leave_that_ends_the_quorum() {
-    let [n1, n2, n3] = majority(&["--leave-timeout", "6"]);
+    let [n1, n2, n3] = majority(&["--leave-timeout", "18"]);
     leaves(n1);
     n2.signal(Signal::TERM);
     let (status, log) = n2.ended();
@@ -188,7 +186,7 @@ fn deadline_forces_a_leave_that_ends_the_quorum() {
     assert!(has_line(&log, &["WARN", "the leave is forced", "--leave-timeout"]), "{log:#?}");
     assert!(has_line(&log, &["ERROR", "ended a quorum", "children=0"]), "{log:#?}");
 
-    logs(&n3, &["the hub is locked", "reaches 1 (absent: n1, n2)", "`forget`"]);
+    n3.logs(&["the hub is locked", "reaches 1 (absent: n1, n2)", "`forget`"]);
     says(&n3, &["hubs"], "remedy: start or reconnect n1, n2");
     for answer in [n3.get("/v1/ready"), call(&n3, "c1", &json!({"get": null}))] {
         refused(&answer, 503, "locked");
@@ -212,7 +210,7 @@ fn all_nodes_stop_together() {
 
 #[test]
 fn deadline_stops_children_that_no_node_takes() {
-    let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "3"]);
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--leave-timeout", "12"]);
     start_counters(&n1, "c", CHILDREN);
     says(&n2, &["drain"], "none runs there any more");
     agreed(&[&n1], CHILDREN);
@@ -227,13 +225,10 @@ fn deadline_stops_children_that_no_node_takes() {
 
 #[test]
 fn expired_lease_is_not_called_a_lack_of_nodes() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("node.toml");
-    std::fs::write(&file, "[membership]\nsuspicion = \"60s\"\n").unwrap();
-    let [n1, n2, n3] = majority(&["--config", file.to_str().unwrap()]);
+    let [n1, n2, n3] = majority(&LONG_SUSPICION);
     n2.signal(Signal::STOP);
     n3.signal(Signal::STOP);
-    logs(&n1, &["the hub is locked", "it has 3 nodes and needs 2, but this node has no lease"]);
+    n1.logs(&["the hub is locked", "it has 3 nodes and needs 2, but this node has no lease"]);
     assert_eq!(hub(&n1)["lock"]["cause"], "no_lease");
     let (status, said) = client(&n1, &["start", "new", "--kind", "counter"]);
     assert!(status == 1 && said.contains("stalls and network cuts"), "{said}");
@@ -246,5 +241,5 @@ fn lock_names_the_nodes_that_wait_after_a_restart() {
     n3.kill();
     let _n2 = Node::start("n2", &[&MAJORITY[..], &["--join", &n1.listen]].concat());
     until("n2 waits", || when(hub(&n1)["lock"]["cause"] == "restarting", hub(&n1)));
-    logs(&n1, &["still locked", "do not count yet: n2 (absent: n3)", "start n3", "reset-cluster-size"]);
+    n1.logs(&["still locked", "do not count yet: n2 (absent: n3)", "start n3", "reset-cluster-size"]);
 }

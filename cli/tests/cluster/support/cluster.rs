@@ -8,6 +8,11 @@ use super::process::Node;
 use super::{until, when};
 
 pub(crate) const CHILDREN: &str = "/v1/hubs/demo/children";
+/// The timeout of starts and calls that should succeed. The API's defaults are too short for a busy machine.
+pub(crate) const TIMEOUT_MS: u64 = 90_000;
+/// Flags with which a paused or cut-off peer stays a member for the whole test.
+pub(crate) const LONG_SUSPICION: [&str; 2] =
+    ["--config", concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/long-suspicion.toml")];
 
 /// Maps each child's id to the name of its node and its pid.
 pub(crate) type Places = BTreeMap<String, (String, String)>;
@@ -77,7 +82,7 @@ pub(crate) fn boot_of(node: &Node, name: &str) -> u64 {
 /// Starts the counters `PREFIX0` to `PREFIX{count - 1}` through `node`.
 pub(crate) fn start_counters(node: &Node, prefix: &str, count: usize) {
     let children: Vec<Value> = (0..count).map(|n| json!({"id": format!("{prefix}{n}"), "kind": "counter"})).collect();
-    let (status, result) = node.post(CHILDREN, &json!({ "children": children }));
+    let (status, result) = node.post(CHILDREN, &json!({ "children": children, "timeout_ms": TIMEOUT_MS }));
     assert_eq!((status, &result["status"]), (200, &json!("ok")), "{result}");
     assert_eq!(result["started"].as_array().unwrap().len(), count);
 }
@@ -128,9 +133,23 @@ pub(crate) fn agreed(nodes: &[&Node], count: usize) -> Places {
     until(&format!("{} nodes hold the same {count} children", nodes.len()), look)
 }
 
+/// Like [`agreed`], but also waits until every child runs on its owner. After a join, registries may agree before or
+/// between the moves.
+pub(crate) fn settled(nodes: &[&Node], count: usize) -> Places {
+    meet(nodes);
+    until("every child runs on its owner", || {
+        let places = agreed(nodes, count);
+        for (id, (at, _)) in &places {
+            let (_, why) = nodes[0].get(&format!("{CHILDREN}/{id}/explain"));
+            when(why["owners"] == json!([at]) && why["obstacles"] == json!([]), why)?;
+        }
+        Ok::<_, Value>(places)
+    })
+}
+
 /// Calls the child `id` through `node`, and returns the HTTP status and body.
 pub(crate) fn call(node: &Node, id: &str, message: &Value) -> (u16, Value) {
-    node.post(&format!("{CHILDREN}/{id}/call"), message)
+    node.post(&format!("{CHILDREN}/{id}/call?timeout_ms={TIMEOUT_MS}"), message)
 }
 
 /// Adds `n` to a counter through `node` and returns the new value.

@@ -8,17 +8,29 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 use ureq::Agent;
 
-use super::cluster::{CHILDREN, call};
+use super::cluster::{CHILDREN, TIMEOUT_MS, call};
 use super::http::raw;
 use super::process::Node;
+use super::{PATIENCE, until, when};
 
 const CALLERS: usize = 8;
+/// How long callers trust a readiness probe. It is well below `--leave-delay`, so a late probe holds calls back instead
+/// of sending them to a node that has left.
+const PROBE_LIFETIME: Duration = Duration::from_millis(500);
 
 /// A node through which the callers can send their calls.
 struct Target {
     admin: String,
     /// The number of readiness changes observed so far: odd while the node is ready, even otherwise.
     life: AtomicUsize,
+    /// When the last finished probe was sent.
+    probed: Mutex<Instant>,
+}
+
+impl Target {
+    fn is_ready(&self) -> bool {
+        self.probed.lock().unwrap().elapsed() < PROBE_LIFETIME && self.life.load(SeqCst) % 2 == 1
+    }
 }
 
 /// The outcomes of the calls.
@@ -34,17 +46,19 @@ struct Book {
 /// Polls a node's readiness, as a load balancer does.
 fn watch(target: &Target, book: &Book) {
     while !book.over.load(SeqCst) {
+        let sent = Instant::now();
         let is_ready = raw("GET", &format!("{}/v1/ready", target.admin), &[], None).0 == 200;
         if is_ready != (target.life.load(SeqCst) % 2 == 1) {
             target.life.fetch_add(1, SeqCst);
         }
+        *target.probed.lock().unwrap() = sent;
         thread::sleep(Duration::from_millis(50));
     }
 }
 
 fn agent() -> Agent {
     let config = Agent::config_builder().http_status_as_error(false).proxy(None);
-    config.timeout_global(Some(Duration::from_secs(30))).build().into()
+    config.timeout_global(Some(PATIENCE)).build().into()
 }
 
 /// Increments the children in turn, one call per `interval`, each through the next ready node.
@@ -58,7 +72,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
             break;
         }
         let child = turn % book.acknowledged.len();
-        let ready = |at: &usize| targets[*at].life.load(SeqCst) % 2 == 1;
+        let ready = |at: &usize| targets[*at].is_ready();
         let Some(at) = (turn..turn + targets.len()).map(|at| at % targets.len()).find(ready) else {
             thread::sleep(Duration::from_millis(1));
             continue;
@@ -69,7 +83,7 @@ fn add_on(number: usize, targets: &[Target], book: &Book, interval: Duration) {
             agents[at] = (life, agent());
         }
         let began = Instant::now();
-        let url = format!("{}{CHILDREN}/c{child}/call", targets[at].admin);
+        let url = format!("{}{CHILDREN}/c{child}/call?timeout_ms={TIMEOUT_MS}", targets[at].admin);
         let sent = agents[at].1.post(&url).header("content-type", "application/json").send(r#"{"add":1}"#);
         took.push(began.elapsed());
         let answer = sent.and_then(|mut answer| Ok((answer.status().as_u16(), answer.body_mut().read_to_string()?)));
@@ -96,7 +110,11 @@ impl Load {
     /// Starts calling the counters `c0`, `c1`, … through `nodes`, at `rate` calls per second or, if `None`,
     /// unthrottled.
     pub(crate) fn begin(nodes: &[&Node], children: usize, rate: Option<u32>) -> Load {
-        let target = |node: &&Node| Target { admin: node.admin.clone(), life: AtomicUsize::new(0) };
+        let target = |node: &&Node| Target {
+            admin: node.admin.clone(),
+            life: AtomicUsize::new(0),
+            probed: Mutex::new(Instant::now()),
+        };
         let targets: Arc<[Target]> = nodes.iter().map(target).collect();
         let acknowledged = (0..children).map(|_| AtomicU64::new(0)).collect();
         let book = Arc::new(Book { acknowledged, ..Book::default() });
@@ -110,12 +128,21 @@ impl Load {
             thread::spawn(move || add_on(number, &targets, &book, interval))
         });
         let threads = watchers.chain(callers).collect();
-        Load { book, threads, began: Instant::now() }
+        let load = Load { book, threads, began: Instant::now() };
+        until("the load flows", || when(load.acknowledged() > 0, ()));
+        load
+    }
+
+    fn acknowledged(&self) -> usize {
+        self.book.acknowledged.iter().map(|count| count.load(SeqCst) as usize).sum()
     }
 
     /// Stops the load. Asserts that no call failed and that each counter holds exactly its acknowledged additions.
     /// Returns a latency summary.
     pub(crate) fn check(mut self, nodes: &[&Node], what: &str) -> String {
+        until(&format!("{what}: as many calls as counters"), || {
+            when(self.acknowledged() >= self.book.acknowledged.len(), self.acknowledged())
+        });
         self.book.over.store(true, SeqCst);
         self.threads.drain(..).for_each(|thread| thread.join().unwrap());
         let lasted = self.began.elapsed();
@@ -129,7 +156,6 @@ impl Load {
         assert!(failed.is_empty(), "{what}: {failed:#?}");
         let mut took = std::mem::take(&mut *self.book.took.lock().unwrap());
         took.sort();
-        assert!(took.len() >= self.book.acknowledged.len(), "{what}: only {} calls", took.len());
         let [p50, p99, p999, longest] =
             [500, 990, 999, 1_000].map(|at| took[(took.len() * at / 1_000).min(took.len() - 1)]);
         let calls = took.len();

@@ -11,6 +11,7 @@ pub(crate) mod namespaces;
 /// The demo's network: a proxy in front of each node, which can cut its links.
 #[path = "../../../src/demo/network.rs"]
 pub(crate) mod network;
+pub(crate) mod ports;
 pub(crate) mod process;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, reason = "each test program uses a part")]
@@ -21,8 +22,15 @@ use std::fmt::Debug;
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The timeout for waits, long enough for a machine that is busy with other tests.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
+/// The deadline of every wait. Only a failing test reaches it, so it suits a slow and busy machine. To show that a node
+/// does not wait for one of its timeouts, set that timeout far beyond this one.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+
+/// Whether tests also assert how long things take. Set `TIME_LIMITS=1` for that, on an idle machine.
+#[allow(dead_code, reason = "only the slower test programs use it")]
+pub(crate) fn has_time_limits() -> bool {
+    std::env::var("TIME_LIMITS").is_ok_and(|value| value == "1")
+}
 
 /// Polls `look` until it returns `Ok`.
 ///

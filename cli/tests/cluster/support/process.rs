@@ -10,7 +10,7 @@ use rustix::process::{Pid, Signal, WaitId, WaitIdOptions, kill_process, waitid};
 use serde_json::Value;
 
 use super::http::{self, Answer};
-use super::{PATIENCE, until};
+use super::{PATIENCE, ports, until, when};
 
 /// The path of the `process-hub` binary. Set `PROCESS_HUB_PROGRAM` to run the tests against another build.
 pub(crate) const PROGRAM: &str = match option_env!("PROCESS_HUB_PROGRAM") {
@@ -59,6 +59,14 @@ pub(crate) fn says(node: &Node, args: &[&str], words: &str) {
     assert!(status == 0 && said.contains(words), "{args:?} ended with {status} and said {said:?}, not {words:?}");
 }
 
+/// Like [`says`], but repeats the command until `node` has caught up with a change on another node.
+pub(crate) fn eventually_says(node: &Node, args: &[&str], words: &str) {
+    until(&format!("{args:?} prints {words:?}"), || {
+        let (status, said) = client(node, args);
+        when(status == 0 && said.contains(words), (status, said))
+    });
+}
+
 fn read_all(mut stream: impl Read + Send + 'static) -> JoinHandle<Vec<u8>> {
     thread::spawn(move || {
         let mut bytes = Vec::new();
@@ -74,6 +82,7 @@ pub(crate) struct Node {
     pub(crate) admin: String,
     child: Child,
     log: Arc<Mutex<Vec<String>>>,
+    log_reader: JoinHandle<()>,
     /// The lines that the node has printed to standard output.
     said: Arc<Mutex<Vec<String>>>,
 }
@@ -115,13 +124,17 @@ impl Node {
         for place in ["--listen", "--admin"].iter().filter(|place| !args.contains(place)) {
             command.args([place, "127.0.0.1:0"]);
         }
+        if !args.contains(&"--leave-timeout") {
+            command.args(["--leave-timeout", "90"]);
+        }
         command.args(args).stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().unwrap();
         let log = Arc::new(Mutex::new(Vec::new()));
-        keep(child.stderr.take().unwrap(), log.clone());
+        let log_reader = keep(child.stderr.take().unwrap(), log.clone());
         let said = Arc::new(Mutex::new(Vec::new()));
         keep(child.stdout.take().unwrap(), said.clone());
-        let mut node = Node { name: name.to_owned(), listen: String::new(), admin: String::new(), child, log, said };
+        let mut node =
+            Node { name: name.to_owned(), listen: String::new(), admin: String::new(), child, log, log_reader, said };
         let runs = until(&format!("{name} runs"), || {
             let log = node.log();
             let runs = log.iter().find(|line| line.contains("the node runs")).cloned();
@@ -162,6 +175,13 @@ impl Node {
         self.log.lock().unwrap().clone()
     }
 
+    /// Waits for a log line that contains all of `parts`, and returns it.
+    pub(crate) fn logs(&self, parts: &[&str]) -> String {
+        until(&format!("{} logs {parts:?}", self.name), || {
+            self.log().into_iter().find(|line| parts.iter().all(|part| line.contains(part))).ok_or("no such line")
+        })
+    }
+
     pub(crate) fn get(&self, path: &str) -> Answer {
         http::ask("GET", &format!("{}{path}", self.admin), &Value::Null)
     }
@@ -199,6 +219,7 @@ impl Node {
     /// Waits for the node to exit. Returns its exit status and log.
     pub(crate) fn ended(mut self) -> (ExitStatus, Vec<String>) {
         let status = until(&format!("{} ends", self.name), || self.child.try_wait().unwrap().ok_or("it runs"));
+        until("the whole log is read", || when(self.log_reader.is_finished(), ()));
         (status, self.log())
     }
 
@@ -211,6 +232,8 @@ impl Drop for Node {
     fn drop(&mut self) {
         let _ = self.child.kill();
         let _ = self.child.wait();
+        ports::reserve(&self.listen);
+        ports::reserve(self.admin.trim_start_matches("http://"));
         if thread::panicking() {
             eprintln!("--- the log of {}, process {}", self.name, self.os_pid());
             for line in self.log.lock().unwrap().iter().rev().take(40).rev() {
@@ -220,12 +243,12 @@ impl Drop for Node {
     }
 }
 
-pub(crate) fn keep(stream: impl Read + Send + 'static, log: Arc<Mutex<Vec<String>>>) {
+pub(crate) fn keep(stream: impl Read + Send + 'static, log: Arc<Mutex<Vec<String>>>) -> JoinHandle<()> {
     thread::spawn(move || {
         for line in BufReader::new(stream).lines().map_while(Result::ok) {
             log.lock().unwrap().push(line);
         }
-    });
+    })
 }
 
 fn field(line: &str, key: &str) -> String {
