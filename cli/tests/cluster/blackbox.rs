@@ -482,6 +482,14 @@ mod judge {
     }
 
     #[test]
+    fn a_backlog_of_timed_out_additions_may_count_once() {
+        let backlog = [1, 10, 100, 1_000, 10_000].map(|amount| (amount, 0, 1_500, None));
+        let ending_at = |value| chains(&of(&[&backlog[..], &[(100_000, 1_600, 1_700, Some(value))]].concat()));
+        assert_eq!(ending_at(111_111).unwrap().len(), 1);
+        assert!(ending_at(111_121).is_err());
+    }
+
+    #[test]
     fn double_counting_is_detected() {
         assert!(chains(&of(&[(3, 0, 1, Some(3)), (10, 2, 3, Some(23))])).is_err());
         assert!(chains(&of(&[(3, 0, 1, Some(3)), (7, 0, 9, None), (10, 2, 3, Some(27))])).is_err());

@@ -24,6 +24,10 @@ pub(crate) type Chain = Vec<Addition>;
 
 /// The maximum number of unanswered additions that the checker considers between two answered ones.
 const UNANSWERED: usize = 3;
+/// A slow counter may apply more in a row, after their callers have timed out. So the checker also considers any
+/// combination of the last few that were unanswered for at least [`TIMED_OUT`].
+const BACKLOG: usize = 16;
+const TIMED_OUT: Duration = Duration::from_secs(1);
 
 /// Splits a counter's additions into one chain per instance.
 ///
@@ -41,7 +45,9 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     let mut next: BTreeMap<i64, Vec<i64>> = BTreeMap::new();
     for (value, addition) in &answered {
         let before = value - addition.amount;
-        let Some((from, between)) = origin(before, &answered, &lost) else {
+        let found = origin(before, &answered, &lost, UNANSWERED)
+            .or_else(|| origin(before, &answered, &backlog(additions, &lost, addition.done), BACKLOG));
+        let Some((from, between)) = found else {
             return Err(format!("{addition:?}: nothing adds up to {before}"));
         };
         for amount in between {
@@ -63,14 +69,25 @@ pub(crate) fn chains(additions: &[Addition]) -> Result<Vec<Chain>, String> {
     Ok(chains)
 }
 
+/// The last [`BACKLOG`] of the `lost` amounts that were sent before `time` and timed out.
+fn backlog(additions: &[Addition], lost: &BTreeSet<i64>, time: Duration) -> BTreeSet<i64> {
+    let timed_out = additions.iter().rev().filter(|it| it.asked <= time && it.done - it.asked >= TIMED_OUT);
+    timed_out.map(|it| it.amount).filter(|amount| lost.contains(amount)).take(BACKLOG).collect()
+}
+
 /// Finds the fewest `lost` amounts (additions that got no answer) whose sum leads to `count` from zero or from a value
-/// that a call returned. Returns that starting value and the amounts.
-fn origin(count: i64, answered: &BTreeMap<i64, Addition>, lost: &BTreeSet<i64>) -> Option<(i64, Vec<i64>)> {
+/// that a call returned. Returns that starting value and the amounts, at most `limit` of them.
+fn origin(
+    count: i64,
+    answered: &BTreeMap<i64, Addition>,
+    lost: &BTreeSet<i64>,
+    limit: usize,
+) -> Option<(i64, Vec<i64>)> {
     let known = |value: i64| value == 0 || answered.contains_key(&value);
     if known(count) {
         return Some((count, Vec::new()));
     }
-    (1..=UNANSWERED).find_map(|most| {
+    (1..=limit).find_map(|most| {
         let mut found = None;
         subsets(lost, count, most, &mut Vec::new(), &mut |rest, taken| {
             if found.is_none() && known(rest) {
