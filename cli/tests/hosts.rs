@@ -1,6 +1,5 @@
-//! Tests network outages on five nodes, each in a network namespace, with `majority:5`, hot handover, TLS and default
-//! timeouts. The tests depend on real time, so `.ci/run hosts` runs them one at a time. With `OUTAGES=all` they cut the
-//! network more often and for longer.
+//! Tests network outages on five nodes, each in a network namespace, with `majority:5`, hot handover and TLS.
+//! `.ci/run hosts` runs them one at a time. With `OUTAGES=all` they cut the network more often and for longer.
 
 #![cfg(target_os = "linux")]
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
@@ -18,9 +17,9 @@ use std::time::{Duration, Instant};
 use rustix::process::Signal;
 use serde_json::json;
 
-use support::cluster::{add, agreed, call, meet, settled, start_counters};
+use support::cluster::{add, agreed, call, meet, start_counters};
 use support::links::Links;
-use support::namespaces::{Namespaces, Way};
+use support::namespaces::Namespaces;
 use support::process::Node;
 use support::{has_time_limits, until, when};
 
@@ -32,16 +31,16 @@ fn in_full() -> bool {
     std::env::var("OUTAGES").is_ok_and(|outages| outages == "all")
 }
 
-struct Hosts {
+struct Hosts<'a> {
     network: Namespaces,
     nodes: Vec<Node>,
     disks: tempfile::TempDir,
-    flags: &'static [&'static str],
+    flags: &'a [&'a str],
 }
 
-impl Hosts {
+impl Hosts<'_> {
     /// Runs `test` on a new cluster whose counter `cN` holds N + 1. Its nodes get `flags` in addition to [`FLAGS`].
-    fn run(flags: &'static [&'static str], test: impl FnOnce(Hosts) + Send) {
+    fn run(flags: &[&str], test: impl FnOnce(Hosts) + Send) {
         let Some(network) = Namespaces::or_skipped(&NAMES) else { return };
         network.callers().within(|| {
             let mut hosts = Hosts { network, nodes: Vec::new(), disks: tempfile::tempdir().unwrap(), flags };
@@ -70,15 +69,6 @@ impl Hosts {
         meet(&self.all());
     }
 
-    /// Drops all packets between `names` and all nodes for `span`. Returns an upper bound on the cut's real length.
-    fn cut(&self, names: &[&str], span: Duration) -> Duration {
-        let began = Instant::now();
-        self.network.cut_by(Way::Dropped, names, &NAMES);
-        sleep(span.saturating_sub(began.elapsed()));
-        self.network.heal();
-        began.elapsed()
-    }
-
     fn assert_states(&self, after: &str) {
         let value = |at: usize| {
             let answer = until(&format!("c{at} answers after {after}"), || {
@@ -102,26 +92,23 @@ fn await_ready(node: &Node) {
 fn short_cuts_end_no_child() {
     let spans: &[u64] =
         if in_full() { &[600, 1_000, 1_400, 1_700, 2_000, 2_000, 2_000, 2_000, 2_000, 2_000] } else { &[1_000, 1_500] };
-    Hosts::run(&[], |hosts| {
-        let mut instances = agreed(&hosts.all(), COUNT);
+    // With the default timeouts, the nodes have about a second to reconnect, which takes an idle machine.
+    let config = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&config, "hub.lease = '12s'\nmembership.suspicion = '12s'").unwrap();
+    let relaxed = ["--config", config.path().to_str().unwrap()];
+    let (flags, lease_ms) = if has_time_limits() { (&[][..], 3_000) } else { (&relaxed[..], 12_000) };
+    Hosts::run(flags, |hosts| {
+        let instances = agreed(&hosts.all(), COUNT);
         for (turn, span) in spans.iter().enumerate() {
             for names in [&NAMES[turn % 5..][..1], &NAMES] {
+                hosts.network.isolate(names, Duration::from_millis(*span));
+                // Wait until any lease from before the cut would have expired, so that a failure to renew it shows in
+                // the checks below.
+                sleep(Duration::from_millis(lease_ms + 200 - span));
+                hosts.await_ready();
                 let after = format!("a cut of {names:?} for {span} ms");
-                until(&after, || {
-                    let lasted = hosts.cut(names, Duration::from_millis(*span));
-                    // Wait until any lease from before the cut would have expired, so that a failure to renew it shows
-                    // in the checks below.
-                    sleep(Duration::from_millis(3_200 - span));
-                    hosts.await_ready();
-                    hosts.assert_states(&after);
-                    let before = std::mem::replace(&mut instances, settled(&hosts.all(), COUNT));
-                    // A busy machine may heal the cut late. If children end then, the cut is repeated.
-                    if instances != before && lasted > Duration::from_millis(span + 300) {
-                        return Err(lasted);
-                    }
-                    assert_eq!(instances, before, "after {after}");
-                    Ok(())
-                });
+                hosts.assert_states(&after);
+                assert_eq!(agreed(&hosts.all(), COUNT), instances, "after {after}");
             }
         }
     });
@@ -132,7 +119,8 @@ fn outages_lose_no_state() {
     let spans: &[u64] = if in_full() { &[15, 22, 31, 44, 60] } else { &[15] };
     Hosts::run(&[], |hosts| {
         for span in spans {
-            hosts.cut(&NAMES, Duration::from_secs(*span));
+            hosts.network.isolate(&NAMES, Duration::from_secs(*span));
+            hosts.nodes[0].logs(&["the hub has lost a node"]);
             hosts.await_ready();
             hosts.assert_states(&format!("an outage of {span} s"));
         }

@@ -13,6 +13,7 @@ use std::process::{Command, Stdio, id};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
+use std::time::Duration;
 
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -156,6 +157,19 @@ impl Namespaces {
                 self.hosts[self.at(name)].within(|| filter(&from)).unwrap();
             }
         }
+    }
+
+    /// Drops all packets between `names` and all nodes for `span`, and waits that long. The kernel ends the cut, so a
+    /// busy machine cannot prolong it.
+    #[allow(dead_code, reason = "only the slower test programs use it")]
+    pub(crate) fn isolate(&self, names: &[&str], span: Duration) {
+        let element = |name: &&str| format!("{} timeout {}ms,", host(0, self.at(name)), span.as_millis());
+        let elements: String = names.iter().map(element).collect();
+        let set = format!("set away {{\ntype ipv4_addr\nflags timeout\nelements = {{ {elements} }}\n}}");
+        let chain = "chain passing {\ntype filter hook forward priority 0\nip saddr @away drop\nip daddr @away drop\n}";
+        let table = format!("add table bridge cut\ndelete table bridge cut\ntable bridge cut {{\n{set}\n{chain}\n}}\n");
+        self.middle.within(|| run("nft", &["-f", "-"], &table)).unwrap();
+        thread::sleep(span);
     }
 
     fn plug(&self, names: &[impl AsRef<str>], state: &str) {
