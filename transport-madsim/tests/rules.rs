@@ -138,6 +138,15 @@ async fn a_node_loses_the_store_for_good(cluster: Arc<Cluster>) {
     cluster.until("the node has shards again", || shards() > 0).await;
 }
 
+/// Drawn faults never stop a shard, and end before a node gives up on its store. So sweeps need this test too.
+#[test]
+fn shards_return_after_a_stop_and_a_long_store_outage() {
+    accounts().seeds(1..2).run(|cluster| async move {
+        an_operator_stops_all_shards(cluster.clone()).await;
+        a_node_loses_the_store_for_good(cluster).await;
+    });
+}
+
 #[test]
 fn shards_that_stay_on_a_node_without_the_store_are_caught() {
     assert_caught(20, &Faults::none(), a_node_loses_the_store_for_good, &[Promise::Progress]);
