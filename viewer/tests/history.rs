@@ -1,5 +1,5 @@
-//! Tests the history format, the recorder and the HTML page, without a browser. `.ci/viewer` tests the page in a
-//! browser.
+//! Tests the history format, the recorder and the HTML page, without a browser. `tests/browser` tests the page in
+//! a browser.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
