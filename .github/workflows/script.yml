@@ -1,0 +1,47 @@
+# Runs one script of .ci for the other workflows. The scripts install their own tools, because CI=true.
+name: Script
+
+on:
+  workflow_call:
+    inputs:
+      command:
+        type: string
+        required: true
+
+permissions:
+  contents: read
+
+jobs:
+  run:
+    name: ${{ inputs.command }}
+    runs-on: ubuntu-24.04
+    container:
+      image: rust:1.95-bookworm
+      # The tests make network namespaces, and need an init that reaps orphans.
+      options: --privileged --init
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # The promises and upgrades build earlier commits.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          micromamba-binary-path: /usr/local/bin/micromamba
+          init-shell: none
+          generate-run-shell: false
+      - run: |
+          git config --global --add safe.directory "$GITHUB_WORKSPACE"
+          apt-get update -q
+          apt-get install -y -q --no-install-recommends python3-venv
+      - run: ${{ inputs.command }}
+      - if: failure()
+        uses: actions/upload-artifact@v4
+        with:
+          name: failure-${{ job.check_run_id }}
+          path: |
+            fuzz/artifacts
+            target/ci/*.log
+            target/ci/deploy/logs
+            target/ci/mutants.out
+            target/tmp
