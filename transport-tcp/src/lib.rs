@@ -14,8 +14,6 @@ mod processors;
 mod record;
 mod runtime;
 #[cfg(feature = "tls")]
-mod text;
-#[cfg(feature = "tls")]
 mod tls;
 mod transport;
 

@@ -172,8 +172,11 @@ fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
 
 /// Strips the byte order mark from a PEM file, because the parser would otherwise miss the first line.
 fn text<'a>(path: &Path, bytes: &'a [u8]) -> Result<&'a [u8], TlsError> {
-    let text = crate::text::decode(bytes).map_err(|problem| refused(path, format!("which is not PEM: {problem}")))?;
-    Ok(text.as_bytes())
+    match str::from_utf8(bytes) {
+        // UTF-16 without a byte order mark is valid UTF-8, but has a zero byte in its first character.
+        Ok(text) if !matches!(bytes, [0, ..] | [_, 0, ..]) => Ok(text.trim_start_matches('\u{feff}').as_bytes()),
+        _ => Err(refused(path, "which is not PEM: if it is text, for example in UTF-16, save it as UTF-8".to_owned())),
+    }
 }
 
 fn unread(path: &Path, what: &str, error: &pem::Error) -> TlsError {
