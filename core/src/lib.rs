@@ -56,6 +56,7 @@
 
 #![no_std]
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 
 extern crate alloc;
 

@@ -51,6 +51,7 @@ mod driver;
 mod error;
 mod handle;
 mod kind;
+#[deny(clippy::disallowed_types)]
 mod machine;
 mod messages;
 mod record;

@@ -14,6 +14,7 @@
 //! | `shrink` | reduces a failing run |
 
 #![forbid(unsafe_code)]
+#![deny(clippy::disallowed_types)]
 
 mod base;
 mod oracles;

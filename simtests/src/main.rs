@@ -1,5 +1,7 @@
 //! `process-hub-sim`: runs the simulation for one random seed, or for a range of seeds (a sweep).
 
+#![deny(clippy::disallowed_types)]
+
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
