@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use process_hub::record::{Recorded, Segment};
-use process_hub::saved::{SavedFile, SavedWriter};
+use process_hub::saved::{SavedFile, SavedWriter, StateFile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
@@ -13,7 +13,7 @@ use crate::support::cluster::{CHILDREN, add, agreed, meet};
 use crate::support::process::{Node, run};
 use crate::support::{until, when};
 
-const CASES: [&str; 3] = ["plain", "guided", "moved"];
+const CASES: [&str; 4] = ["plain", "guided", "moved", "steered"];
 
 fn entries(dir: &Path) -> Vec<PathBuf> {
     let mut paths: Vec<_> = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -21,10 +21,10 @@ fn entries(dir: &Path) -> Vec<PathBuf> {
     paths
 }
 
-/// The fixture directories for `case`, one per file format, oldest first.
+/// The fixture directories for `case`, one per file format that has it, oldest first.
 fn fixtures(case: &str) -> Vec<PathBuf> {
     let formats = entries(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures"));
-    let found: Vec<_> = formats.iter().filter(|path| path.is_dir()).map(|format| format.join(case)).collect();
+    let found: Vec<_> = formats.iter().map(|format| format.join(case)).filter(|path| path.is_dir()).collect();
     assert!(!found.is_empty());
     found
 }
@@ -79,16 +79,50 @@ fn old_files_restore_operator_moves() {
     }
 }
 
+#[test]
+fn old_state_files_restore_operators_decisions() {
+    for fixture in fixtures("steered") {
+        let (_dir, _n1, n2) = restore(&fixture, &["--partition", "majority:2"]);
+        until("n2 has the decisions that n1 has restored", || {
+            let [steering, settings] = ["steering", "settings"].map(|path| n2.get(&format!("/v1/hubs/demo/{path}")).1);
+            let found = json!([steering["nodes"]["n1"], steering["paused"], settings["effective"]["synchronization"]]);
+            let n1 = json!({"weight": 3, "labels": ["gpu"], "cordoned": true, "draining": true});
+            when(found == json!([n1, true, "gossip"]), found)
+        });
+    }
+}
+
+/// A file omits the sections that have their default value, so only a fixture with a value pins a section's format.
+#[test]
+fn newest_state_fixture_has_every_section() {
+    let file = fixtures("steered").pop().unwrap().join("data/demo-07f72fb3af456330.phstate");
+    let bytes = fs::read(file).unwrap();
+    // The sections are private, and named after their fields.
+    let state = format!("{:#?}", StateFile::read(&bytes).unwrap().state);
+    let fields = state.split_once("sections:").unwrap().1.lines().filter_map(|line| line.strip_prefix("        "));
+    let names: Vec<_> = fields.filter_map(|line| line.split_once(':')).filter(|it| !it.0.starts_with(' ')).collect();
+    assert!(names.len() >= 7, "{state}");
+    for (name, _) in names {
+        assert!(String::from_utf8_lossy(&bytes).contains(name), "give `{name}` a value in write.sh, and run it");
+    }
+}
+
 /// This build must write exactly the bytes of the newest fixture. That keeps rollbacks possible, and forces a new
 /// fixture whenever the format changes.
 #[test]
 fn data_files_match_the_newest_fixture() {
     for file in CASES.into_iter().flat_map(|case| entries(&fixtures(case).pop().unwrap().join("data"))) {
         let bytes = fs::read(&file).unwrap();
-        let saved = SavedFile::read(&bytes).unwrap();
-        let mut writer = SavedWriter::begin(Vec::new(), &saved.cluster).unwrap();
-        saved.parts.iter().for_each(|part| writer.part(part).unwrap());
-        assert_eq!(writer.into_inner(), bytes, "{}", file.display());
+        let mut written = Vec::new();
+        if file.extension().unwrap() == "phstate" {
+            let saved = StateFile::read(&bytes).unwrap();
+            StateFile::write(&mut written, &saved.cluster, &saved.state).unwrap();
+        } else {
+            let saved = SavedFile::read(&bytes).unwrap();
+            let mut writer = SavedWriter::begin(&mut written, &saved.cluster).unwrap();
+            saved.parts.iter().for_each(|part| writer.part(part).unwrap());
+        }
+        assert_eq!(written, bytes, "{}", file.display());
     }
 }
 

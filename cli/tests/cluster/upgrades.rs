@@ -1,9 +1,9 @@
 //! Tests changing the release, the settings and a child's argument type node by node, and rolling those changes back.
 //!
-//! `.ci/run previous_release upgrades` builds two older programs and sets these variables:
+//! `.ci/run upgrades` builds the older programs and sets these variables:
 //!
-//! - `PROCESS_HUB_PREVIOUS`, `PROCESS_HUB_OLDEST`: the programs that speak the previous and the oldest supported
-//!   protocol version. Default: the current build, limited with `--max-protocol`.
+//! - `PROGRAM_WITH_PROTOCOL_N`: the last release with protocol version N. Default: the current build, limited with
+//!   `--max-protocol`.
 //! - `UPGRADE_STEPS=all`: rolls out every change. Default: only the first, the new release.
 
 use std::io::{self, Read, Write};
@@ -31,6 +31,8 @@ enum Release {
     Previous,
     /// The last release with the oldest protocol that this build speaks.
     Oldest,
+    /// The last release with this protocol version.
+    Protocol(u16),
     /// The current build, with these flags.
     This(&'static str),
     /// The given release (1 or 2) of the user's program in `support::service`.
@@ -39,13 +41,13 @@ enum Release {
 
 impl Release {
     fn program(self) -> (Command, String) {
-        let older = |variable, version: u16| match std::env::var_os(variable) {
-            Some(program) => (Command::new(program), String::new()),
-            None => (Command::new(PROGRAM), format!("--max-protocol {version}")),
-        };
         match self {
-            Release::Previous => older("PROCESS_HUB_PREVIOUS", PROTOCOL - 1),
-            Release::Oldest => older("PROCESS_HUB_OLDEST", *VERSIONS.start()),
+            Release::Previous => Release::Protocol(PROTOCOL - 1).program(),
+            Release::Oldest => Release::Protocol(*VERSIONS.start()).program(),
+            Release::Protocol(version) => match std::env::var_os(format!("PROGRAM_WITH_PROTOCOL_{version}")) {
+                Some(program) => (Command::new(program), String::new()),
+                None => (Command::new(PROGRAM), format!("--max-protocol {version}")),
+            },
             Release::This(flags) => (Command::new(PROGRAM), flags.to_owned()),
             Release::Service(release) => (service::command(release), String::new()),
         }
@@ -64,8 +66,10 @@ const USUAL: Release = Release::This("");
 
 const STEPS: &[Step] = &[
     ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
-    ("back to the previous release", Release::Previous, |_| {}),
-    ("the new release again", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to protocol 4", Release::Protocol(4), |_| {}),
+    ("from protocol 4 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to protocol 3", Release::Protocol(3), |_| {}),
+    ("from protocol 3 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to the oldest release", Release::Oldest, |_| {}),
     ("from the oldest to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("another max_restarts", Release::This("--set max_restarts=7"), |_| {}),
@@ -190,8 +194,8 @@ fn oldest_release_opens_current_files() {
 }
 
 #[test]
-fn previous_release_opens_current_files() {
-    reopen(USUAL, Release::Previous);
+fn previous_releases_open_current_files() {
+    (3..=PROTOCOL).for_each(|version| reopen(USUAL, Release::Protocol(version)));
 }
 
 /// Checks that the release `reader` can restore a data directory and read a flight record (the file for `process-hub
