@@ -86,6 +86,7 @@ pub mod quorum;
 pub mod registry;
 mod replication;
 mod requests;
+mod sabotage;
 mod settings;
 #[doc(hidden)]
 pub mod sorted;

@@ -13,9 +13,9 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-pub use hub::HubConfig;
 #[cfg(feature = "sabotage")]
-pub use hub::Sabotage;
+pub use crate::sabotage::Sabotage;
+pub use hub::HubConfig;
 pub use node::{MembershipConfig, NodeConfig};
 pub use options::HubOptions;
 pub(crate) use shared::Shared;

@@ -147,8 +147,9 @@ impl Hub {
         let until = self.way(key).limit.map(|limit| step.now + limit);
         let Some(source) = self.migrations.source_mut(sequence) else { return };
         (source.stage, source.until) = (Stage::Frozen, until);
-        #[cfg(feature = "sabotage")]
-        self.serve_despite_freeze(step, key, sequence);
+        if sabotaged!(self, SnapshotBeforeFreeze) {
+            self.serve_despite_freeze(step, key, sequence);
+        }
         step.look_at(key);
     }
 
@@ -329,8 +330,7 @@ impl Hub {
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.
         let wait = if long { self.migrations.count_long_freeze(sequence) } else { RETRY };
         self.supervisor.hold(key, step.now + wait);
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::StayFrozen) {
+        if sabotaged!(self, StayFrozen) {
             return;
         }
         self.thaw(step, key, sequence, false);
@@ -395,8 +395,7 @@ impl Hub {
         if let Some(sending) = sending.filter(|sending| !sending.committed) {
             let (key, attempt) = (source.key.clone(), source.attempt);
             self.send_step(step, &key, sequence, attempt, &sending.to, HandoverStep::Abort);
-            #[cfg(feature = "sabotage")]
-            if self.is_sabotaged(crate::config::Sabotage::ReuseStandby) {
+            if sabotaged!(self, ReuseStandby) {
                 return;
             }
             if sending.why == StateUse::Handover {
@@ -406,13 +405,10 @@ impl Hub {
         }
     }
 
-    #[cfg(feature = "sabotage")]
     fn serve_despite_freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let Some(row) = self.registry.record(key).and_then(Record::mine) else { return };
-        if self.is_sabotaged(crate::config::Sabotage::SnapshotBeforeFreeze) {
-            let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(row));
-            step.fx.push(Effect::Serve { hub, id, sequence, token });
-        }
+        let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(row));
+        step.fx.push(Effect::Serve { hub, id, sequence, token });
     }
 
     // ---- the transfer
@@ -451,8 +447,7 @@ impl Hub {
         };
         let (key, attempt) = (source.key.clone(), source.attempt);
         let Some(to) = source.sending.as_ref().map(|sending| sending.to.clone()) else { return };
-        #[cfg(feature = "sabotage")]
-        if again && self.is_sabotaged(crate::config::Sabotage::SayOnce) {
+        if again && sabotaged!(self, SayOnce) {
             return;
         }
         for part in parts {
@@ -551,8 +546,7 @@ impl Hub {
             // Ignore the timeout: after a loss of quorum, a state does not expire until it is proven to be the newest.
             return;
         }
-        #[cfg(feature = "sabotage")]
-        if stage == Stage::Frozen && self.is_sabotaged(crate::config::Sabotage::EndOnUnknownOutcome) {
+        if stage == Stage::Frozen && sabotaged!(self, EndOnUnknownOutcome) {
             return self.stop_instance(step, &key, sequence, StopReason::Moved);
         }
         let Some(source) = self.migrations.source_mut(sequence) else { return };

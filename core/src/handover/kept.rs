@@ -13,9 +13,8 @@ use crate::time::Time;
 impl Hub {
     /// Whether this node keeps the state of a copy that has just ended.
     pub(crate) fn keeps(&self, key: &Key, sequence: u64) -> bool {
-        let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending);
-        #[cfg(feature = "sabotage")]
-        let ending = ending && !self.is_sabotaged(crate::config::Sabotage::ForgetState);
+        let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
+            && !sabotaged!(self, ForgetState);
         let Some(record) = self.registry.record(key).filter(|_| ending) else { return false };
         record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
     }

@@ -66,8 +66,7 @@ impl Hub {
                 }
             }
             HandoverStep::Commit => self.committed(step, &key, mark),
-            #[cfg(feature = "sabotage")]
-            HandoverStep::Abort if self.is_sabotaged(crate::config::Sabotage::ReuseStandby) => {
+            HandoverStep::Abort if sabotaged!(self, ReuseStandby) => {
                 if let Some(taker) = self.migrations.taker_mut(to) {
                     taker.transfer = None;
                 }
@@ -280,8 +279,7 @@ impl Hub {
 
     /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
     pub(super) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::KeepStandby) {
+        if sabotaged!(self, KeepStandby) {
             return;
         }
         self.supervisor.hold(key, step.now + RETRY);
@@ -336,8 +334,7 @@ impl Hub {
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Giving(_)) => {}
             Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
-            #[cfg(feature = "sabotage")]
-            _ if self.is_sabotaged(crate::config::Sabotage::ServeUnread) => self.serve(step, key, sequence),
+            _ if sabotaged!(self, ServeUnread) => self.serve(step, key, sequence),
             // Without the state, the standby must not serve: it may have read a database that another copy has since
             // changed. The child's home (its deciding node) starts a new copy.
             _ => self.stop_instance(step, key, sequence, StopReason::NotNeeded),

@@ -2,7 +2,6 @@
 //! effects.
 
 mod explain;
-#[cfg(feature = "sabotage")]
 mod sabotage;
 mod step;
 mod timers;
@@ -34,6 +33,7 @@ use crate::requests::callers::Callers;
 use crate::requests::calls::Calls;
 use crate::requests::finishing::Finishing;
 use crate::requests::getters::Getters;
+use crate::sabotage::Injected;
 use crate::settings::Settings;
 use crate::sorted::SortedMap;
 use crate::supervision::Supervisor;
@@ -176,7 +176,6 @@ pub struct Hub {
     // Work deferred to later steps:
     pub(crate) outbox: Outbox,
     pub(crate) work: Work,
-    #[cfg(feature = "sabotage")]
     pub(crate) defects: sabotage::Defects,
 }
 
@@ -233,8 +232,6 @@ impl Hub {
         let restored = disk.restored().map(DurableState::sections);
         let settings = Settings::new(config, restored.and_then(|restored| restored.settings.clone()));
         let config = settings.wish().clone();
-        #[cfg(feature = "sabotage")]
-        let forgetful = config.sabotage == Some(crate::config::Sabotage::ForgetRemoval);
         let mut quorum = Quorum::new(&config, now);
         if disk.is_present() {
             quorum.mount(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
@@ -243,15 +240,8 @@ impl Hub {
         // members to find it.
         let alone = alone && quorum.memory.names().iter().all(|name| *name == me.node);
         let counted = quorum.standing == crate::protocol::Standing::Counted;
-        #[cfg_attr(not(feature = "sabotage"), expect(unused_mut, reason = "only a deliberate defect changes them"))]
-        let (mut registry, mut view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
-        #[cfg(feature = "sabotage")]
-        {
-            registry.forgetful = forgetful;
-            registry.miscounts = config.sabotage == Some(crate::config::Sabotage::Miscount);
-            registry.shows_gone = config.sabotage == Some(crate::config::Sabotage::ShowGone);
-            view.in_join_order = config.sabotage == Some(crate::config::Sabotage::RingInJoinOrder);
-        }
+        let (mut registry, view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
+        registry.defect = Injected::of(&config);
         let is_ready = alone && counted;
         Ok(Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
@@ -276,17 +266,10 @@ impl Hub {
             options: HubOptions::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),
-            #[cfg(feature = "sabotage")]
             defects: sabotage::Defects::default(),
             config,
             me,
         })
-    }
-
-    /// Whether a deliberate defect is switched on.
-    #[cfg(feature = "sabotage")]
-    pub(crate) fn is_sabotaged(&self, by: crate::config::Sabotage) -> bool {
-        self.config.sabotage == Some(by)
     }
 
     /// The effective configuration: this node's own configuration ([`Hub::wish`]), except that the [shared

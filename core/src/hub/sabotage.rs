@@ -1,10 +1,10 @@
 //! The deliberate defects ([`Sabotage`]), which tests switch on to show that their checks catch them. This file has
 //! those that need more than a line or two.
 
-use core::sync::atomic::{AtomicU64, Ordering};
+use core::sync::atomic::{AtomicU32, Ordering};
 use core::time::Duration;
 
-use crate::config::{HubConfig, Sabotage, limits};
+use crate::config::{HubConfig, limits};
 use crate::driver::{Effect, StopReason};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
@@ -12,6 +12,7 @@ use crate::node::Node;
 use crate::protocol::{HubMessage, WireContext};
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
+use crate::sabotage::Sabotage;
 use crate::sorted::SortedMap;
 
 /// State that some of the deliberate defects need.
@@ -31,11 +32,13 @@ impl Spans {
     /// Injects `ShortLease`, `ShortStop`, `ShortPause` or `IgnoreDrift`: makes `fence`, the wait until all instances
     /// under an old lease have ended, slightly too short.
     pub(crate) fn cut_short(self, config: &HubConfig) -> Self {
-        let less = |defect, span: Duration| if config.sabotage == Some(defect) { span * 4 / 5 } else { span };
-        let lease = less(Sabotage::ShortLease, config.lease);
-        let (stop, pause) =
-            (less(Sabotage::ShortStop, config.stop_timeout), less(Sabotage::ShortPause, config.pause_bound));
-        let drift = if config.sabotage == Some(Sabotage::IgnoreDrift) { 0 } else { config.clock_drift_ppm };
+        let less = |is_short, span: Duration| if is_short { span * 4 / 5 } else { span };
+        let lease = less(sabotaged!(config, ShortLease), config.lease);
+        let (stop, pause) = (
+            less(sabotaged!(config, ShortStop), config.stop_timeout),
+            less(sabotaged!(config, ShortPause), config.pause_bound),
+        );
+        let drift = if sabotaged!(config, IgnoreDrift) { 0 } else { config.clock_drift_ppm };
         Self { fence: Self::new(lease, stop, pause, drift).fence, ..self }
     }
 }
@@ -48,15 +51,19 @@ impl Node {
 }
 
 impl Hub {
+    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
+        self.config.is_sabotaged(by)
+    }
+
     /// Injects `StartTwice` or `AnswerEarly` after a copy was started.
     pub(crate) fn start_wrongly(&mut self, step: &mut Step<'_>, key: &Key) {
-        if self.is_sabotaged(Sabotage::StartTwice)
+        if sabotaged!(self, StartTwice)
             && let Some(Effect::Start { hub, spec, pid, token, role, standby }) = step.starting.last().cloned()
         {
             let pid = crate::id::Pid { sequence: self.supervisor.add(key.clone()), ..pid };
             step.starting.push(Effect::Start { hub, spec, pid, token, role, standby });
         }
-        if self.is_sabotaged(Sabotage::AnswerEarly)
+        if sabotaged!(self, AnswerEarly)
             && let Some(row) = self.registry.record(key).and_then(|record| record.mine()).cloned()
         {
             self.copy_is_up(step, key, &row);
@@ -67,7 +74,7 @@ impl Hub {
     /// incarnation's last instance records after the restart. Returns whether the message is consumed.
     pub(crate) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
-        let Some(peer) = self.peers.get(&from.node).filter(|_| self.is_sabotaged(Sabotage::AcceptOldBoot)) else {
+        let Some(peer) = self.peers.get(&from.node) else {
             return false;
         };
         if peer.member != *from {
@@ -87,12 +94,18 @@ impl Hub {
         false
     }
 
+    /// Injects `RetractInsteadOfFilter`: resumes the stream of a member that has returned, without its former rows.
+    pub(crate) fn resume_retracted(&mut self, node: &NodeId) {
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        let Some(inbound) = self.defects.retracted.remove(&peer.member) else { return };
+        peer.inb = inbound;
+        peer.inb.rows = Some(self.registry.add_host(peer.member.clone(), peer.member.boot));
+        peer.inb.staged = None;
+    }
+
     /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
     /// child.
     pub(crate) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
-        if !self.is_sabotaged(Sabotage::StopUnseen) {
-            return;
-        }
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let others: alloc::vec::Vec<Dot> = starts.iter().map(|start| start.dot).filter(|other| *other != dot).collect();
         for other in others {
@@ -103,7 +116,7 @@ impl Hub {
     /// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
     /// context), instead of those that it had seen when the save began.
     pub(crate) fn claim_later(&self, context: WireContext) -> WireContext {
-        match self.whole_context().pop_back().filter(|_| self.is_sabotaged(Sabotage::ClaimLater)) {
+        match self.whole_context().pop_back() {
             Some(now) => WireContext { seen: now.seen, ..context },
             None => context,
         }
@@ -112,7 +125,7 @@ impl Hub {
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
     pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
-        let round = self.replication.pulls.of(node).filter(|_| self.is_sabotaged(Sabotage::CountBrokenOff));
+        let round = self.replication.pulls.of(node);
         if let Some(seen) = round.and_then(|round| round.context.clone()) {
             self.registry.join_context(&seen);
         }
@@ -120,14 +133,14 @@ impl Hub {
 
     /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
     pub(crate) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
-        if self.is_sabotaged(Sabotage::Chatter) {
+        if sabotaged!(self, Chatter) {
             let memory = HubMessage::Memory(self.wire_memory(step.now));
             (0..32).for_each(|_| self.send_to_all(step, &memory));
         }
-        if self.is_sabotaged(Sabotage::LookAround) {
+        if sabotaged!(self, LookAround) {
             self.peers.keys().for_each(|_| self.registry.iter().for_each(drop));
         }
-        if self.is_sabotaged(Sabotage::Shout)
+        if sabotaged!(self, Shout)
             && let Some(id) = self.local().next().map(|(id, _)| id.clone())
         {
             (0..64 * limits::SLICE).for_each(|_| self.changed(step, &id));
@@ -136,11 +149,11 @@ impl Hub {
 
     /// Injects `OutsideState` or `Unrest` when anti-entropy is due. Returns the extra delay before the next round.
     pub(crate) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
-        if self.is_sabotaged(Sabotage::OutsideState) {
-            static COMPARISONS: AtomicU64 = AtomicU64::new(0);
-            return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed));
+        if sabotaged!(self, OutsideState) {
+            static COMPARISONS: AtomicU32 = AtomicU32::new(0);
+            return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed).into());
         }
-        if self.is_sabotaged(Sabotage::Unrest) {
+        if sabotaged!(self, Unrest) {
             self.end_one_at_rest(step);
         }
         Duration::ZERO

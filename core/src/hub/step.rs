@@ -237,8 +237,7 @@ impl Hub {
 
     /// Whether the backlog has work that the next step can do right away.
     pub(crate) fn has_work(&self) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::NeverRest) {
+        if sabotaged!(self, NeverRest) {
             return true;
         }
         let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
@@ -257,12 +256,10 @@ impl Hub {
     }
 
     pub(crate) fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
-        #[cfg(feature = "sabotage")]
-        if self.applies_old_batches(step, &from, &body) {
+        if sabotaged!(self, AcceptOldBoot) && self.applies_old_batches(step, &from, &body) {
             return;
         }
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::Hoard) {
+        if sabotaged!(self, Hoard) {
             self.defects.hoard.push(body.clone());
         }
         // Drop messages of other incarnations, and of members that are not up.

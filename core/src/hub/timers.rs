@@ -99,7 +99,6 @@ impl Hub {
 
     /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
     pub(super) fn tick(&mut self, step: &mut Step<'_>) {
-        #[cfg(feature = "sabotage")]
         self.inject_tick_defects(step);
         for timer in Timer::ALL {
             if self.due_at(timer).is_some_and(|at| at <= step.now) {

@@ -16,8 +16,7 @@ impl Node {
         if to == *self.member() {
             return self.hub_message(hub, HubInput::Message { from, body }, effects);
         }
-        #[cfg(feature = "sabotage")]
-        if matches!(body, HubMessage::CallReply { .. }) && self.is_sabotaged(crate::config::Sabotage::KeepAnswers) {
+        if matches!(body, HubMessage::CallReply { .. }) && sabotaged!(self, KeepAnswers) {
             return;
         }
         let (to, message) = match self.membership.route(&to) {

@@ -30,18 +30,9 @@ impl Hub {
             None => {}
         }
         let node = member.node.clone();
-        #[cfg(feature = "sabotage")]
-        let retracted = self
-            .defects
-            .retracted
-            .remove(&member)
-            .map(|inbound| (inbound, self.registry.add_host(member.clone(), member.boot)));
         self.peers.insert(node.clone(), Peer::new(member, step.now));
-        #[cfg(feature = "sabotage")]
-        if let (Some((mut inbound, host)), Some(peer)) = (retracted, self.peers.get_mut(&node)) {
-            inbound.rows = Some(host);
-            inbound.staged = None;
-            peer.inb = inbound;
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.resume_retracted(&node);
         }
         self.send_hello(step, &node, true);
         self.refresh_view(step);
@@ -73,16 +64,16 @@ impl Hub {
         self.doubt_stops(&member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::RetractInsteadOfFilter) {
+        if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
         if peer.takes_part() {
             self.forget_lone_instances();
         }
         self.forget_rows(&peer.inb, member);
-        #[cfg(feature = "sabotage")]
-        self.count_broken_off(&member.node);
+        if sabotaged!(self, CountBrokenOff) {
+            self.count_broken_off(&member.node);
+        }
         self.replication.forget(&member.node);
         self.part.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);

@@ -50,18 +50,9 @@ impl Hub {
         };
         let spared = |node: &NodeId| {
             let forgotten = self.part.incarnations.get(node).is_some_and(|incarnation| incarnation.forgotten);
-            if forgotten || self.compacts_early() { 0 } else { self.config.past_lives as usize }
+            if forgotten || sabotaged!(self, CompactEarly) { 0 } else { self.config.past_lives as usize }
         };
         self.registry.past(spared, is_past)
-    }
-
-    /// Whether the deliberate defect `CompactEarly` is on, which compacts all past incarnations without waiting for
-    /// acknowledgements.
-    fn compacts_early(&self) -> bool {
-        #[cfg(feature = "sabotage")]
-        return self.is_sabotaged(crate::config::Sabotage::CompactEarly);
-        #[cfg(not(feature = "sabotage"))]
-        false
     }
 
     /// Compares the child starts that a member has seen (`theirs`) with those that this node has seen. For each node
@@ -101,7 +92,7 @@ impl Hub {
     /// their indices in the registry.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
-            if self.compacts_early() || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
+            if sabotaged!(self, CompactEarly) || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
                 reached!(IncarnationsClosed);
                 self.registry.close(&node, upto);
                 self.part.incarnations.settled(&node);

@@ -131,9 +131,8 @@ impl Hub {
         let claims = self.claims(record);
         let wanted = self.wanted(&subject, &claims);
         let targets = targets(&wanted, &claims);
-        let grants = decide(&claims, &targets, self.how(record));
-        #[cfg(feature = "sabotage")]
-        let grants = self.decide_wrongly(&claims, &wanted, self.how(record)).unwrap_or(grants);
+        let how = self.how(record);
+        let grants = self.decide_wrongly(&claims, &wanted, how).unwrap_or_else(|| decide(&claims, &targets, how));
         let is_provisional = targets != wanted.owners || targets.len() < wanted.copies || self.lacks_mapping(&subject);
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }

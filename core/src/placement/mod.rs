@@ -24,7 +24,6 @@ pub(crate) mod moves;
 mod obey;
 mod pins;
 mod reconcile;
-#[cfg(feature = "sabotage")]
 mod sabotage;
 mod steer;
 mod targets;

@@ -53,8 +53,7 @@ impl Hub {
     pub(super) fn unasked(&mut self, key: &Key) -> Option<Act> {
         let owns = self.owns(key);
         let mine = self.registry.record(key)?.mine().is_some();
-        #[cfg(feature = "sabotage")]
-        if !mine && key.hash.is_multiple_of(8) && self.is_sabotaged(crate::config::Sabotage::FlipFlop) {
+        if !mine && key.hash.is_multiple_of(8) && sabotaged!(self, FlipFlop) {
             return Some(Act::Run);
         }
         if owns == mine {
@@ -78,7 +77,6 @@ impl Hub {
     /// Advances this node's instance of a child: carries out the ordered action `act`, or a step that needs no order.
     pub(super) fn obey(&mut self, step: &mut Step<'_>, key: &Key, winner: Option<Dot>, mine: &Row, act: Option<Act>) {
         let sequence = mine.sequence;
-        #[cfg(feature = "sabotage")]
         if self.disobeys(winner, act.as_ref()) {
             return;
         }

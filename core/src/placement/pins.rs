@@ -130,8 +130,7 @@ impl Hub {
     /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
     /// assignment of the child to that node overrides the cordon.
     pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::IgnoreCordon) {
+        if sabotaged!(self, IgnoreCordon) {
             return false;
         }
         self.config.distribution == Distribution::ConsistentHashing

@@ -2,7 +2,6 @@
 
 use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
-use crate::config::Sabotage;
 use crate::hub::Hub;
 use crate::protocol::Act;
 use crate::registry::Dot;
@@ -18,34 +17,37 @@ impl Hub {
         wanted: &Wanted<'a>,
         how: How,
     ) -> Option<Several<Grant>> {
-        let mut targets = targets(wanted, claims);
-        Some(match self.config.sabotage? {
-            Sabotage::IgnoreClaims => decide(claims, &targets, How { autonomous: true, ..how }),
-            Sabotage::NeverPromote => decide(claims, &targets, How { one_active: false, ..how }),
-            Sabotage::PromoteEarly => {
-                let mut claims = claims.to_vec();
-                let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
-                others.for_each(|claim| claim.stamp.role = Role::Passive);
-                decide(&claims, &targets, how)
-            }
-            Sabotage::EndUntaken => {
-                targets.retain(|node| wanted.owners.contains(node));
-                decide(claims, &targets, how)
-            }
-            Sabotage::KeepDrained => {
-                let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
-                let drained =
-                    claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
-                let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
-                decide(claims, &targets, how)
-            }
-            _ => return None,
-        })
+        let targets = || targets(wanted, claims);
+        if sabotaged!(self, IgnoreClaims) {
+            return Some(decide(claims, &targets(), How { autonomous: true, ..how }));
+        }
+        if sabotaged!(self, NeverPromote) {
+            return Some(decide(claims, &targets(), How { one_active: false, ..how }));
+        }
+        if sabotaged!(self, PromoteEarly) {
+            let (mut claims, targets) = (claims.to_vec(), targets());
+            let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
+            others.for_each(|claim| claim.stamp.role = Role::Passive);
+            return Some(decide(&claims, &targets, how));
+        }
+        if sabotaged!(self, EndUntaken) {
+            let mut targets = targets();
+            targets.retain(|node| wanted.owners.contains(node));
+            return Some(decide(claims, &targets, how));
+        }
+        if sabotaged!(self, KeepDrained) {
+            let targets = targets();
+            let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
+            let drained = claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
+            let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
+            return Some(decide(claims, &targets, how));
+        }
+        None
     }
 
     /// Whether a deliberate defect makes this member keep a copy that it should end.
     pub(super) fn disobeys(&self, winner: Option<Dot>, act: Option<&Act>) -> bool {
         let yields = matches!(act, Some(Act::End(_) | Act::Keep { .. } | Act::HandOver(..)));
-        winner.is_none() && self.is_sabotaged(Sabotage::NeverStop) || yields && self.is_sabotaged(Sabotage::NeverYield)
+        winner.is_none() && sabotaged!(self, NeverStop) || yields && sabotaged!(self, NeverYield)
     }
 }

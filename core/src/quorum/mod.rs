@@ -26,6 +26,7 @@ pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
 use crate::protocol::{Mark, Standing};
+use crate::sabotage::Injected;
 use crate::time::{Time, earlier};
 
 /// The state of a hub's quorum at one node.
@@ -76,16 +77,13 @@ pub(crate) struct Quorum {
     witnesses_needed: Option<u32>,
     /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
     disk: disk::Disk,
-    /// A deliberate defect: half of a quorum is enough.
-    #[cfg(feature = "sabotage")]
-    halved: bool,
+    defect: Injected,
 }
 
 impl Quorum {
     pub(crate) fn new(config: &HubConfig, now: Time) -> Self {
         let partition = config.partition.clone();
         let spans = Spans::new(config.lease, config.stop_timeout, config.pause_bound, config.clock_drift_ppm);
-        #[cfg(feature = "sabotage")]
         let spans = spans.cut_short(config);
         let size = switch::first_size(&partition);
         let confirmed = match &partition {
@@ -116,8 +114,7 @@ impl Quorum {
             last_reset: None,
             witnesses_needed: None,
             disk: disk::Disk::default(),
-            #[cfg(feature = "sabotage")]
-            halved: config.sabotage == Some(crate::config::Sabotage::HalfAQuorum),
+            defect: Injected::of(config),
         }
     }
 
@@ -142,8 +139,7 @@ impl Quorum {
     /// How many members must grant a lease before this node holds it. `None` if the hub's partition rule uses no
     /// leases.
     pub(crate) fn needed(&self) -> Option<u32> {
-        #[cfg(feature = "sabotage")]
-        if self.halved {
+        if sabotaged!(self.defect, HalfAQuorum) {
             return grants(&self.partition, self.size()).map(|grants| grants.div_ceil(2));
         }
         grants(&self.partition, self.size())
@@ -170,8 +166,7 @@ impl Quorum {
             Partition::DynamicQuorum { .. } => self.memory.lost(now),
             _ => 0,
         };
-        #[cfg(feature = "sabotage")]
-        if self.halved && self.needed().is_some_and(|needed| self.connected >= needed) {
+        if sabotaged!(self.defect, HalfAQuorum) && self.needed().is_some_and(|needed| self.connected >= needed) {
             return Verdict::Held;
         }
         verdict(&self.partition, Count { connected: self.connected, lost, size: self.size() })

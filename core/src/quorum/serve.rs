@@ -28,8 +28,7 @@ impl Hub {
         self.quorum.lease.expire(step.now);
         match (self.quorum.may_serve(step.now), self.quorum.locked) {
             (false, false) => self.lock(step),
-            #[cfg(feature = "sabotage")]
-            (true, true) if self.is_sabotaged(crate::config::Sabotage::NeverUnlock) && self.quorum.seen => {
+            (true, true) if sabotaged!(self, NeverUnlock) && self.quorum.seen => {
                 return false;
             }
             (true, true) => self.unlock(step),
@@ -90,8 +89,7 @@ impl Hub {
     /// Ends a bounded number of the instances of a locked hub.
     pub(crate) fn stop_locked(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.quorum.locking else { return };
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::NeverLock) {
+        if sabotaged!(self, NeverLock) {
             self.quorum.locking = None;
             return;
         }
@@ -109,8 +107,7 @@ impl Hub {
     pub(crate) fn mark_view(&mut self, step: &mut Step<'_>) {
         let view = &self.view;
         self.quorum.mark_at = self.quorum.lease.fenced_at(step.now, |member| view.has(member));
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::ForgetGrants) {
+        if sabotaged!(self, ForgetGrants) {
             self.quorum.mark_at = None;
         }
         reached!(MarkAwaitsFence, if self.quorum.mark_at.is_some());

@@ -74,13 +74,7 @@ impl Registry {
 
     /// Whether to treat a removed start as new. Always false, except under the `sabotage` feature's deliberate defect.
     fn is_forgotten(&self, key: &Key, dot: Dot) -> bool {
-        #[cfg(feature = "sabotage")]
-        return self.forgetful && !self.records.get(key).is_some_and(|record| record.has(dot));
-        #[cfg(not(feature = "sabotage"))]
-        {
-            let _ = (key, dot);
-            false
-        }
+        sabotaged!(self.defect, ForgetRemoval) && !self.records.get(key).is_some_and(|record| record.has(dot))
     }
 
     /// Removes a start, even one that has not arrived yet. Returns the start if it was declared.

@@ -30,6 +30,7 @@ use core::ops::Bound;
 use crate::hashing::{Subject, stable_hash};
 use crate::id::{Boot, ChildId, Member, Pid, Token};
 use crate::protocol::{Assignment, RowState};
+use crate::sabotage::Injected;
 use crate::spec::{ChildSpec, Role};
 use crate::supervision::looks::Looks;
 use crate::view::Children;
@@ -141,16 +142,7 @@ pub struct Registry {
     hosts: Vec<Host>,
     /// Counts visited records, so that simulations can bound the work of a step.
     pub(crate) looks: Looks,
-    /// A deliberate defect: removals are forgotten.
-    #[cfg(feature = "sabotage")]
-    pub(crate) forgetful: bool,
-    /// A deliberate defect: the instances of members that are gone remain visible.
-    #[cfg(feature = "sabotage")]
-    pub(crate) shows_gone: bool,
-    /// A deliberate defect: when a sweep removes a row, the reference count of the incarnation that accepted its start
-    /// is not decremented.
-    #[cfg(feature = "sabotage")]
-    pub(crate) miscounts: bool,
+    pub(crate) defect: Injected,
 }
 
 impl Registry {
@@ -166,12 +158,7 @@ impl Registry {
             exceptions: 0,
             hosts: alloc::vec![Host::new(me, minted)],
             looks: Looks::default(),
-            #[cfg(feature = "sabotage")]
-            forgetful: false,
-            #[cfg(feature = "sabotage")]
-            shows_gone: false,
-            #[cfg(feature = "sabotage")]
-            miscounts: false,
+            defect: Injected::default(),
         }
     }
 

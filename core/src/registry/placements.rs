@@ -121,11 +121,7 @@ impl Registry {
     }
 
     pub(crate) fn is_visible(&self, host: HostIx) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.shows_gone {
-            return true;
-        }
-        self.hosts[host as usize].visible
+        self.hosts[host as usize].visible || sabotaged!(self.defect, ShowGone)
     }
 
     pub(crate) fn host(&self, host: HostIx) -> &Host {
@@ -217,8 +213,7 @@ impl Registry {
             let Some(record) = self.records.get_mut(&key) else { continue };
             while let Some(row) = record.rows.take(|row| !self.hosts[row.host as usize].visible) {
                 self.hosts[row.host as usize].rows -= 1;
-                #[cfg(feature = "sabotage")]
-                if self.miscounts {
+                if sabotaged!(self.defect, Miscount) {
                     self.origins.carry(row.dot);
                 }
                 self.origins.drop_one(row.dot);

@@ -184,8 +184,9 @@ impl Hub {
 
     /// Removes one start. Returns whether it was declared here.
     fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
-        #[cfg(feature = "sabotage")]
-        self.remove_unseen(key, dot);
+        if sabotaged!(self, StopUnseen) {
+            self.remove_unseen(key, dot);
+        }
         let is_unseen = !self.registry.context().covers(dot);
         reached!(StopBeforeStart, if is_unseen);
         let removed = self.registry.remove(key, dot);
@@ -217,8 +218,7 @@ impl Hub {
 
     /// Records a token, so that this node issues only higher ones.
     fn record_token(&mut self, token: u64) {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::IgnoreTokens) {
+        if sabotaged!(self, IgnoreTokens) {
             return;
         }
         self.quorum.saw_token(token.min(1 << 62));
@@ -248,8 +248,7 @@ impl Hub {
         let older = self.older_row(from, &key, host);
         let hidden = older.is_some_and(|older| !self.registry.is_visible(older));
         let replaced = older.and_then(|older| self.registry.take_row(&key, older, None));
-        #[cfg(feature = "sabotage")]
-        let replaced = replaced.filter(|_| !self.is_sabotaged(crate::config::Sabotage::OlderRowsWin));
+        let replaced = replaced.filter(|_| !sabotaged!(self, OlderRowsWin));
         if let Some(newer) = replaced.as_ref().filter(|before| before.is_newer_than(&row)) {
             // The initial listing of a stream may be older than a row received by gossip. Keep the newer row until the
             // stream catches up.
@@ -282,8 +281,7 @@ impl Hub {
             }
             return;
         }
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::Parrot) {
+        if sabotaged!(self, Parrot) {
             let mut own = row.clone();
             own.host = ME;
             self.outbox.row(&self.registry, &key.id, &own);
@@ -341,8 +339,7 @@ impl Hub {
         let pid = self.registry.pid(row);
         self.supervisor.failing.is_up(key, &pid.node);
         self.changed(step, &key.id);
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::HookTwice) {
+        if sabotaged!(self, HookTwice) {
             self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
         }
         self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid });

@@ -237,12 +237,9 @@ impl Hub {
             }
             return;
         }
-        #[cfg(feature = "sabotage")]
-        let again = self.is_sabotaged(crate::config::Sabotage::ApplyAgain);
         let Some(peer) = self.peers.get_mut(from) else { return };
         match peer.inb.arrival(epoch, number) {
-            #[cfg(feature = "sabotage")]
-            Arrival::Again(_) if again => return self.apply(step, from, batch),
+            Arrival::Again(_) if sabotaged!(self.config, ApplyAgain) => return self.apply(step, from, batch),
             Arrival::Old => return,
             Arrival::Gap => return peer.inb.hold(epoch, number, batch),
             Arrival::Again(upto) => {
@@ -265,8 +262,7 @@ impl Hub {
             let Some(peer) = self.peers.get_mut(from) else { return };
             peer.inb.applied(&batch);
             peer.advanced_at = step.now;
-            #[cfg(feature = "sabotage")]
-            if self.config.sabotage == Some(crate::config::Sabotage::AnswerLate) && number % 8 == 7 {
+            if sabotaged!(self.config, AnswerLate) && number % 8 == 7 {
                 return self.apply(step, from, &batch);
             }
             peer.ack = Some((epoch, number));

@@ -65,11 +65,8 @@ impl Hub {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
         self.replication.sync_at = step.now + sync_interval;
-        #[cfg(feature = "sabotage")]
-        {
-            let late = self.compare_wrongly(step);
-            self.replication.sync_at += late;
-        }
+        let late = self.compare_wrongly(step);
+        self.replication.sync_at += late;
         let accepted = self.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
         let recipients = self.config.synchronization.recipients();
@@ -115,12 +112,7 @@ impl Hub {
                 let carries = |life| self.registry.carries(life);
                 let mut context = self.wire_context(round, carries, self.names_of(carries));
                 self.claim_starts_at(&mut context, from);
-                #[cfg(feature = "sabotage")]
-                let context = if self.is_sabotaged(crate::config::Sabotage::ForgetRemoval) {
-                    WireContext::default()
-                } else {
-                    context
-                };
+                let context = if sabotaged!(self, ForgetRemoval) { WireContext::default() } else { context };
                 HubMessage::PullRange { round, from, to, context }
             }
         };

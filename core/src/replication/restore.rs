@@ -36,8 +36,7 @@ impl Hub {
             0 | 1 => (saving.contexts.front().cloned().unwrap_or_default(), u64::MAX),
             _ => (saving.contexts.pop_front().unwrap_or_default(), from),
         };
-        #[cfg(feature = "sabotage")]
-        let context = self.claim_later(context);
+        let context = if sabotaged!(self, ClaimLater) { self.claim_later(context) } else { context };
         let listing = self.registry.listing(from, to, &Context::default(), LISTING_BYTES, self.config.part());
         saving.next = listing.to.checked_add(1);
         let mut table = Table::default();

@@ -44,8 +44,7 @@ impl Hub {
     /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
     /// acknowledged it. With leases, a quorum must have it.
     fn is_recorded(&self, op: u64) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::AnswerAlone) {
+        if sabotaged!(self, AnswerAlone) {
             return true;
         }
         if let Some(needed) = self.quorum.needed().filter(|_| self.quorum.is_leased()) {
@@ -74,8 +73,7 @@ impl Hub {
         let Some(Open::Start(start)) = self.requests.remove(number) else { return };
         if let Some(id) = start.reply {
             let result = start.result(false);
-            #[cfg(feature = "sabotage")]
-            if self.is_sabotaged(crate::config::Sabotage::AnswerTwice) {
+            if sabotaged!(self, AnswerTwice) {
                 answer(step, id, Ok(StartOutcome::Done(result.clone())));
             }
             step.reply(id, Reply::Start(Ok(StartOutcome::Done(result))));

@@ -159,8 +159,7 @@ impl Hub {
     /// Dispatches a child's queued messages in order, now that a copy is up. They get new numbers, since the receiving
     /// node may treat the old numbers as duplicates.
     pub(crate) fn retry_waiting(&mut self, step: &mut Step<'_>, key: &Key) {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::KeepWaiting) {
+        if sabotaged!(self, KeepWaiting) {
             return;
         }
         for number in self.calls.take_waiting(key) {
@@ -194,8 +193,7 @@ impl Hub {
         sequence: u64,
         message: QueuedMessage,
     ) -> Result<(), CallError> {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::SnapshotBeforeFreeze) {
+        if sabotaged!(self, SnapshotBeforeFreeze) {
             self.hand(step, id, sequence, message);
             return Ok(());
         }
@@ -214,8 +212,7 @@ impl Hub {
         if let Some(call) = &call {
             self.calls.delivered(sequence, call.clone());
         }
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::DeliverTwice) {
+        if sabotaged!(self, DeliverTwice) {
             let (hub, call, payload) = (self.config.id.clone(), call.clone(), payload.clone());
             step.fx.push(Effect::Deliver { hub, id: id.clone(), sequence, call, payload });
         }
@@ -274,8 +271,7 @@ impl Hub {
         if !self.callers.is_first(from, number, reply) {
             return;
         }
-        #[cfg(feature = "sabotage")]
-        if number.is_multiple_of(7) && self.is_sabotaged(crate::config::Sabotage::Deaf) {
+        if number.is_multiple_of(7) && sabotaged!(self, Deaf) {
             return;
         }
         let running = self.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());

@@ -42,8 +42,7 @@ impl Hub {
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::EveryStarter) {
+        if sabotaged!(self, EveryStarter) {
             return Some(self.me.clone());
         }
         let (node, seat) = self.view.members().get_key_value(self.view.home(key.hash)?)?;
@@ -209,8 +208,7 @@ impl Hub {
     /// Whether a declared start of this kind has a running copy, and no copy is ending the child. An instance of a
     /// stopped start does not count: it may stay in this node's registry after the stop, and may be of any kind.
     fn runs_as(&self, record: &Record, kind: &Kind) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::FindEarly) {
+        if sabotaged!(self, FindEarly) {
             return record.is_declared();
         }
         let is_wanted = |dot| record.starts().iter().any(|start| start.dot == dot && start.spec.kind == *kind);

@@ -174,12 +174,10 @@ impl Hub {
         self.replication.count_op();
         let dot = Dot::new(origin, self.replication.mint());
         let at = start.minted(spec.id.clone(), dot, self.replication.op());
-        let nodes = start.mapping.remove(&spec.id);
-        #[cfg(feature = "sabotage")]
-        let nodes = nodes.map(|nodes| {
-            let all = self.config.sabotage != Some(crate::config::Sabotage::OneOfMapping);
-            nodes.into_iter().take(if all { usize::MAX } else { 1 }).collect()
-        });
+        let mut nodes = start.mapping.remove(&spec.id);
+        if sabotaged!(self.config, OneOfMapping) {
+            nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
+        }
         self.requests.await_dot(dot.counter(), number, at);
         let spec = Arc::new(spec);
         let by = self.me.node.clone();

@@ -100,8 +100,7 @@ impl Hub {
 
     /// Updates the stop requests that wait for an instance which is now gone.
     pub(crate) fn note_stopped(&mut self, key: &Key, row: &Row, confirmed: bool) {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::KeepStopsOpen) {
+        if sabotaged!(self, KeepStopsOpen) {
             return;
         }
         for (number, at) in self.requests.stops_of(key) {

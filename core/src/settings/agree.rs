@@ -24,11 +24,8 @@ impl Hub {
         hello: &Hello,
         delivery: Delivery,
     ) -> Result<(), Vec<Difference>> {
-        #[cfg(feature = "sabotage")]
-        let hello = &Hello {
-            config: if self.is_sabotaged(crate::config::Sabotage::LetIn) { self.settings.all.1 } else { hello.config },
-            ..hello.clone()
-        };
+        let hello =
+            if sabotaged!(self, LetIn) { &Hello { config: self.settings.all.1, ..hello.clone() } } else { hello };
         let (mut theirs, terms) = self.settings.read(hello);
         let Some(peer) = self.peers.get(from) else { return Ok(()) };
         // Ignore a relayed hello that is older than the known one. A direct hello always counts, because the known

@@ -59,8 +59,7 @@ impl Hub {
                 _ => None,
             })
             .collect();
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::HookLate) {
+        if sabotaged!(self, HookLate) {
             self.emit_starts(step, starting);
             return self.hook(step, HookEvent::PreChildrenStart { children });
         }

@@ -184,8 +184,7 @@ impl Hub {
         match start.spec.restart {
             Restart::Permanent => false,
             Restart::Transient => matches!(reason, ExitReason::Normal | ExitReason::Shutdown),
-            #[cfg(feature = "sabotage")]
-            Restart::Temporary if self.is_sabotaged(crate::config::Sabotage::RestartTemporary) => false,
+            Restart::Temporary if sabotaged!(self, RestartTemporary) => false,
             Restart::Temporary => true,
         }
     }

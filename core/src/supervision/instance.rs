@@ -50,7 +50,6 @@ impl Hub {
             return None;
         }
         step.starting.push(Effect::Start { hub: self.config.id.clone(), spec, pid, token, role, standby });
-        #[cfg(feature = "sabotage")]
         self.start_wrongly(step, key);
         Some(sequence)
     }
@@ -58,8 +57,7 @@ impl Hub {
     /// Issues the next fencing token. `None` if this node's ballot or lineage (the upper parts of its tokens) is
     /// outdated: the child then waits until the view is confirmed again.
     pub(crate) fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::RepeatTokens) && self.quorum.token() > 0 {
+        if sabotaged!(self, RepeatTokens) && self.quorum.token() > 0 {
             return Some(self.quorum.token());
         }
         if !self.quorum.is_leased() {
@@ -156,8 +154,7 @@ impl Hub {
     /// Removes an ended instance from all tables, and broadcasts that this node no longer has it.
     pub(crate) fn end_instance(&mut self, step: &mut Step<'_>, sequence: u64) -> Option<(Local, Row)> {
         let (local, row) = self.remove_instance(step, sequence)?;
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
+        if sabotaged!(self, SilentEnd) {
             return Some((local, row));
         }
         self.outbox.gone(&local.key.id, sequence);
@@ -188,8 +185,7 @@ impl Hub {
             self.outbox.row(&self.registry, &key.id, &row);
         }
         step.look_at(&key);
-        #[cfg(feature = "sabotage")]
-        if self.is_sabotaged(crate::config::Sabotage::SilentEnd) {
+        if sabotaged!(self, SilentEnd) {
             return Some((local, row));
         }
         self.unregister(step, &key, &row, true);

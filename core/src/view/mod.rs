@@ -16,6 +16,7 @@ use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
+use crate::sabotage::Injected;
 use crate::sorted::{SortedMap, SortedSet};
 use crate::spec::Labels;
 use crate::strategy::Candidate;
@@ -112,18 +113,10 @@ pub(crate) struct View {
     /// The owners that have joined since the last redistribution ended. `went` has those that have left.
     came: Vec<Member>,
     went: Vec<Member>,
-    /// A deliberate defect: owners depend on the order in which members joined.
-    #[cfg(feature = "sabotage")]
-    pub(crate) in_join_order: bool,
-    /// A deliberate defect: a child's pinned nodes are ignored.
-    #[cfg(feature = "sabotage")]
-    unmapped: bool,
-    /// A deliberate defect: a lost leader has no successor until the members change again.
-    #[cfg(feature = "sabotage")]
-    misses_leader: bool,
-    #[cfg(feature = "sabotage")]
+    defect: Injected,
+    /// For the defect `MissLeader`: the last change of members has removed the leader.
     leaderless: bool,
-    #[cfg(feature = "sabotage")]
+    /// For the defect `RingInJoinOrder`: the owners, in the order in which they joined.
     met: Vec<NodeId>,
 }
 
@@ -153,15 +146,8 @@ impl View {
             claiming: None,
             came: Vec::new(),
             went: Vec::new(),
-            #[cfg(feature = "sabotage")]
-            in_join_order: false,
-            #[cfg(feature = "sabotage")]
-            unmapped: config.sabotage == Some(crate::config::Sabotage::IgnoreMapping),
-            #[cfg(feature = "sabotage")]
-            misses_leader: config.sabotage == Some(crate::config::Sabotage::MissLeader),
-            #[cfg(feature = "sabotage")]
+            defect: Injected::of(config),
             leaderless: false,
-            #[cfg(feature = "sabotage")]
             met: Vec::new(),
         }
     }
@@ -279,15 +265,14 @@ impl View {
         }
         // Only consistent hashing needs points on the ring. They are costly to compute, so other distributions get
         // none.
-        let by_ring = self.distribution == Distribution::ConsistentHashing;
-        #[cfg(feature = "sabotage")]
-        let by_ring = by_ring || self.unmapped;
+        let by_ring = self.distribution == Distribution::ConsistentHashing || sabotaged!(self.defect, IgnoreMapping);
         for (node, seat) in members.iter().filter(|(_, seat)| seat.owns()) {
             self.ring = self.ring.with(node, if by_ring { seat.attributes.weight } else { 0 });
         }
-        #[cfg(feature = "sabotage")]
-        {
-            self.leaderless = self.misses_leader && self.leader().is_some_and(|leader| !members.contains_key(leader));
+        if sabotaged!(self.defect, MissLeader) {
+            self.leaderless = self.leader().is_some_and(|leader| !members.contains_key(leader));
+        }
+        if sabotaged!(self.defect, RingInJoinOrder) {
             self.met.retain(|node| !gone.contains(node));
             self.met.extend(self.ring.nodes().iter().filter(|node| !before.nodes().contains(node)).cloned());
         }
@@ -358,14 +343,12 @@ impl View {
 
     /// The nodes that a child belongs to, in order of preference. Empty while no member can own it.
     pub(crate) fn owners(&self, subject: &Subject<'_>) -> Owners<'_> {
-        #[cfg(feature = "sabotage")]
-        if self.in_join_order {
+        if sabotaged!(self.defect, RingInJoinOrder) {
             let at = usize::try_from(subject.hash >> 8).unwrap_or(0) % self.met.len().max(1);
             return self.met.iter().cycle().skip(at).take(self.copies().min(self.met.len())).collect();
         }
         let copies = self.copies();
-        #[cfg(feature = "sabotage")]
-        if self.unmapped {
+        if sabotaged!(self.defect, IgnoreMapping) {
             return self.on_ring(subject, copies);
         }
         let Some(assigned) = subject.assigned else { return self.by_distribution(subject, copies) };
@@ -456,8 +439,7 @@ impl View {
 
     /// The most senior of the members that can own children.
     pub(crate) fn leader(&self) -> Option<&NodeId> {
-        #[cfg(feature = "sabotage")]
-        if self.leaderless {
+        if sabotaged!(self.defect, MissLeader) && self.leaderless {
             return None;
         }
         let owning = self.members.iter().filter(|(_, seat)| seat.owns());
@@ -473,8 +455,7 @@ impl View {
 
     /// Whether a child belongs to this node, among others or alone.
     pub(crate) fn is_owner(&self, subject: &Subject<'_>) -> bool {
-        #[cfg(feature = "sabotage")]
-        if self.in_join_order {
+        if sabotaged!(self.defect, RingInJoinOrder) {
             return self.owners(subject).contains(&&self.me);
         }
         let Some(mine) = self.mine else { return false };
