@@ -60,6 +60,7 @@ impl Origins {
 
     pub(super) fn drop_one(&mut self, dot: Dot) {
         let carried = &mut self.slots[usize::from(dot.origin())].carried;
+        invariant!(*carried > 0, "the origin of {dot:?} is released more often than it was referenced");
         *carried = carried.saturating_sub(1);
     }
 

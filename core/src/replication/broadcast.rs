@@ -260,6 +260,7 @@ impl Hub {
         let mut next = Some((number, batch.clone()));
         while let Some((number, batch)) = next {
             let Some(peer) = self.peers.get_mut(from) else { return };
+            invariant!(peer.inb.position() == Some((epoch, number)), "batch {number} of {from} is out of order");
             peer.inb.applied(&batch);
             peer.advanced_at = step.now;
             if sabotaged!(self.config, AnswerLate) && number % 8 == 7 {

@@ -341,6 +341,11 @@ impl Requests {
                 }
             }
         }
+        invariant!(self.deadlines.len() == self.open.len(), "each open request has one deadline");
+        invariant!(
+            !self.open.is_empty() || self.busy.is_empty() && self.by_dot.is_empty() && self.by_key.is_empty(),
+            "an index outlives the last request: {self:?}"
+        );
         Some(open)
     }
 }

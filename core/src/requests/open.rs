@@ -212,6 +212,10 @@ impl StopRequest {
 
     /// The current result. A child without a failure times out if it is pending or the stop is not `confirmed`.
     pub(crate) fn result(self, confirmed: bool) -> StopResult {
+        invariant!(
+            self.pending == self.slots.iter().filter(|slot| slot.pending).count(),
+            "a stop has miscounted its pending children: {self:?}"
+        );
         let (mut stopped, mut errors) = (Vec::new(), Vec::new());
         for slot in self.slots {
             match slot.failure {

@@ -66,6 +66,7 @@ impl Hub {
             self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
         }
         let token = self.next_token();
+        invariant!(token.is_none_or(|token| token > self.quorum.token()), "fencing token {token:?} does not grow");
         match token {
             Some(token) => self.quorum.saw_token(token),
             None => {

@@ -4,6 +4,7 @@ mod any_input;
 mod cluster;
 mod embed;
 mod hostile;
+mod invariants;
 mod links;
 mod overdue;
 mod walks;

@@ -9,7 +9,7 @@ use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
 use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
-use process_hub_core::{CallKey, ExitReason, StopReason, Time};
+use process_hub_core::{CallKey, ExitReason, StopReason, Time, invariant};
 use smol_str::{SmolStr, format_smolstr};
 
 use crate::child::StartCause;
@@ -185,7 +185,8 @@ impl Children {
             frozen: None,
             ending: None,
         };
-        local.instances.insert(sequence, instance);
+        let replaced = local.instances.insert(sequence, instance);
+        invariant!(replaced.is_none(), "{pid} is started twice");
         let job = Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause };
         let job = match awaits {
             Some((node, delay)) => local.takeovers.hold(job, node, delay),

@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use process_hub_core::Time;
 use process_hub_core::config::Model;
 use process_hub_core::id::{HubId, Member, NodeId};
 use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Explanation, Obstacle};
+use process_hub_core::{Time, invariant};
 
 use crate::child::StartCause;
 use crate::driver::Driver;
@@ -89,6 +89,7 @@ impl Takeovers {
         let until = loss.at + delay;
         self.due.insert((until, job.sequence));
         self.waiting.insert(job.sequence, Waiting { job, node, until });
+        invariant!(self.due.len() == self.waiting.len(), "each delayed takeover has one deadline");
         None
     }
 

@@ -242,6 +242,7 @@ impl Outbound {
             acked = acked.max(Some(sent.op));
             self.unacked.pop_front();
         }
+        invariant!(!self.unacked.is_empty() || self.bytes == 0, "an empty window counts {} bytes", self.bytes);
         let Some(op) = acked else { return false };
         self.full_since = self.full_since.filter(|_| self.is_full());
         self.progress = now;
