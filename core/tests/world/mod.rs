@@ -10,8 +10,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::config::HubConfig;
-use process_hub_core::driver::testing::{Due, Instances};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Reply, Request};
+use process_hub_core::driver::testing::{Due, Instances, Output};
+use process_hub_core::driver::{ChildEvent, Effect, Reply, Request};
 use process_hub_core::hook::{HookEvent, HookKind};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
 use process_hub_core::internals::{HubInput, HubMessage, Message, encode};
@@ -190,23 +190,24 @@ impl World {
     }
 
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
-        if let HubInput::Child { sequence, event } = &input
-            && let Some(ended) = self.hosts.get_mut(name).and_then(|host| host.report(&hub_id(), *sequence, event))
-        {
-            self.live.remove(&(ended.id, ended.pid.node));
-        }
-        let mut effects = Effects::new();
         let Some(hub) = self.hubs.get_mut(name) else { return };
-        hub.step(self.now, input, &mut effects);
-        self.most_effects = self.most_effects.max(effects.len());
+        let mut outputs = Vec::new();
+        self.hosts.entry(node(name)).or_default().step(hub, self.now, input, |output, _| outputs.push(output));
+        let effects = outputs.iter().filter(|output| !matches!(output, Output::Ended(_)));
+        self.most_effects = self.most_effects.max(effects.count());
         let Some(me) = self.member(name) else { return };
-        for effect in effects {
-            let due = self.hosts.entry(me.node.clone()).or_default().apply(&effect);
-            let slow = matches!(due, Some(Due::Start(..))) && !self.takes.is_zero();
-            let answer = self.carry_out(&me, effect).and_then(|outcome| Instances::answer(due?, outcome));
-            match answer.map(|(_, sequence, event)| HubInput::Child { sequence, event }) {
-                Some(input) if slow => self.later.push((self.now + self.takes, me.node.clone(), input)),
-                input => self.events.extend(input.map(|input| (me.node.clone(), input))),
+        for output in outputs {
+            match output {
+                Output::Ended(ended) => drop(self.live.remove(&(ended.id, ended.pid.node))),
+                Output::Send(to, body) => self.wires.push_back((me.clone(), to, body)),
+                Output::Effect(effect, due) => {
+                    let slow = matches!(due, Some(Due::Start(..))) && !self.takes.is_zero();
+                    let answer = self.carry_out(&me, effect).and_then(|outcome| Instances::answer(due?, outcome));
+                    match answer.map(|(_, sequence, event)| HubInput::Child { sequence, event }) {
+                        Some(input) if slow => self.later.push((self.now + self.takes, me.node.clone(), input)),
+                        input => self.events.extend(input.map(|input| (me.node.clone(), input))),
+                    }
+                }
             }
         }
     }
@@ -242,9 +243,6 @@ impl World {
                     states.insert((id, at), state);
                 }
                 return unless(self.takes_no_state, "never", Bytes::new());
-            }
-            Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
-                self.wires.push_back((me.clone(), to, body))
             }
             Effect::Persist { number, state } if !self.stuck_disks.contains(&at) => {
                 self.disks.insert(at.clone(), Some(DurableState::clone(&state)));

@@ -1,11 +1,13 @@
 //! The actions of the model and their effects. They stand in for the driver, the network and the membership layer.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
+use process_hub_core::driver::testing::{Instances, Output};
+use process_hub_core::driver::{ChildEvent, Effect, Request};
 use process_hub_core::id::{Boot, ChildId, Kind, Member, RequestId};
-use process_hub_core::internals::{HubInput, HubMessage, Message};
+use process_hub_core::internals::{HubInput, HubMessage};
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub};
@@ -93,9 +95,6 @@ impl Cluster {
                 self.feed(state, at, HubInput::Tick);
             }
             Action::Up { at, sequence } => {
-                if let Some(instance) = instance(state, at, sequence) {
-                    instance.life = Life::Serving;
-                }
                 self.feed(state, at, HubInput::Child { sequence, event: ChildEvent::Started });
             }
             Action::Ended { at, sequence } => self.ended(state, at, sequence),
@@ -136,8 +135,7 @@ impl Cluster {
     }
 
     fn ended(&self, state: &mut State, at: usize, sequence: u64) {
-        let gone = state.sides[at].as_mut().and_then(|side| side.instances.remove(&sequence));
-        let event = match gone.map(|instance| instance.life) {
+        let event = match instance(state, at, sequence).map(|instance| instance.life) {
             Some(Life::Ending { was_up: false }) => ChildEvent::StartFailed { reason: "was told to end".into() },
             _ => ChildEvent::Exited { reason: ExitReason::Shutdown },
         };
@@ -189,23 +187,27 @@ impl Cluster {
     /// Feeds one input to a hub, fires the timers that are due within [`SOON`], and carries out the effects.
     fn feed(&self, state: &mut State, at: usize, input: HubInput) {
         let Some(side) = &state.sides[at] else { return };
-        let (mut hub, mut now) = (Hub::clone(&side.hub), side.now);
-        let mut effects = Effects::new();
-        hub.step(now, input, &mut effects);
-        self.carry_out(state, at, &hub, &mut effects);
-        let soon = now + SOON;
-        while let Some(due) = hub.next_timeout().filter(|due| *due <= soon) {
+        let (mut hub, mut host, mut now) = (Hub::clone(&side.hub), Instances::clone(&side.host), side.now);
+        let (soon, mut next) = (now + SOON, Some((now, input)));
+        while let Some((due, input)) = next {
             now = now.max(due);
-            hub.step(now, HubInput::Tick, &mut effects);
-            self.carry_out(state, at, &hub, &mut effects);
+            let mut outputs = Vec::new();
+            let step = || host.step(&mut hub, now, input, |output, _| outputs.push(output));
+            // A panic becomes a violation, so that the checker prints the actions that lead to it.
+            if catch_unwind(AssertUnwindSafe(step)).is_err() {
+                state.broken.insert("S1, S27");
+                return;
+            }
+            self.carry_out(state, at, &hub, outputs);
+            next = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
         }
         self.note_removed(state, at, &hub);
         if let Some(side) = &mut state.sides[at] {
-            side.advance(hub, now);
+            side.advance(hub, host, now);
         }
     }
 
-    fn carry_out(&self, state: &mut State, at: usize, hub: &Hub, effects: &mut Effects) {
+    fn carry_out(&self, state: &mut State, at: usize, hub: &Hub, outputs: Vec<Output>) {
         let members = hub.view();
         let sees = (0..NODES).filter(|&other| members.contains(&member(state, other)));
         let sees = sees.fold(0, |sees, other| sees | 1 << other);
@@ -214,21 +216,21 @@ impl Cluster {
         }
         self.look(state);
         let locked = hub.is_locked();
-        for effect in effects.drain() {
-            match effect {
-                Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => self.send(state, at, &to, body),
-                Effect::Start { spec, pid, role, .. } => {
+        for output in outputs {
+            match output {
+                Output::Ended(ended) => {
+                    if let Some(side) = &mut state.sides[at] {
+                        side.instances.remove(&ended.pid.sequence);
+                    }
+                }
+                Output::Send(to, body) => self.send(state, at, &to, body),
+                Output::Effect(Effect::Start { spec, pid, role, .. }, _) => {
                     if locked {
                         state.broken.insert("S6");
                     }
                     self.begin_instance(state, at, (pid.sequence, &spec.id), role);
                 }
-                Effect::Stop { sequence, .. } => {
-                    if let Some(instance) = instance(state, at, sequence) {
-                        instance.life = Life::Ending { was_up: instance.life == Life::Serving };
-                    }
-                }
-                Effect::SetRole { sequence, role, .. } => {
+                Output::Effect(Effect::SetRole { sequence, role, .. }, _) => {
                     let promoted = instance(state, at, sequence).is_some_and(|instance| instance.role != role);
                     if promoted && role == Role::Active {
                         self.activate(state, at, sequence);
@@ -237,7 +239,7 @@ impl Cluster {
                         instance.role = role;
                     }
                 }
-                Effect::Reply { id, .. } => {
+                Output::Effect(Effect::Reply { id, .. }, _) => {
                     let answers = state.answers.entry(id.0).or_default();
                     *answers += 1;
                     if *answers > 1 {
@@ -265,15 +267,8 @@ impl Cluster {
 
     fn begin_instance(&self, state: &mut State, at: usize, (sequence, child): (u64, &ChildId), role: Role) {
         let beside = mutual(state, at);
-        let claims = |side: &Side, other: usize| {
-            side.instances_of(child).filter(|instance| other == at || instance.beside & (1 << at) != 0).count()
-        };
-        let here = state.sides[at].as_ref().map_or(0, |side| claims(side, at));
-        let elsewhere: usize =
-            state.alive().filter(|(other, _)| *other != at).map(|(other, side)| claims(side, other)).sum();
-        if here > 0 {
-            state.broken.insert("S1");
-        }
+        let others = state.alive().filter(|(other, _)| *other != at).flat_map(|(_, side)| side.instances_of(child));
+        let elsewhere = others.filter(|instance| instance.beside & (1 << at) != 0).count();
         if elsewhere >= self.copies() {
             state.broken.insert("S14");
         }

@@ -13,7 +13,9 @@ use crate::state::{Knows, Life, Side, State};
 /// The properties of all scenarios.
 pub(crate) fn always() -> Vec<Property<Cluster>> {
     vec![
-        Property::always("S1 one a node", |_, state: &State| !state.broken.contains("S1")),
+        Property::always("S1, S27 one instance a node, valid effects and no panic", |_, state: &State| {
+            !state.broken.contains("S1, S27")
+        }),
         Property::always(
             "S2, S12 one copy, or as many as configured, among those that agree",
             |cluster: &Cluster, state: &State| {

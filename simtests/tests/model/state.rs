@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use process_hub_core::driver::testing::Instances;
 use process_hub_core::id::{Boot, ChildId};
 use process_hub_core::internals::HubMessage;
 use process_hub_core::spec::Role;
@@ -59,6 +60,8 @@ pub(crate) enum Life {
 #[derive(Clone, Debug)]
 pub(crate) struct Side {
     pub(crate) hub: Arc<Hub>,
+    /// Checks the hub's effects, and decides the phases of `instances`.
+    pub(crate) host: Arc<Instances>,
     pub(crate) now: Time,
     print: u64,
     /// A bit mask of the nodes whose current incarnation is in this node's view.
@@ -71,12 +74,20 @@ pub(crate) struct Side {
 impl Side {
     pub(crate) fn new(hub: Hub, now: Time) -> Self {
         let print = print::of_hub(&hub, now);
-        Self { hub: Arc::new(hub), now, print, sees: 0, instances: BTreeMap::new(), removed: BTreeSet::new() }
+        let (host, instances, removed) = Default::default();
+        Self { hub: Arc::new(hub), host, now, print, sees: 0, instances, removed }
     }
 
-    pub(crate) fn advance(&mut self, hub: Hub, now: Time) {
+    pub(crate) fn advance(&mut self, hub: Hub, host: Instances, now: Time) {
+        for (instance, hosted) in self.instances.values_mut().zip(host.iter()) {
+            instance.life = match (hosted.ending, hosted.up) {
+                (true, was_up) => Life::Ending { was_up },
+                (false, true) => Life::Serving,
+                (false, false) => Life::Starting,
+            };
+        }
         self.print = print::of_hub(&hub, now);
-        (self.hub, self.now) = (Arc::new(hub), now);
+        (self.hub, self.host, self.now) = (Arc::new(hub), Arc::new(host), now);
     }
 
     /// This node's instances of a child, in any phase.

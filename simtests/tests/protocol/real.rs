@@ -7,11 +7,11 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use process_hub_core::config::{Factor, HubConfig, Migration, Model, Redundancy, Signal};
-use process_hub_core::driver::testing::{Due, Instances};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Packet, Request};
+use process_hub_core::driver::testing::{Due, Instances, Output};
+use process_hub_core::driver::{ChildEvent, Effect, Request};
 use process_hub_core::hashing::{Ring, stable_hash};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
-use process_hub_core::internals::{HubInput, Message};
+use process_hub_core::internals::HubInput;
 use process_hub_core::request::{StartOptions, StopOptions};
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::Steer as Steering;
@@ -147,7 +147,7 @@ impl<'a> Real<'a> {
         let mut actions: Vec<Action> = busy.map(|(from, to)| Action::Deliver(from, to)).collect();
         for (at, hub) in self.hubs.iter().enumerate() {
             let Some(hub) = hub else { continue };
-            match self.phase(at) {
+            match phase(&self.instances[at]) {
                 Some(Phase::Ending { .. }) => actions.push(Action::Ended(at, 0)),
                 Some(Phase::Serving) if self.left.failures > 0 => actions.push(Action::Fail(at, 0)),
                 _ => {}
@@ -228,34 +228,32 @@ impl<'a> Real<'a> {
 
     fn input(&mut self, at: usize, input: HubInput) {
         let Some(hub) = &mut self.hubs[at] else { return };
-        if let HubInput::Child { sequence, event } = &input {
-            self.instances[at].report(&hub.config().id, *sequence, event);
-        }
-        let mut effects = Effects::new();
-        hub.step(self.now, input, &mut effects);
-        let answers: Vec<_> = effects.into_iter().filter_map(|effect| self.carry_out(at, effect)).collect();
+        let (mut before, mut answers) = (phase(&self.instances[at]), Vec::new());
+        self.instances[at].step(hub, self.now, input, |output, instances| {
+            let after = phase(instances);
+            self.seen.extend(after.and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
+            before = after;
+            match output {
+                Output::Send(to, body) => {
+                    self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
+                }
+                Output::Effect(Effect::Serve { .. }, _) => {
+                    assert_eq!(after, Some(Phase::Serving), "a stopping instance is resumed");
+                }
+                Output::Effect(Effect::SetRole { role, .. }, _) => {
+                    self.seen.push((at, Seen::role(role == Role::Active)));
+                }
+                // A stop is answered later, by `Action::Ended`.
+                Output::Ended(_) | Output::Effect(_, None | Some(Due::Stop(..))) => {}
+                Output::Effect(_, Some(due)) => answers.extend(Instances::answer(due, Ok("state".into()))),
+            }
+        });
         answers.into_iter().for_each(|(_, sequence, event)| self.input(at, HubInput::Child { sequence, event }));
     }
+}
 
-    /// Carries out an effect of a hub. Returns the event with which the instance answers, if it answers at once. A stop
-    /// is answered later, by [`Action::Ended`].
-    fn carry_out(&mut self, at: usize, effect: Effect) -> Option<(HubId, u64, ChildEvent)> {
-        let (before, due) = (self.phase(at), self.instances[at].apply(&effect));
-        self.seen.extend(self.phase(at).and_then(|after| Seen::phase(before, after)).map(|seen| (at, seen)));
-        match effect {
-            Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => {
-                self.wires[at][index(&to.node)].push_back(HubInput::Message { from: member(at), body });
-            }
-            Effect::Serve { .. } => assert_eq!(self.phase(at), Some(Phase::Serving), "a stopping instance is resumed"),
-            Effect::SetRole { role, .. } => self.seen.push((at, Seen::role(role == Role::Active))),
-            _ => {}
-        }
-        Instances::answer(due.filter(|due| !matches!(due, Due::Stop(..)))?, Ok("state".into()))
-    }
-
-    fn phase(&self, at: usize) -> Option<Phase> {
-        let instance = self.instances[at].iter().next()?;
-        let running = if instance.serves { Phase::Serving } else { Phase::Standby };
-        Some(if instance.ending { Phase::Ending { serves: false } } else { running })
-    }
+fn phase(instances: &Instances) -> Option<Phase> {
+    let instance = instances.iter().next()?;
+    let running = if instance.serves { Phase::Serving } else { Phase::Standby };
+    Some(if instance.ending { Phase::Ending { serves: false } } else { running })
 }

@@ -24,7 +24,8 @@ pub struct Instance {
     pub ending: bool,
     /// False while the instance is a standby, which has been started but may not handle messages yet.
     pub serves: bool,
-    pub(super) up: bool,
+    /// Whether it has finished starting.
+    pub up: bool,
     pub(super) frozen: bool,
     /// Whether the instance has received its predecessor's state.
     given: bool,

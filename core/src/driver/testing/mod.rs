@@ -40,6 +40,8 @@
 mod act;
 mod draw;
 mod host;
+#[cfg(feature = "internals")]
+mod hub_step;
 mod instances;
 mod messages;
 mod network;
@@ -48,6 +50,8 @@ mod requests;
 
 pub use draw::{Draw, hub, name};
 pub use host::{Due, Host, HostOf};
+#[cfg(feature = "internals")]
+pub use hub_step::Output;
 #[cfg(feature = "internals")]
 pub use instances::{Instance, Instances};
 pub use network::{Machine, Network, Power, Traffic};
