@@ -256,6 +256,7 @@ impl Hub {
             row.host = host;
         }
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
+        self.await_late_row(from, &key, row.dot());
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);

@@ -73,6 +73,25 @@ impl Hub {
         dots.iter().copied().chain(removed).collect()
     }
 
+    /// Makes open stops also wait for a copy of an already removed start, whose row has arrived only now.
+    /// A member reports such rows before it acknowledges the stop, so later starts of the child cannot prolong the wait
+    /// without end.
+    pub(crate) fn await_late_row(&mut self, from: &NodeId, key: &Key, dot: Dot) {
+        for (number, at) in self.requests.stops_of(key) {
+            let is_declared = self.registry.record(key).is_some_and(|record| record.has(dot));
+            if is_declared || !self.registry.context().covers(dot) {
+                return;
+            }
+            let Some(Open::Stop(stop)) = self.requests.get_mut(number) else { continue };
+            let is_unacked = self.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
+            let dots = &mut stop.slots[at].dots;
+            // A new stream repeats `dots` as one list.
+            if is_unacked && !stop.undoes && dots.len() < limits::BATCH && !dots.contains(&dot) {
+                dots.push(dot);
+            }
+        }
+    }
+
     fn not_found(&mut self, number: Number, id: ChildId) {
         let failure = Some((None, ChildFailure::NotFound));
         let slot = StopSlot { id, dots: SmallVec::new(), nodes: Vec::new(), failure, pending: false };

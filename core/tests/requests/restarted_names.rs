@@ -7,7 +7,9 @@ use process_hub_core::config::HubConfig;
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::internals::HubInput;
-use process_hub_core::request::{ChildFailure, OnFailure, StartOptions, StartOutcome, Status, StopOptions};
+use process_hub_core::request::{
+    ChildFailure, Failure, OnFailure, StartOptions, StartOutcome, Status, StopOptions, StopOutcome,
+};
 use process_hub_core::spec::Restart;
 
 use crate::world::{World, hub_id, id, node, spec};
@@ -41,6 +43,45 @@ fn stop_waits_for_earlier_starts_copy() {
     world.request("n1", start(&child, false));
     let result = world.stop("n1", &[&child]);
     assert_eq!((result.status, world.live.len()), (Status::Error, 1), "{result:?}");
+}
+
+/// Starts and stops a child twice, before the row of its first copy arrives from `n2`. That copy does not end. Returns
+/// the child and the second stop.
+fn stop_ahead_of_earlier_row(world: &mut World) -> (String, RequestId) {
+    let child = of(world, "n2");
+    let stop = |wait| Request::Stop {
+        hub: hub_id(),
+        ids: vec![id(&child)],
+        options: StopOptions { wait, ..StopOptions::default() },
+    };
+    world.hangs.insert(id(&child));
+    world.waits.insert((node("n2"), node("n1")));
+    for request in [start(&child, false), stop(false), start(&child, false)] {
+        world.request("n1", request);
+    }
+    let second = world.request("n1", stop(true));
+    world.release();
+    assert_eq!((world.live.len(), world.replies.get(&second)), (1, None));
+    (child, second)
+}
+
+#[test]
+fn stop_waits_for_earlier_copy_that_is_reported_late() {
+    let mut world = World::new(&["n1", "n2"]);
+    let (child, stop) = stop_ahead_of_earlier_row(&mut world);
+    world.exit("n2", &child, ExitReason::Shutdown);
+    world.run();
+    let Reply::Stop(Ok(StopOutcome::Done(result))) = &world.replies[&stop] else { panic!("the stop is refused") };
+    assert_eq!(result.stopped, [(id(child), vec![node("n2")])]);
+}
+
+#[test]
+fn stop_reports_lost_node_of_earlier_copy() {
+    let mut world = World::new(&["n1", "n2"]);
+    let (child, stop) = stop_ahead_of_earlier_row(&mut world);
+    world.crash("n2");
+    let Reply::Stop(Ok(StopOutcome::Done(result))) = &world.replies[&stop] else { panic!("the stop is refused") };
+    assert_eq!(result.errors, [Failure { id: id(child), node: Some(node("n2")), reason: ChildFailure::NodeDown }]);
 }
 
 #[test]
