@@ -44,6 +44,11 @@ impl Hub {
         nodes.map(|node| (node.clone(), self.protocol_of(node))).collect()
     }
 
+    /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
+    pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.part.incarnations.remembered()
+    }
+
     /// The highest version that a node is known to speak. Until its hello arrives, the oldest version is assumed.
     pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
         if *node == self.me.node {
