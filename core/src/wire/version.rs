@@ -14,7 +14,7 @@ use crate::config::ConfigError;
 use crate::protocol::{Batch, HandoverStep, HubMessage, Message};
 
 /// The newest protocol version that this build speaks.
-pub const PROTOCOL: u16 = 4;
+pub const PROTOCOL: u16 = 5;
 
 /// The oldest protocol version that this build speaks.
 pub(crate) const OLDEST: u16 = 2;
@@ -57,34 +57,39 @@ impl HubMessage {
     /// The oldest of [`VERSIONS`] that has this message. Send it only to members that speak that version.
     #[must_use]
     pub(crate) fn since(&self) -> u16 {
-        // A variant that is not listed here requires the newest protocol version.
-        let is_in_oldest = matches!(
-            self,
+        match self {
             HubMessage::Hello(_)
-                | HubMessage::Batch { .. }
-                | HubMessage::BatchAck { .. }
-                | HubMessage::Resync { .. }
-                | HubMessage::Pull { .. }
-                | HubMessage::Same { .. }
-                | HubMessage::Digests { .. }
-                | HubMessage::PullRange { .. }
-                | HubMessage::Listing { .. }
-                | HubMessage::Call { .. }
-                | HubMessage::CallReply { .. }
-                | HubMessage::Rumor { .. }
-                | HubMessage::LeaseAsk { .. }
-                | HubMessage::LeaseGrant { .. }
-                | HubMessage::LeaseRelease { .. }
-                | HubMessage::Memory(_)
-                | HubMessage::Load(_)
-                | HubMessage::Bye
-                | HubMessage::Handover { .. }
-                | HubMessage::Reset(_)
-                | HubMessage::StartOnce { .. }
-                // Older versions encode this as a `Call`, so any relay can forward it.
-                | HubMessage::TracedCall { .. }
-        );
-        if is_in_oldest { OLDEST } else { PROTOCOL }
+            | HubMessage::Batch { .. }
+            | HubMessage::BatchAck { .. }
+            | HubMessage::Resync { .. }
+            | HubMessage::Pull { .. }
+            | HubMessage::Same { .. }
+            | HubMessage::Digests { .. }
+            | HubMessage::PullRange { .. }
+            | HubMessage::Listing { .. }
+            | HubMessage::Call { .. }
+            | HubMessage::CallReply { .. }
+            | HubMessage::Rumor { .. }
+            | HubMessage::LeaseAsk { .. }
+            | HubMessage::LeaseGrant { .. }
+            | HubMessage::LeaseRelease { .. }
+            | HubMessage::Memory(_)
+            | HubMessage::Load(_)
+            | HubMessage::Bye
+            | HubMessage::Handover { .. }
+            | HubMessage::Reset(_)
+            | HubMessage::StartOnce { .. }
+            // Older versions encode this as a `Call`, so any relay can forward it.
+            | HubMessage::TracedCall { .. } => OLDEST,
+            HubMessage::CallInquiry(_)
+            | HubMessage::CallReport(_)
+            | HubMessage::Finishing { .. }
+            | HubMessage::Departure { .. }
+            | HubMessage::Retire { .. }
+            | HubMessage::HistoryAsk { .. }
+            | HubMessage::History { .. }
+            | HubMessage::Datagram { .. } => 4,
+        }
     }
 
     /// This message without the fields that version 3 lacks; `None` if it uses none of them.

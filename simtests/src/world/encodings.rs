@@ -40,9 +40,9 @@ impl World {
             return true;
         }
         self.count("frame_of_other_encoding");
-        // Compute the version byte that the sender would write. A build supports three protocol versions, so
-        // incompatible encodings are three versions apart.
-        let first = ENCODING.wrapping_add_signed(newer.saturating_mul(3));
+        // Compute the version byte that the sender would write. A build supports four protocol versions, so
+        // incompatible encodings are four versions apart.
+        let first = ENCODING.wrapping_add_signed(newer.saturating_mul(4));
         if super::codec::changed(&letter.message, |bytes| bytes[0] = first).is_ok() {
             let text = format!("n{} takes a message in another encoding for one in its own", host + 1);
             self.watch.fail("CFG", self.now, text);

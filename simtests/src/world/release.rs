@@ -27,7 +27,8 @@ impl World {
         let mut random = Random::keyed(self.config.seed, Purpose::Nodes, key);
         let protocol = match self.two_releases.then(|| (random.coin(), random.coin() && random.coin())) {
             Some((true, _)) => *VERSIONS.start(),
-            Some((false, true)) => PROTOCOL - 1,
+            Some((false, true)) => *VERSIONS.start() + 1,
+            Some((false, false)) if random.coin() => PROTOCOL - 1,
             _ => PROTOCOL,
         };
         self.hosts[host].protocols.push(protocol);
