@@ -13,7 +13,7 @@ use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub};
 
 use crate::cluster::{Ask, Cluster, node};
-use crate::state::{Instance, Knows, Letter, Life, NODES, Side, State};
+use crate::state::{Instance, Knows, Letter, Life, NODES, State};
 
 /// One transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
