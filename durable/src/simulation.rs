@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 use crate::driver::{Node, Setup};
 pub use crate::record::Order;
 use crate::record::{Outcome, Record, RecordInfo};
+pub use crate::store::row_table::RowTable;
 use crate::store::{AnyStore, Key, StateStore, Version};
 use crate::wire::{Answer, CallKey, Request};
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use process_hub::ChildId;
 
-use super::{Due, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, Write, Written};
+use super::{Due, Listing, Loaded, Profile, Read, RowStore, Scan, StateStore, StoreError, StoreId, Write, Written};
 
 /// A store of any type. Clones share the underlying store, so that several hubs can use one pool of connections.
 #[derive(Clone)]
@@ -26,6 +26,7 @@ trait Erased: Send + Sync {
     fn due<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Vec<Due>, StoreError>>;
     fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>>;
     fn profile(&self) -> Profile;
+    fn rows(&self) -> Option<Arc<dyn RowStore>>;
 }
 
 impl<S: StateStore> Erased for S {
@@ -47,6 +48,9 @@ impl<S: StateStore> Erased for S {
     fn profile(&self) -> Profile {
         StateStore::profile(self)
     }
+    fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        StateStore::rows(self)
+    }
 }
 
 impl StateStore for AnyStore {
@@ -67,6 +71,9 @@ impl StateStore for AnyStore {
     }
     fn profile(&self) -> Profile {
         Erased::profile(&*self.0)
+    }
+    fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        Erased::rows(&*self.0)
     }
 }
 

@@ -14,6 +14,8 @@ pub mod conformance;
 mod identity;
 #[cfg(feature = "postgres")]
 mod postgres;
+pub(crate) mod row_table;
+mod rows;
 #[cfg(feature = "s3")]
 mod s3;
 #[cfg(feature = "sqlite")]
@@ -22,6 +24,7 @@ mod url;
 
 use std::fmt;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 pub use any::AnyStore;
@@ -30,6 +33,7 @@ use bytes::Bytes;
 pub use postgres::Postgres;
 use process_hub::ChildId;
 use process_hub::core::hashing::stable_hash;
+pub use rows::{Entry, RowPage, RowRead, RowStore, RowWrite, Select};
 #[cfg(feature = "s3")]
 pub use s3::S3;
 use smol_str::SmolStr;
@@ -75,6 +79,13 @@ pub trait StateStore: Send + Sync + 'static {
     /// How the hub should use the store.
     fn profile(&self) -> Profile {
         Profile::default()
+    }
+
+    /// The store's rows, if it can change them in one transaction with a record. Without rows a child's keys share the
+    /// 1 MiB of its record, and kinds cannot have maps, logs or stored events. A store that wraps another must forward
+    /// this method.
+    fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        None
     }
 }
 
