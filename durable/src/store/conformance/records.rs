@@ -1,79 +1,19 @@
-//! Tests that a [`StateStore`] keeps its contract. The stores of this crate pass them.
-//!
-//! ```no_run
-//! # #[cfg(feature = "sqlite")]
-//! # async fn example() -> Result<(), process_hub_durable::store::conformance::Violation> {
-//! use process_hub_durable::store::{Sqlite, conformance};
-//!
-//! conformance::run(|| Sqlite::open("only-for-this-test.db")).await
-//! # }
-//! ```
+//! Conditional writes, listings and scans of records.
 
-use std::collections::hash_map::RandomState;
-use std::fmt::Debug;
-use std::hash::BuildHasher;
-
-use bytes::Bytes;
 use futures_util::future::join_all;
 use process_hub::ChildId;
-use smol_str::{SmolStr, format_smolstr};
 
-use super::{
-    Due, Key, Listing, Loaded, Read, Row, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
-};
+use super::{Checked, Space, equal, random, row};
 use crate::record::MAX_RECORD;
+use crate::store::{Due, Listing, Loaded, Read, Row, Scan, StateStore, StoreError, Write, Written};
 
-const CLUSTER: &str = "conformance";
-
-/// A store has broken its contract, or has failed during the test.
-#[derive(Clone, Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct Violation(String);
-
-impl From<StoreError> for Violation {
-    fn from(error: StoreError) -> Self {
-        Self(error.to_string())
-    }
-}
-
-type Checked = Result<(), Violation>;
-
-/// Runs all tests. `connect` must give a new client of the same store each time. That store must be empty or have been
-/// used by these tests only: they assign it to the cluster `conformance`, and leave records in it.
-///
-/// The tests cannot show that acknowledged writes survive a crash of the store.
-///
-/// # Errors
-/// The first violation.
-pub async fn run<S: StateStore>(connect: impl Fn() -> S) -> Result<(), Violation> {
-    let stores = [connect(), connect(), connect()];
-    let opened = join_all(stores.iter().map(|store| store.open(CLUSTER, StoreId(random())))).await;
-    let first = stores[0].open(CLUSTER, StoreId(random())).await?;
-    equal("clients that open the store together get one identity", opened, vec![Ok(first); stores.len()])?;
-    let foreign = connect().open("another", StoreId(random())).await.map_err(|error| error.trouble());
-    equal("another cluster is refused", foreign, Err(StoreTrouble::OtherCluster))?;
+pub(super) async fn run(stores: &[impl StateStore; 3]) -> Checked {
     Space::new().conditions(&stores[0], &stores[1]).await?;
+    Space::new().control(&stores[0]).await?;
     Space::new().batches(&stores[0]).await?;
-    Space::new().races(&stores).await?;
+    Space::new().races(stores).await?;
     Space::new().listings(&stores[0]).await?;
     Space::new().scans(&stores[0], &stores[1]).await
-}
-
-fn random() -> u64 {
-    RandomState::new().hash_one(0)
-}
-
-fn equal<T: PartialEq + Debug>(rule: &str, found: T, expected: T) -> Checked {
-    let short = |value: &T| format!("{value:?}").chars().take(600).collect::<String>();
-    if found == expected {
-        Ok(())
-    } else {
-        Err(Violation(format!("{rule}: expected {}, found {}", short(&expected), short(&found))))
-    }
-}
-
-fn row(body: impl Into<Bytes>, due_ms: Option<u64>) -> Option<Row> {
-    Some(Row { body: body.into(), due_ms, is_deleted: false })
 }
 
 fn found(write: &Write) -> Loaded {
@@ -90,24 +30,7 @@ fn awkward_ids() -> Vec<String> {
     ids
 }
 
-/// A randomly named key space that keeps one test's records apart from those of other tests.
-struct Space(SmolStr);
-
 impl Space {
-    fn new() -> Self {
-        Self(format_smolstr!("hub {:x}/é/kind", random()))
-    }
-
-    #[expect(clippy::expect_used, reason = "the tests use valid ids")]
-    fn key(&self, id: &str) -> Key {
-        Key { space: self.0.clone(), id: ChildId::new(id).expect("a valid id") }
-    }
-
-    fn write(&self, id: &str, on: Option<&Write>, row: Option<Row>) -> Write {
-        let version = Version((u128::from(random()) << 64 | u128::from(random())).to_le_bytes());
-        Write { key: self.key(id), expected: on.map(|write| write.version), version, row }
-    }
-
     async fn load(&self, store: &impl StateStore, id: &str, known: Option<&Write>) -> Result<Vec<Loaded>, StoreError> {
         store.load(&[Read { key: self.key(id), known: known.map(|write| write.version) }]).await
     }
@@ -156,6 +79,14 @@ impl Space {
             vec![Loaded::Absent],
         )?;
         equal("a read in another space", Self::new().load(one, "c", None).await?, vec![Loaded::Absent])
+    }
+
+    /// Each hub keeps a record of its own, in a space that no kind can have.
+    async fn control(&self, store: &impl StateStore) -> Checked {
+        let space = Self(format!("{}/$hub", self.0).into());
+        let write = space.write("control", None, row("settings", None));
+        Self::fill(store, std::slice::from_ref(&write)).await?;
+        equal("a read of a hub's own record", space.load(store, "control", None).await?, vec![found(&write)])
     }
 
     async fn batches(&self, store: &impl StateStore) -> Checked {
