@@ -2,15 +2,17 @@
 
 use std::process::Command;
 
-use process_hub_durable::store::{Postgres, conformance};
+use process_hub_durable::StateStore;
+use process_hub_durable::store::{Postgres, StoreId, conformance};
 
 use crate::support::{Items, add, assert_store_fails, cart, refusal, server, start, survives_a_crash, until};
 
 const VARIABLE: &str = "TEST_POSTGRES";
 
-fn sql(url: &str, statement: &str) {
-    let done = Command::new("psql").args([url, "-qXv", "ON_ERROR_STOP=1", "-c", statement]).output().unwrap();
+fn sql(url: &str, statement: &str) -> String {
+    let done = Command::new("psql").args([url, "-qXAtv", "ON_ERROR_STOP=1", "-c", statement]).output().unwrap();
     assert!(done.status.success(), "{statement}: {}", String::from_utf8_lossy(&done.stderr));
+    String::from_utf8(done.stdout).unwrap().trim().to_owned()
 }
 
 /// The URL of an empty database.
@@ -89,4 +91,21 @@ async fn a_store_that_turns_full_read_only_or_empty_is_named() {
         query.read(Items).await.unwrap_err().to_string().contains("was emptied or replaced")
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_user_who_cannot_create_the_table_of_rows_gets_the_sql() {
+    let Some(url) = database("privileges") else { return };
+    Postgres::new(&url).unwrap().open("shop", StoreId(1)).await.unwrap();
+    sql(
+        &url,
+        "CREATE ROLE clerk LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON process_hub_store, process_hub_children TO clerk",
+    );
+    let rows = Postgres::new(&url.replacen("test:", "clerk:", 1)).unwrap().rows().unwrap();
+    for undo in ["REVOKE DELETE ON process_hub_rows FROM clerk", ""] {
+        let error = rows.prepare().await.unwrap_err().to_string();
+        sql(&url, error.split_once("must run: ").unwrap().1.rsplit_once("): ").unwrap().0);
+        rows.prepare().await.unwrap();
+        sql(&url, undo);
+    }
 }

@@ -1,8 +1,9 @@
 //! Records in a PostgreSQL table. A batch is one statement.
 
 mod connect;
+mod rows;
+mod writes;
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -16,7 +17,9 @@ use tokio_postgres::types::{FromSql, ToSql};
 use self::connect::classify;
 use super::identity::{Description, FORMAT, Known};
 use super::url::bad_url;
-use super::{Due, Listing, Loaded, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written};
+use super::{
+    Due, Listing, Loaded, Read, RowStore, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
+};
 
 /// The pool's size: two for writes and two for reads, as in the default profile, and some for scans, probes and other
 /// hubs.
@@ -28,6 +31,7 @@ const SESSION: &str = "
     SET statement_timeout = '8s'; SET idle_in_transaction_session_timeout = '8s'; SET jit = off;
     SET default_transaction_isolation = 'read committed'; SET plan_cache_mode = force_generic_plan;
     SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;
+    SET enable_sort = off;
     SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
 
 /// Creates the tables. The lock serializes nodes that start together. The `fillfactor` leaves free space, so that an
@@ -50,26 +54,6 @@ const LOAD: &str = "
     FROM unnest($1::text[], $2::text[], $3::bytea[]) WITH ORDINALITY r (space, id, known, n),
     LATERAL (SELECT version, body FROM process_hub_children WHERE space = r.space AND id = r.id LIMIT 1) c";
 
-const UPDATE_ONE: &str = "
-    UPDATE process_hub_children SET version = $4, due = $5, deleted = $6, body = $7
-    WHERE space = $1 AND id = $2 AND version = $3 RETURNING version";
-
-const WRITE: &str = "
-    WITH w AS MATERIALIZED (
-        SELECT * FROM unnest($1::text[], $2::text[], $3::bytea[], $4::bytea[], $5::bigint[], $6::boolean[], $7::bytea[],
-            $8::smallint[]) w (space, id, expected, version, due, deleted, body, shard)),
-    updated AS (
-        UPDATE process_hub_children c SET version = w.version, due = w.due, deleted = w.deleted, body = w.body FROM w
-        WHERE w.body IS NOT NULL AND w.expected IS NOT NULL AND c.space = w.space AND c.id = w.id AND c.version = w.expected
-        RETURNING w.version),
-    inserted AS (
-        INSERT INTO process_hub_children SELECT space, id, shard, version, due, deleted, body FROM w
-        WHERE body IS NOT NULL AND expected IS NULL ON CONFLICT DO NOTHING RETURNING version),
-    removed AS (
-        DELETE FROM process_hub_children c USING w
-        WHERE w.body IS NULL AND c.space = w.space AND c.id = w.id AND c.version = w.expected RETURNING w.version)
-    SELECT * FROM updated UNION ALL SELECT * FROM inserted UNION ALL SELECT * FROM removed";
-
 const DUE: &str = "
     SELECT due, id FROM process_hub_children
     WHERE space = $1 AND due IS NOT NULL AND (due, id) > ($2, $3) AND due <= $4 AND shard = ANY ($5) ORDER BY due, id LIMIT $6";
@@ -77,7 +61,7 @@ const DUE: &str = "
 const LIST: &str =
     "SELECT id FROM process_hub_children WHERE space = $1 AND id > $2 AND ($3 OR NOT deleted) ORDER BY id LIMIT $4";
 
-/// A store in two tables of a PostgreSQL database, version 12 or later. It needs a tokio runtime. Clones share their
+/// A store in three tables of a PostgreSQL database, version 12 or later. It needs a tokio runtime. Clones share their
 /// pool of up to eight connections.
 ///
 /// The server must keep the commits that it has acknowledged: a failover to an asynchronous replica loses calls. A
@@ -161,33 +145,14 @@ impl Postgres {
         ChildId::new(self.get::<&str>(row, column)?).map_err(|error| self.server.damaged(error))
     }
 
-    /// Returns the versions of the writes that have succeeded.
-    async fn write_all(&self, writes: &[Write]) -> Result<BTreeSet<Vec<u8>>, StoreError> {
-        let rows = if let [Write { key, expected: Some(expected), version, row: Some(row) }] = writes {
-            let (space, id, due) = (key.space.as_str(), key.id.as_str(), row.due_ms.map(signed));
-            self.query(
-                UPDATE_ONE,
-                &[&space, &id, &bytes(expected), &bytes(version), &due, &row.is_deleted, &&row.body[..]],
-            )
-            .await?
-        } else {
-            // Sort by key: concurrent batches rarely deadlock if they all lock their rows in the same order.
-            let mut sorted: Vec<_> = writes.iter().collect();
-            sorted.sort_by_key(|write| &write.key);
-            let rows = || sorted.iter().map(|write| write.row.as_ref());
-            let columns: [&(dyn ToSql + Sync); 8] = [
-                &column(sorted.iter().map(|write| write.key.space.as_str())),
-                &column(sorted.iter().map(|write| write.key.id.as_str())),
-                &column(sorted.iter().map(|write| write.expected.as_ref().map(bytes))),
-                &column(sorted.iter().map(|write| bytes(&write.version))),
-                &column(rows().map(|row| row?.due_ms.map(signed))),
-                &column(rows().map(|row| row.map(|row| row.is_deleted))),
-                &column(rows().map(|row| row.map(|row| &row.body[..]))),
-                &column(sorted.iter().map(|write| i16::from(write.key.shard()))),
-            ];
-            self.query(WRITE, &columns).await?
-        };
-        rows.iter().map(|row| self.get(row, 0)).collect()
+    fn version(&self, bytes: &[u8]) -> Result<Version, StoreError> {
+        bytes.try_into().map(Version).map_err(|error| self.server.damaged(error))
+    }
+
+    /// The request that `row` answers. The row's first column counts the requests from 1.
+    fn asked<'a, T>(&self, row: &Row, requests: &'a [T]) -> Result<&'a T, StoreError> {
+        let request = usize::try_from(self.get::<i64>(row, 0)? - 1).ok().and_then(|at| requests.get(at));
+        request.ok_or_else(|| self.server.damaged("it has answered a read that was not asked"))
     }
 }
 
@@ -275,26 +240,19 @@ impl StateStore for Postgres {
             let ids = column(reads.iter().map(|read| read.key.id.as_str()));
             self.query(LOAD, &[&spaces, &ids, &column(reads.iter().map(|read| read.known.as_ref().map(bytes)))]).await?
         };
-        let mut loaded = vec![Loaded::Absent; reads.len()];
+        let (mut loaded, places) = (vec![Loaded::Absent; reads.len()], column(0..reads.len()));
         for row in &rows {
-            let version = Version(self.get::<&[u8]>(row, 1)?.try_into().map_err(|error| self.server.damaged(error))?);
+            let version = self.version(self.get(row, 1)?)?;
             let found = self
                 .get::<Option<Vec<u8>>>(row, 2)?
                 .map_or(Loaded::Unchanged, |body| Loaded::Found(version, Bytes::from(body)));
-            let slot = usize::try_from(self.get::<i64>(row, 0)? - 1).ok().and_then(|at| loaded.get_mut(at));
-            *slot.ok_or_else(|| self.server.damaged("it has answered a read that was not asked"))? = found;
+            loaded[*self.asked(row, &places)?] = found;
         }
         Ok(loaded)
     }
 
     async fn write(&self, writes: &[Write]) -> Vec<Written> {
-        let done = self.write_all(writes).await;
-        let result = |write: &Write| match &done {
-            Ok(done) if done.contains(bytes(&write.version)) => Written::Done,
-            Ok(_) => Written::Conflict,
-            Err(error) => Written::Unknown(error.clone()),
-        };
-        writes.iter().map(result).collect()
+        self.write_batch(column(writes.iter()), &[]).await
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
@@ -311,6 +269,10 @@ impl StateStore for Postgres {
         let rows =
             self.query(LIST, &[&listing.space.as_str(), &after, &listing.with_deleted, &signed(listing.limit)]).await?;
         rows.iter().map(|row| self.child_id(row, 0)).collect()
+    }
+
+    fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        Some(Arc::new(self.clone()))
     }
 }
 

@@ -1,0 +1,108 @@
+//! Conditional writes of records, with the changes to their rows. A batch is one statement.
+
+use std::collections::BTreeSet;
+
+use tokio_postgres::types::ToSql;
+
+use super::{Postgres, bytes, column, signed};
+use crate::store::{RowWrite, StoreError, Write, Written};
+
+const UPDATE_ONE: &str = "
+    UPDATE process_hub_children SET version = $4, due = $5, deleted = $6, body = $7
+    WHERE space = $1 AND id = $2 AND version = $3 RETURNING version";
+
+/// Writes records. `won` has the versions of the writes that this statement has carried out. Records are found by
+/// address: a join on their keys scans the whole table if it was empty when the plan was made.
+macro_rules! heads {
+    () => {
+        "WITH w AS MATERIALIZED (
+            SELECT *, (SELECT ctid FROM process_hub_children WHERE space = w.space AND id = w.id AND w.expected IS NOT NULL) AS at
+            FROM unnest($1::text[], $2::text[], $3::bytea[], $4::bytea[], $5::bigint[], $6::boolean[], $7::bytea[],
+                $8::smallint[]) w (space, id, expected, version, due, deleted, body, shard)),
+        updated AS (
+            UPDATE process_hub_children c SET version = w.version, due = w.due, deleted = w.deleted, body = w.body FROM w
+            WHERE w.body IS NOT NULL AND c.ctid = w.at AND c.version = w.expected RETURNING w.version),
+        inserted AS (
+            INSERT INTO process_hub_children SELECT space, id, shard, version, due, deleted, body FROM w
+            WHERE body IS NOT NULL AND expected IS NULL ON CONFLICT DO NOTHING RETURNING version),
+        removed AS (
+            DELETE FROM process_hub_children c USING w
+            WHERE w.body IS NULL AND c.ctid = w.at AND c.version = w.expected RETURNING w.version),
+        won AS (SELECT * FROM updated UNION ALL SELECT * FROM inserted UNION ALL SELECT * FROM removed)"
+    };
+}
+
+const WRITE: &str = concat!(heads!(), " SELECT * FROM won");
+
+/// A change without a value is a removal. The addresses of rows are current: the statement's snapshot has the head's
+/// expected version, and so the child's latest rows.
+const WRITE_WITH_ROWS: &str = concat!(
+    heads!(),
+    ", changes AS MATERIALIZED (
+        SELECT * FROM unnest($9::bytea[], $10::text[], $11::text[], $12::bytea[], $13::bigint[], $14::bytea[])
+            c (version, space, id, key, expires, value)
+        WHERE version = ANY (ARRAY(SELECT * FROM won))),
+    puts AS (
+        INSERT INTO process_hub_rows (space, id, key, expires, value)
+        SELECT space, id, key, expires, value FROM changes WHERE value IS NOT NULL
+        ON CONFLICT (space, id, key) DO UPDATE SET expires = excluded.expires, value = excluded.value),
+    removals AS (
+        DELETE FROM process_hub_rows WHERE ctid = ANY (ARRAY(
+            SELECT (SELECT ctid FROM process_hub_rows WHERE space = c.space AND id = c.id AND key = c.key)
+            FROM changes c WHERE c.value IS NULL)))
+    SELECT * FROM won"
+);
+
+impl Postgres {
+    /// Carries out the writes `heads`. `rows` has the row changes of any of them.
+    pub(super) async fn write_batch(&self, heads: Vec<&Write>, rows: &[RowWrite]) -> Vec<Written> {
+        let won = self.send(heads.clone(), rows).await;
+        let result = |write: &Write| match &won {
+            Ok(won) if won.contains(bytes(&write.version)) => Written::Done,
+            Ok(_) => Written::Conflict,
+            Err(error) => Written::Unknown(error.clone()),
+        };
+        heads.into_iter().map(result).collect()
+    }
+
+    /// Returns the versions of the writes that have succeeded.
+    async fn send(&self, mut heads: Vec<&Write>, rows: &[RowWrite]) -> Result<BTreeSet<Vec<u8>>, StoreError> {
+        let changes = column(rows.iter().flat_map(|write| {
+            let puts = write.puts.iter().map(|put| (&put.key, Some(put)));
+            puts.chain(write.removals.iter().map(|key| (key, None))).map(|(key, put)| (&write.head, key, put))
+        }));
+        let won = if let ([Write { key, expected: Some(expected), version, row: Some(row) }], []) =
+            (&heads[..], &changes[..])
+        {
+            let (space, id, due) = (key.space.as_str(), key.id.as_str(), row.due_ms.map(signed));
+            self.query(
+                UPDATE_ONE,
+                &[&space, &id, &bytes(expected), &bytes(version), &due, &row.is_deleted, &&row.body[..]],
+            )
+            .await?
+        } else {
+            // Sort by key: concurrent batches rarely deadlock if they all lock their rows in the same order.
+            heads.sort_by_key(|write| &write.key);
+            let contents = || heads.iter().map(|write| write.row.as_ref());
+            let columns: [&(dyn ToSql + Sync); 14] = [
+                &column(heads.iter().map(|write| write.key.space.as_str())),
+                &column(heads.iter().map(|write| write.key.id.as_str())),
+                &column(heads.iter().map(|write| write.expected.as_ref().map(bytes))),
+                &column(heads.iter().map(|write| bytes(&write.version))),
+                &column(contents().map(|row| row?.due_ms.map(signed))),
+                &column(contents().map(|row| row.map(|row| row.is_deleted))),
+                &column(contents().map(|row| row.map(|row| &row.body[..]))),
+                &column(heads.iter().map(|write| i16::from(write.key.shard()))),
+                &column(changes.iter().map(|(head, ..)| bytes(&head.version))),
+                &column(changes.iter().map(|(head, ..)| head.key.space.as_str())),
+                &column(changes.iter().map(|(head, ..)| head.key.id.as_str())),
+                &column(changes.iter().map(|(_, key, _)| &key[..])),
+                &column(changes.iter().map(|(.., put)| put.and_then(|put| put.expires_ms).map(signed))),
+                &column(changes.iter().map(|(.., put)| put.map(|put| &put.value[..]))),
+            ];
+            let (sql, len) = if changes.is_empty() { (WRITE, 8) } else { (WRITE_WITH_ROWS, 14) };
+            self.query(sql, &columns[..len]).await?
+        };
+        won.iter().map(|row| self.get(row, 0)).collect()
+    }
+}
