@@ -60,6 +60,7 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),
         ErrorKind::Newer => (StatusCode::CONFLICT, "newer"),
         ErrorKind::Full => (StatusCode::INSUFFICIENT_STORAGE, "record_full"),
+        ErrorKind::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
         ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
         ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
@@ -212,7 +213,7 @@ async fn call(
     message: Message,
 ) -> Answer<Value> {
     let (Path((name, kind, id)), key, timeout) = (path?, idempotency_key(&headers)?, wait?.timeout());
-    durables(&node, &name)?.call_json(&kind, &id, key, &message.0, timeout).await.map(Json).map_err(failed)
+    durables(&node, &name)?.call_json_strict(&kind, &id, key, &message.0, timeout).await.map(Json).map_err(failed)
 }
 
 async fn query(

@@ -26,7 +26,7 @@ pub enum ErrorKind {
     Unreadable,
     /// A later release has written the child's record or state.
     Newer,
-    /// The child's record is full: the keys of the calls that it remembers, and its unsent messages, leave no room.
+    /// The child's record is full. The text names the largest part.
     Full,
     /// Until the deadline, the child or its node had too many waiting calls to accept this one.
     Overloaded,
@@ -38,6 +38,8 @@ pub enum ErrorKind {
     OtherStore,
     /// The node was shut down, or has left the hub.
     Closed,
+    /// The key was used for another message: see [`DurableRef::call_strict`](crate::DurableRef::call_strict).
+    KeyReused,
 }
 
 impl DurableError {

@@ -7,6 +7,8 @@ use process_hub::{ChildError, Needs, layer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use crate::record::SentMessage;
+use crate::rows::Rows;
 use crate::turn::Turn;
 
 /// A kind of durable child. The implementing type is the child's state, and an unknown id has the [`Default`] state.
@@ -35,11 +37,20 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     const READS: u32 = Self::VERSION;
     /// How long a child stays in memory after its last call.
     const IDLE: Duration = Duration::from_secs(120);
-    /// How long a child remembers a call. A repeat after that takes effect again.
+    /// How long a child remembers a call: a minute or more. A repeat after that may take effect again.
     const KEEP_KEYS: Duration = Duration::from_secs(24 * 3_600);
     /// How long [`Durable::handle`] and [`Durable::alarm`] may take. After that the callback is dropped, and has
-    /// failed.
+    /// failed. Time spent reading maps and logs does not count.
     const TURN_TIMEOUT: Duration = Duration::from_secs(30);
+    /// Whether the kind uses maps or logs: see [`Turn::map`]. If so, a hub whose store has no rows does not start.
+    const ROWS: bool = false;
+    /// How long the child's events are stored, so that subscribers can fetch the ones that they have missed. Zero
+    /// stores none. Otherwise a hub whose store has no rows does not start.
+    const KEEP_EVENTS: Duration = Duration::ZERO;
+    /// How often a message from another child may fail in [`Durable::handle`] before its sender parks it, and later
+    /// messages pass it. The pause between attempts starts at 5 s and doubles. With `None`, a message that fails or is
+    /// refused blocks its sender's later ones for as long as a retry is safe: 15 days, or 12 hours without rows.
+    const MESSAGE_ATTEMPTS: Option<u32> = Some(5);
 
     /// Handles one message. The caller gets the reply once the new state is stored. After a panic the state is as it
     /// was, and the caller gets an error.
@@ -47,6 +58,12 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// Answers a query. Nothing is written.
     fn query(&self, query: Self::Query) -> Self::Reply;
+
+    /// Answers a query from the state, the maps and the logs. Default: calls [`Durable::query`].
+    fn query_rows(self, query: Self::Query, rows: &Rows) -> impl Future<Output = Self::Reply> + Send {
+        let _ = rows;
+        async move { self.query(query) }
+    }
 
     /// Handles an alarm that [`Turn::set_alarm`] has set. It runs at least once, and only after the write that set it.
     /// Its changes to the state take effect once.
@@ -58,6 +75,21 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
         let _ = ctx;
         let error = ChildError::new(format!("kind `{}` has set the alarm `{name}`, but lacks `alarm`", Self::KIND));
         async { Err(error) }
+    }
+
+    /// Handles a message from this child's [`Turn::send`] that was parked, because it could not be delivered. Like an
+    /// alarm, it runs at least once, and its changes take effect once. It does not run for a deleted child. Default:
+    /// keeps the message for an operator.
+    ///
+    /// # Errors
+    /// After an error the state is unchanged. The callback gets five attempts, and the message stays parked.
+    fn undelivered(
+        &mut self,
+        message: &SentMessage,
+        ctx: &mut Turn<Self>,
+    ) -> impl Future<Output = Result<Parked, ChildError>> + Send {
+        let _ = (message, ctx);
+        async { Ok(Parked::Keep) }
     }
 
     /// Converts a state that was stored with a lower [`Durable::VERSION`]. Default: reads it as the present type, which
@@ -75,7 +107,17 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     }
 }
 
-/// A state that was stored with a lower version: see [`Durable::migrate_state`].
+/// The fate of a parked message: see [`Durable::undelivered`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Parked {
+    /// The message stays until an operator redelivers or drops it.
+    Keep,
+    /// The child has dealt with the message, for example by a refund.
+    Drop,
+}
+
+/// A state or a row that was stored with a lower version: see [`Durable::migrate_state`].
 #[derive(Clone, Copy, Debug)]
 pub struct OldState<'a> {
     pub(crate) version: u32,

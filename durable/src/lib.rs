@@ -1,7 +1,7 @@
 //! Durable children for ProcessHub: named values that always exist, keep their state through any crash, and cost no
 //! memory while they are idle.
 //!
-//! A child's state is one record in a [store] that all nodes share. A call is answered after its write, and
+//! A child's state is a record in a [store] that all nodes share, beside its [maps](Map) and [logs](Log). A call is answered after its write, and
 //! takes effect once, however often it is repeated. `docs/durable.md` is the guide, and `docs/durable-protocol.md` has
 //! the rules that the code refers to by number.
 //!
@@ -55,6 +55,7 @@ mod kind;
 mod machine;
 mod messages;
 mod record;
+mod rows;
 mod sabotage;
 #[doc(hidden)]
 pub mod simulation;
@@ -64,11 +65,12 @@ mod wire;
 
 pub use driver::is_shard;
 pub use error::{DurableError, ErrorKind};
-pub use handle::{DurableBuilder, DurableHub, DurableRef, Durables, ExportPage, Imported};
-pub use kind::{Durable, OldState};
+pub use handle::{DurableBuilder, DurableHub, DurableRef, Durables, ExportPage, Imported, MessageBacklog, SenderPage};
+pub use kind::{Durable, OldState, Parked};
 pub use machine::Budget;
 pub use messages::{MessageTo, QueryTo};
-pub use record::{AlarmInfo, RecordInfo};
+pub use record::{AlarmInfo, RecordInfo, SentMessage};
+pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
 pub use store::StateStore;
 pub use turn::Turn;
 

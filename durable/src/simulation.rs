@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 
 use crate::driver::{Node, Setup};
 pub use crate::record::Order;
-use crate::record::{Outcome, Record, RecordInfo};
+use crate::record::{MAX_RECORD, Outcome, Record, RecordInfo};
 pub use crate::store::row_table::RowTable;
 use crate::store::{AnyStore, Key, StateStore, Version};
 use crate::wire::{Answer, CallKey, Request};
@@ -53,6 +53,8 @@ pub enum Cause {
     Send(CallName, Bytes),
     /// The alarm of this name.
     Alarm(SmolStr),
+    /// The report of the parked message with this number.
+    Report(u64),
 }
 
 /// One run of a callback (a turn) whose effects a child has applied to its record.
@@ -105,15 +107,39 @@ impl Outcome {
 pub struct Sizes {
     /// How many neighbouring shards one child of the hub hosts: a power of two.
     pub shards_together: u8,
-    /// How many due records one page of a store scan holds.
+    /// How many due records one page of a store scan holds, and how many rows one step of a clean-up removes.
     pub page: usize,
-    /// How many children may handle an alarm at a time.
+    /// How many children may handle scheduled work at a time. One kind gets at most half of these slots.
     pub alarms: usize,
+    /// The largest record that a call may produce, in bytes.
+    pub record: usize,
+    /// How many bytes of keys stay in a head that has rows.
+    pub keys: usize,
+    /// How many bytes of unwritten changes make a child wait for its write.
+    pub unwritten: usize,
+    /// How many bytes of rows one read returns, and how many a child caches.
+    pub rows: usize,
+    /// How many messages one delivery holds.
+    pub batch: usize,
+}
+
+impl Sizes {
+    /// The sizes outside simulations.
+    pub const REAL: Self = Self {
+        shards_together: 1,
+        page: 1_000,
+        alarms: 512,
+        record: MAX_RECORD,
+        keys: 1 << 10,
+        unwritten: 4 << 20,
+        rows: 256 << 10,
+        batch: 256,
+    };
 }
 
 impl Default for Sizes {
     fn default() -> Self {
-        Self { shards_together: 1, page: 1_000, alarms: 256 }
+        Self::REAL
     }
 }
 
@@ -142,7 +168,7 @@ pub fn unanswered(hub: &Hub) -> Option<usize> {
 /// How many durable children of the hub are awake on this node.
 #[must_use]
 pub fn awake(hub: &Hub) -> usize {
-    Node::of(Layer::of(hub)).map_or(0, |node| node.awake())
+    Node::of(Layer::of(hub)).map_or(0, |node| node.gauges().map(|gauges| gauges.awake).sum())
 }
 
 /// The key of a child's record.
@@ -174,9 +200,10 @@ pub fn fuzz_record(bytes: &[u8]) {
         framed.extend(process_hub::core::hashing::stable_hash(&framed).to_le_bytes());
         framed
     };
-    for record in [bytes, &framed(1), &framed(2)].into_iter().filter_map(|bytes| Record::decode(bytes).ok()) {
-        let written = record.encode();
-        assert!(written.len() <= record.size());
+    for record in [bytes, &framed(1), &framed(2), &framed(3)].into_iter().filter_map(|bytes| Record::decode(bytes).ok())
+    {
+        let written = record.encode(true);
+        assert!(written.len() <= record.size() || written[3] == 3);
         assert_eq!(Record::decode(&written), Ok(record));
     }
 }

@@ -12,6 +12,7 @@ use process_hub::{ChildId, MissingResource, Publisher, Runtime};
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::record::{Order, millis};
+use crate::rows::{Log, LogRef, Map, MapRef, Rows};
 use crate::wire::MAX_MESSAGE;
 
 /// The context of one callback. The changes requested through it are stored together with the state, or not at all.
@@ -22,12 +23,13 @@ pub struct Turn<D> {
     /// The sequence number of the last event that the child has published.
     published: u64,
     pub(crate) orders: Vec<Order>,
+    pub(crate) rows: Rows,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> Turn<D> {
-    pub(crate) fn new(id: ChildId, layer: Layer, kinds: Arc<[&'static str]>, published: u64) -> Self {
-        Self { id, layer, kinds, published, orders: Vec::new(), kind: PhantomData }
+    pub(crate) fn new(id: ChildId, layer: Layer, kinds: Arc<[&'static str]>, published: u64, rows: Rows) -> Self {
+        Self { id, layer, kinds, published, orders: Vec::new(), rows, kind: PhantomData }
     }
 
     /// The child's id.
@@ -56,6 +58,18 @@ impl<D: Durable> Turn<D> {
         self.layer.resource(D::KIND)
     }
 
+    /// One of the child's maps. The kind must set [`Durable::ROWS`], or the build fails.
+    pub fn map<K, V>(&mut self, map: Map<K, V>) -> MapRef<&mut Rows, K, V> {
+        const { assert!(D::ROWS, "a kind with a map needs `const ROWS: bool = true;`") };
+        MapRef { rows: &mut self.rows, map }
+    }
+
+    /// One of the child's logs. The kind must set [`Durable::ROWS`], or the build fails.
+    pub fn log<V>(&mut self, log: Log<V>) -> LogRef<&mut Rows, V> {
+        const { assert!(D::ROWS, "a kind with a log needs `const ROWS: bool = true;`") };
+        LogRef { rows: &mut self.rows, log }
+    }
+
     /// Makes [`Durable::alarm`] run after `span`, on whichever node has the child then. Replaces an alarm of this name.
     pub fn set_alarm(&mut self, name: impl AsRef<str>, span: Duration) {
         let at_ms = self.layer.wall_clock_ms().saturating_add(millis(span));
@@ -74,7 +88,9 @@ impl<D: Durable> Turn<D> {
     }
 
     /// Sends a message to a durable child of this hub, once this turn is stored. Messages to one child arrive in
-    /// order, and each takes effect once. The reply is dropped.
+    /// order, and the reply is dropped. Each takes effect once, or is parked and reported to [`Durable::undelivered`]:
+    /// after [`Durable::MESSAGE_ATTEMPTS`] failures of the receiver's handler, an hour of refusals, or 15 days without
+    /// an answer.
     ///
     /// # Errors
     /// When the id is invalid, the hub lacks the kind, or the message cannot be encoded. Nothing is sent then.
@@ -99,14 +115,15 @@ impl<D: Durable> Turn<D> {
         D: Publisher,
     {
         let event = layer::encode(event, MAX_EVENT).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
-        let kept_until_ms = self.layer.wall_clock_ms().saturating_add(millis(D::KEEP_KEYS));
+        let kept_until_ms = self.layer.wall_clock_ms().saturating_add(millis(D::KEEP_KEYS.max(D::KEEP_EVENTS)));
         self.orders.push(Order::Publish { event, kept_until_ms });
         self.published = self.published.saturating_add(1);
         Ok(self.published)
     }
 
-    /// Discards the state at the end of this turn, and cancels the alarms that are set so far. Messages that the child
-    /// has sent are still delivered. The next call finds the default state.
+    /// Discards the state, the maps and the logs at the end of this turn, and cancels the alarms that are set so far.
+    /// Messages that the child has sent are still delivered, and its subscribers get a gap. The next call finds the
+    /// default state.
     pub fn delete(&mut self) {
         self.orders.push(Order::Delete);
     }

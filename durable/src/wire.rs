@@ -7,7 +7,7 @@ use process_hub::core::config::limits;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
-use crate::record::Outcome;
+use crate::record::{ENTRY, Outcome};
 
 /// The maximum size of an encoded message, query or reply, in bytes. It leaves 12 KiB of the hub's payload limit for
 /// the enclosing fields.
@@ -23,29 +23,95 @@ pub(crate) struct Request {
     /// How long the receiving node may take to answer. The caller waits a little longer, so that it receives the cause
     /// of a failure instead of timing out.
     pub(crate) wait_ms: u32,
+    /// How much longer than `wait_ms` the caller keeps repeating the request.
+    #[serde(default)]
+    pub(crate) spare_ms: u32,
+    /// Whether to refuse a named key that was used for another message.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_strict: bool,
+    /// Present if `op` is a message from another child. A host of protocol 4 ignores it: it handles only `op`, and
+    /// answers with its outcome.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batch: Option<Box<Batch>>,
+}
+
+impl Request {
+    pub(crate) fn new(id: ChildId, op: Op) -> Self {
+        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, batch: None }
+    }
+
+    /// The memory that the request takes while it waits, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        const OVERHEAD: usize = 256;
+        let more = self.batch.iter().flat_map(|batch| &batch.more).map(|(_, message)| ENTRY + message.len());
+        match &self.op {
+            Op::Call { message: bytes, .. } | Op::Query { query: bytes, .. } => {
+                OVERHEAD + bytes.len() + more.sum::<usize>()
+            }
+            Op::Delete { .. } | Op::Unpark { .. } => OVERHEAD,
+        }
+    }
+}
+
+/// The terms of a delivery from one child to another, and its messages after the first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Batch {
+    /// The sender's next messages to this receiver, with their numbers.
+    pub(crate) more: Vec<(u64, Bytes)>,
+    /// How long the receiver must remember that it has applied a message.
+    pub(crate) keep_ms: u64,
+    /// Whether the sender can park a message. If not, the receiver never gives up on one.
+    pub(crate) may_park: bool,
+}
+
+/// The result of a delivery.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Receipt {
+    /// How many of the messages have taken effect, now or earlier.
+    pub(crate) applied: usize,
+    /// Why the next message has not. `None` if there is none, or the receiver has not tried it.
+    pub(crate) stop: Option<(Stop, String)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Stop {
+    /// The receiver has stored the message's failure, so it never takes effect.
+    Failed,
+    /// The handler has failed, and runs again after this many milliseconds at the earliest.
+    Failing(u64),
+    /// The receiver refuses the message until something changes, such as its release or the room in its record.
+    Refused,
+    /// The receiver was too busy, or could not be reached.
+    Unanswered,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Op {
-    Call { key: CallKey, message: Bytes },
-    Delete { key: CallKey },
-    Query { query: Bytes, is_cached: bool },
+    Call {
+        key: CallKey,
+        message: Bytes,
+    },
+    Delete {
+        key: CallKey,
+    },
+    Query {
+        query: Bytes,
+        is_cached: bool,
+    },
+    /// Removes an unsent or parked message, and sends a parked one again if asked to. The reply is empty if there was
+    /// no such message.
+    Unpark {
+        key: CallKey,
+        number: u64,
+        redeliver: bool,
+    },
 }
 
 impl Op {
     pub(crate) fn key(&self) -> Option<&CallKey> {
         match self {
-            Self::Call { key, .. } | Self::Delete { key } => Some(key),
+            Self::Call { key, .. } | Self::Delete { key } | Self::Unpark { key, .. } => Some(key),
             Self::Query { .. } => None,
-        }
-    }
-
-    /// The memory that the operation takes while it waits, in bytes.
-    pub(crate) fn size(&self) -> usize {
-        const OVERHEAD: usize = 256;
-        match self {
-            Self::Call { message: bytes, .. } | Self::Query { query: bytes, .. } => OVERHEAD + bytes.len(),
-            Self::Delete { .. } => OVERHEAD,
         }
     }
 }
@@ -69,6 +135,8 @@ pub(crate) enum CallKey {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Answer {
     Done(Outcome),
+    /// Only for a request with a [`Batch`].
+    Delivered(Receipt),
     Refused {
         refusal: Refusal,
         /// Whether the call may take effect despite the refusal, because it may have run and its write may still reach
@@ -102,7 +170,15 @@ pub(crate) enum Why {
     Unreadable,
     Newer,
     Full,
+    KeyReused,
     /// A reason that only a later release knows.
     #[serde(other)]
     Other,
+}
+
+impl Why {
+    /// Whether an immediate repeat would be refused again.
+    pub(crate) fn is_lasting(self) -> bool {
+        !matches!(self, Self::Moved | Self::Overloaded | Self::Expired | Self::Store | Self::Other)
+    }
 }

@@ -85,7 +85,7 @@ async fn unreadable_records_are_refused_until_they_are_deleted() {
         ("substr(body, 1, 20)", ErrorKind::Unreadable, "is damaged"),
         ("x''", ErrorKind::Unreadable, "is not one of ProcessHub"),
         ("CAST(x'50484401' || zeroblob(3000000) AS BLOB)", ErrorKind::Unreadable, "has 3000004 bytes"),
-        ("x'5048440300'", ErrorKind::Newer, "has format 3"),
+        ("x'5048440400'", ErrorKind::Newer, "has format 4"),
     ];
     for (body, kind, words) in cases {
         let cart = cart(&hub, "c");

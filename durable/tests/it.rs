@@ -7,6 +7,7 @@ mod bad_days;
 mod children;
 #[cfg(feature = "postgres")]
 mod postgres;
+mod rows;
 #[cfg(feature = "s3")]
 mod s3;
 mod support;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
-use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::id::{ChildId, HubId, NodeId};
 
 /// The condition of a node. Returned by [`NodeHandle::checkup`](crate::NodeHandle::checkup). All counts are totals
 /// since the node started.
@@ -52,4 +52,7 @@ pub struct HubCheckup {
     pub unsaved: Duration,
     /// A warning that includes a remedy, if the number of nodes that the hub remembers is close to a limit.
     pub crowded: Option<String>,
+    /// The nodes that are not known to speak this release's protocol: members that announce an older one, and nodes
+    /// that are down and have not been forgotten.
+    pub older_nodes: Vec<NodeId>,
 }

@@ -146,6 +146,14 @@ impl Layer {
         self.0.operator().steer(Steer::Offer { labels, on }).await.map(drop)
     }
 
+    /// The hub's part of [`NodeHandle::checkup`](crate::NodeHandle::checkup). `None` once the hub has ended.
+    #[doc(hidden)]
+    pub async fn checkup(&self) -> Option<crate::HubCheckup> {
+        let (answer, checkup) = tokio::sync::oneshot::channel();
+        self.0.commands().send(crate::shared::Command::Checkup { answer }).await.ok()?;
+        checkup.await.ok()?.hubs.into_iter().find(|hub| hub.id == *self.0.id())
+    }
+
     /// Keeps this node from being [ready](Hub::readiness) in the hub, until this is called with `None`.
     pub fn hold_readiness(&self, why: Option<NotReady>) {
         self.0.shared().change_obstacles(|obstacles| obstacles.extension = why);

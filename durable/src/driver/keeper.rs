@@ -5,13 +5,14 @@
 
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use process_hub::core::spec::Labels;
 use process_hub::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
 
 use super::shard::Range;
 use super::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
-use crate::store::{StateStore, StoreId};
+use crate::store::StoreId;
 
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
 const PREFIX: &str = "store:";
@@ -86,9 +87,12 @@ impl Node {
             if !hub.is_alive() {
                 return;
             }
-            let opened =
-                self.ask_store(self.state.store.open(self.layer.cluster(), StoreId(self.layer.random_u64()))).await;
+            let opened = self.probe().await;
+            let is_open = opened.is_ok();
             lock(&self.state.health).probed(self.layer.now(), opened);
+            if is_open && hub.joined().now_or_never().is_some() {
+                self.keep_control().await;
+            }
             is_offered = self.offer(is_offered).await;
         }
     }
@@ -100,6 +104,8 @@ impl Node {
         if hub.joined().await.is_err() {
             return;
         }
+        // Before the first shard runs, so that a new hub has rows from its first call.
+        self.keep_control().await;
         while hub.is_alive() {
             let Survey { missing, refusal, .. } = self.survey();
             self.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
@@ -143,17 +149,10 @@ impl Node {
         survey
     }
 
-    /// How long the most overdue alarm or other scheduled work has been waiting, over all kinds.
-    pub(crate) fn overdue(&self) -> Duration {
-        let of = |kind| lock(&self.state.machine).host.gauges(self.now(), kind).1;
-        (0..self.state.kinds.len()).map(of).max().unwrap_or_default()
-    }
-
     fn report_gauges(&self) {
         let is_store_up = lock(&self.state.health).failure().is_none();
-        for kind in 0..self.state.kinds.len() {
-            let (awake, overdue) = lock(&self.state.machine).host.gauges(self.now(), kind);
-            self.state.reporter.gauges(kind, awake, overdue, is_store_up);
+        for (kind, gauges) in self.gauges().enumerate() {
+            self.state.reporter.gauges(kind, gauges, self.layer.wall_clock_ms(), is_store_up);
         }
     }
 }

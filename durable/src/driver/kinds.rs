@@ -1,21 +1,27 @@
 //! The registered kinds, type-erased, and the code that runs a user's callbacks on an encoded state.
 
 use std::marker::PhantomData;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use process_hub::{CallError, ChildId, ChildSpec, HubId, SpecError, SpecExt, layer};
+use process_hub::{CallError, ChildSpec, CodecError, HubId, SpecError, SpecExt, layer};
 #[cfg(feature = "json")]
 use serde_json::Value;
 
 use super::shard::Range;
-use super::{Node, Shard};
-use crate::kind::{Durable, OldState};
-use crate::machine::{Job, KindConfig, Ran, Work, space};
-use crate::record::{MAX_RECORD, State};
+use super::{Node, Reader, Shard};
+use crate::kind::{Durable, OldState, Parked};
+use crate::machine::{Address, Job, KindConfig, Ran, Work, space};
+use crate::record::{MAX_RECORD, Order, State};
+use crate::rows::Rows;
 use crate::turn::Turn;
 use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
+
+/// The minimum for `KEEP_KEYS`. With less, a caller could still be retrying a call after the child has forgotten the
+/// key that identifies it.
+pub(crate) const SHORTEST_KEYS: Duration = Duration::from_secs(60);
 
 pub(crate) trait AnyKind: Send + Sync {
     fn name(&self) -> &'static str;
@@ -26,7 +32,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Sends one attempt of a request to the shard that hosts the durable child.
     fn call<'a>(&self, node: &'a Node, request: Request, timeout: Duration)
     -> BoxFuture<'a, Result<Answer, CallError>>;
-    fn run<'a>(&self, node: &'a Node, id: ChildId, job: Job) -> BoxFuture<'a, Ran>;
+    fn run<'a>(&self, node: &'a Node, address: &'a Address, job: Job) -> BoxFuture<'a, Ran>;
 
     /// Encodes a message, or a query.
     #[cfg(feature = "json")]
@@ -43,17 +49,22 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 
     fn config(&self, hub: &HubId) -> KindConfig {
-        KindConfig { space: space(hub.as_str(), D::KIND), idle: D::IDLE, keep_keys: D::KEEP_KEYS }
+        KindConfig {
+            name: D::KIND,
+            space: space(hub.as_str(), D::KIND),
+            idle: D::IDLE,
+            keep_keys: D::KEEP_KEYS,
+            keep_events: D::KEEP_EVENTS,
+            uses_rows: D::ROWS,
+            attempts: D::MESSAGE_ATTEMPTS,
+        }
     }
 
     fn check(&self) -> Result<(), String> {
-        /// The minimum for `KEEP_KEYS`. With less, a caller could still be retrying a call after the child has
-        /// forgotten the key that identifies it.
-        const SHORTEST: Duration = Duration::from_secs(60);
         if D::READS < D::VERSION {
             return Err(format!("kind `{}` could not read its own states: raise `READS` to `VERSION`", D::KIND));
         }
-        if D::KEEP_KEYS < SHORTEST {
+        if D::KEEP_KEYS < SHORTEST_KEYS {
             return Err(format!(
                 "kind `{}` could handle a repeated call twice: raise `KEEP_KEYS` to a minute or more",
                 D::KIND
@@ -74,16 +85,23 @@ impl<D: Durable> AnyKind for Typed<D> {
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
             let shard = node.shard_id(D::KIND, &request.id);
-            let shard = shard.map_err(|error| process_hub::CodecError::Encode(error.to_string()))?;
+            let shard = shard.map_err(|error| CodecError::Encode(error.to_string()))?;
             node.layer.hub().child(&shard).typed::<Shard<D>>().with_timeout(timeout).call(request).await
         })
     }
 
-    fn run<'a>(&self, node: &'a Node, id: ChildId, job: Job) -> BoxFuture<'a, Ran> {
-        let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &id, &job));
+    fn run<'a>(&self, node: &'a Node, address: &'a Address, job: Job) -> BoxFuture<'a, Ran> {
+        /// A callback with rows has a timeout of its own, which pauses during its reads.
+        const NEVER: Duration = Duration::from_secs(365 * 24 * 3_600);
+        let scope = layer::spans_are_on().then(|| node.scope(D::KIND, &address.id, &job));
         let running = Box::pin(async move {
-            let ran = node.layer.guard(D::TURN_TIMEOUT, run::<D>(node, id, job)).await;
-            ran.unwrap_or_else(|error| Ok(Ran::Failed(error.to_string()))).unwrap_or_else(Ran::Refused)
+            let reader = D::ROWS.then(|| Arc::new(Reader::new(node.clone(), address.clone())));
+            let callback = async { run::<D>(node, address, job, reader.clone()).await.unwrap_or_else(Ran::Refused) };
+            let ran = match &reader {
+                Some(reader) => node.layer.guard(NEVER, Box::pin(reader.supervise(D::TURN_TIMEOUT, callback))).await,
+                None => node.layer.guard(D::TURN_TIMEOUT, callback).await,
+            };
+            ran.unwrap_or_else(|error| Ran::Failed(error.to_string()))
         });
         match scope {
             Some(scope) => Box::pin(scope.around(running)),
@@ -107,16 +125,24 @@ impl<D: Durable> AnyKind for Typed<D> {
     }
 }
 
-async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, published, work, .. }: Job) -> Result<Ran, Refusal> {
+async fn run<D: Durable>(
+    node: &Node,
+    address: &Address,
+    job: Job,
+    reader: Option<Arc<Reader>>,
+) -> Result<Ran, Refusal> {
+    let Job { state, published, logs, work, .. } = job;
     let misfit = |error| {
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
-    let mut child = read_state::<D>(state)?;
-    let mut turn = Turn::new(id, node.layer.clone(), node.state.names.clone(), published);
+    let (before, mut child) = (state.as_ref().map(|state| state.bytes.clone()), read_state::<D>(state)?);
+    let rows = Rows::new::<D>(reader, version, logs);
+    let mut turn = Turn::new(address.id.clone(), node.layer.clone(), node.state.names.clone(), published, rows);
     let reply = match work {
         Work::Query(query) => {
-            let reply = layer::encode(&child.query(layer::decode(&query).map_err(misfit)?), MAX_MESSAGE);
+            let reply = child.query_rows(layer::decode(&query).map_err(misfit)?, &turn.rows).await;
+            let reply = layer::encode(&reply, MAX_MESSAGE);
             let done = |reply| Ran::Done { state: None, orders: Vec::new(), reply };
             return Ok(reply.map_or_else(|error| Ran::Failed(format!("its reply cannot be sent: {error}")), done));
         }
@@ -127,12 +153,32 @@ async fn run<D: Durable>(node: &Node, id: ChildId, Job { state, published, work,
         Work::Alarm(name) => {
             child.alarm(&name, &mut turn).await.map(|()| Bytes::new()).map_err(|error| error.to_string())
         }
+        Work::Report(message) => {
+            let fate = child.undelivered(&message, &mut turn).await.map_err(|error| error.to_string());
+            turn.orders.extend((fate == Ok(Parked::Drop)).then_some(Order::DropMessage(message.number)));
+            fate.map(|_| Bytes::new())
+        }
     };
-    let bytes = layer::encode(&child, MAX_RECORD).map_err(|error| format!("its state cannot be stored: {error}"));
-    Ok(match (reply, bytes) {
+    turn.orders.extend(turn.rows.into_orders());
+    Ok(match (reply, write_state(&child, before)) {
         (Ok(reply), Ok(bytes)) => Ran::Done { state: Some(State { version, bytes }), orders: turn.orders, reply },
         (Err(text), _) | (_, Err(text)) => Ran::Failed(text),
     })
+}
+
+/// Encodes a state, and checks that it can be read back: the child could otherwise answer no further call.
+fn write_state<D: Durable>(child: &D, before: Option<Bytes>) -> Result<Bytes, String> {
+    let bytes = layer::encode(child, MAX_RECORD).map_err(|error| match error {
+        CodecError::TooLarge { .. } => {
+            format!("its state cannot be stored: {error}, and move what grows to a map or a log")
+        }
+        error => format!("its state cannot be stored: {error}"),
+    })?;
+    if before.as_ref() != Some(&bytes) {
+        let remedy = "give each field that serde may skip a default";
+        layer::decode::<D>(&bytes).map_err(|error| format!("its state could not be read back ({error}): {remedy}"))?;
+    }
+    Ok(bytes)
 }
 
 /// Decodes a stored state, or returns the default if there is none. Rule 10: a state that cannot be read is refused,

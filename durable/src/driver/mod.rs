@@ -2,8 +2,10 @@
 //!
 //! The [`Host`] has no task of its own. Whichever task has an input takes its lock for one step.
 
+mod control;
 mod keeper;
 mod kinds;
+mod reader;
 mod report;
 mod setup;
 mod shard;
@@ -13,20 +15,27 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 pub use keeper::is_shard;
-pub(crate) use kinds::{AnyKind, Typed};
+pub(crate) use kinds::{AnyKind, SHORTEST_KEYS, Typed};
 use process_hub::core::Time;
 use process_hub::core::driver::Trace;
 use process_hub::layer::{Callback, Layer, Scope, current_trace};
 use process_hub::{ChildId, Responder, Runtime};
+pub(crate) use reader::Reader;
 pub(crate) use setup::Setup;
 pub(crate) use shard::Shard;
+use tokio::sync::oneshot;
 
+use self::control::Probing;
 use self::report::Reporter;
 use crate::error::DurableError;
 use crate::handle::Numbers;
-use crate::machine::{CallId, Config, Effect, Health, Host, Input, Job, Now, Ran, Work};
+use crate::machine::{
+    Address, CallId, Config, Effect, Gauges, Health, Host, Input, Job, Lookup, Now, Page, Ran, Ticket, Work,
+};
 use crate::simulation::Observer;
-use crate::store::{AnyStore, StateStore, StoreError, StoreTrouble, Written};
+use crate::store::{
+    AnyStore, RowPage, RowRead, RowStore, RowWrite, Select, StateStore, StoreError, StoreTrouble, Written,
+};
 use crate::wire::{Answer, Request};
 
 /// How long one request to the store may take.
@@ -50,11 +59,13 @@ pub(crate) struct State {
     pub(crate) kinds: Vec<Arc<dyn AnyKind>>,
     pub(crate) names: Arc<[&'static str]>,
     pub(crate) store: AnyStore,
+    pub(crate) rows: Option<Arc<dyn RowStore>>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) numbers: Mutex<Numbers>,
     pub(crate) health: Mutex<Health>,
     /// Why calls are refused, while the hub's shards belong to another store.
     pub(crate) other_store: Mutex<Option<DurableError>>,
+    probing: tokio::sync::Mutex<Probing>,
     reporter: Reporter,
     machine: Mutex<Machine>,
 }
@@ -63,6 +74,9 @@ struct Machine {
     host: Host,
     /// The call attempts that await an answer: the responder of each, and the trace in which it was sent.
     responders: BTreeMap<CallId, (Responder<Answer>, Option<Trace>)>,
+    /// The reads of callbacks that await an answer.
+    lookups: BTreeMap<Ticket, oneshot::Sender<Option<Page>>>,
+    /// The last number that a call or a lookup has got.
     next_call: CallId,
     /// The earliest time at which a task will tick the host.
     tick_at: Option<Time>,
@@ -80,8 +94,14 @@ impl Node {
         names.iter().position(|known| *known == name).ok_or_else(|| DurableError::unknown_kind(name, names))
     }
 
-    pub(crate) fn awake(&self) -> usize {
-        (0..self.state.kinds.len()).map(|kind| lock(&self.state.machine).host.gauges(self.now(), kind).0).sum()
+    /// The gauges of each kind.
+    pub(crate) fn gauges(&self) -> impl Iterator<Item = Gauges> {
+        (0..self.state.kinds.len()).map(|kind| lock(&self.state.machine).host.gauges(self.now(), kind))
+    }
+
+    /// How long the children of a kind remember a named key.
+    pub(crate) fn keep_keys(&self, kind: usize) -> Duration {
+        lock(&self.state.machine).host.settings().keep_keys(&self.state.config, kind)
     }
 
     pub(crate) fn unanswered(&self) -> usize {
@@ -106,13 +126,25 @@ impl Node {
         jobs.into_iter().for_each(|job| self.spawn(job));
     }
 
+    /// Asks the host for rows on behalf of a child's running callback. `None` if the callback must be dropped.
+    async fn look_up(&self, address: Address, select: Select, limit: usize) -> Option<Page> {
+        let (answer, page) = oneshot::channel();
+        let jobs = self.step(|machine| {
+            machine.next_call += 1;
+            machine.lookups.insert(machine.next_call, answer);
+            Input::Lookup(address, Lookup { ticket: machine.next_call, select, limit })
+        });
+        jobs.into_iter().for_each(|job| self.spawn(job));
+        page.await.ok()?
+    }
+
     /// The tracing span for a job's callback. Its parent is the caller's span.
     fn scope(&self, kind: &str, id: &ChildId, job: &Job) -> Scope {
         let sender = job.call.and_then(|call| lock(&self.state.machine).responders.get(&call)?.1.clone());
         let callback = match job.work {
             Work::Handle(_) => Callback::Handle,
             Work::Query(_) => Callback::Query,
-            Work::Alarm(_) => Callback::Alarm,
+            Work::Alarm(_) | Work::Report(_) => Callback::Alarm,
         };
         Scope::new(self.layer.hub(), callback, kind, id, sender.as_ref())
     }
@@ -124,7 +156,7 @@ impl Node {
     /// Passes one input to the `Host` state machine, and carries out the effects that need no waiting. Returns the
     /// remaining effects.
     fn step(&self, input: impl FnOnce(&mut Machine) -> Input) -> Vec<Effect> {
-        let (mut effects, mut answers) = (Vec::new(), Vec::new());
+        let (mut effects, mut answers, mut pages) = (Vec::new(), Vec::new(), Vec::new());
         let mut machine = lock(&self.state.machine);
         let (now, input) = (self.now(), input(&mut machine));
         if matches!(input, Input::Tick) {
@@ -133,13 +165,16 @@ impl Node {
         machine.host.step(now, input, &mut effects);
         let tick_at = machine.host.deadline(now).filter(|at| machine.tick_at.is_none_or(|planned| *at < planned));
         machine.tick_at = tick_at.or(machine.tick_at);
-        for effect in effects.extract_if(.., |effect| matches!(effect, Effect::Answer(..))) {
-            if let Effect::Answer(id, answer) = effect {
-                answers.extend(machine.responders.remove(&id).map(|responder| (responder, answer)));
+        for effect in effects.extract_if(.., |effect| matches!(effect, Effect::Answer(..) | Effect::Rows(..))) {
+            match effect {
+                Effect::Answer(id, answer) => answers.extend(machine.responders.remove(&id).zip(Some(answer))),
+                Effect::Rows(ticket, page) => pages.extend(machine.lookups.remove(&ticket).zip(Some(page))),
+                _ => {}
             }
         }
         drop(machine);
         answers.into_iter().for_each(|((responder, _), answer)| responder.send(answer));
+        pages.into_iter().for_each(|(reader, page)| _ = reader.send(page));
         if let Some(at) = tick_at {
             let node = self.clone();
             self.layer.spawn(async move {
@@ -188,7 +223,7 @@ impl Node {
         Some(match effect {
             Effect::Run(address, job) => {
                 let observed = self.state.observer.as_ref().map(|observer| (observer, job.clone()));
-                let ran = kinds[address.kind].run(self, address.id.clone(), job).await;
+                let ran = kinds[address.kind].run(self, &address, job).await;
                 if let (Some((observer, job)), Ran::Done { reply, .. }) = (observed, &ran)
                     && let Work::Query(query) = &job.work
                 {
@@ -206,10 +241,16 @@ impl Node {
                 reporter.read(self.layer.now(), loaded.as_ref().err());
                 Input::Loaded(addresses, loaded)
             }
+            Effect::Fetch(addresses, reads) => {
+                let pages = self.fetch(&reads).await;
+                reporter.read(self.layer.now(), pages.as_ref().err());
+                Input::Fetched(addresses, pages)
+            }
             Effect::Write(addresses, writes) => {
-                let began = self.layer.now();
-                let written = self.ask_store(async { one_each(store.write(&writes).await, writes.len()) }).await;
-                let written = written.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()]);
+                let (began, written) = (self.layer.now(), self.write(writes).await);
+                if written.iter().all(|written| matches!(written, Written::Unknown(_))) {
+                    lock(&self.state.health).write_failed();
+                }
                 reporter.wrote(began, self.layer.now(), &addresses, &written);
                 Input::Written(addresses, written)
             }
@@ -219,12 +260,47 @@ impl Node {
                 Input::Scanned(kind, page)
             }
             Effect::Deliver(address, delivery) => {
-                let result = Box::pin(self.deliver(&delivery)).await;
-                reporter.delivered(self.layer.now(), &address, &result);
-                Input::Delivered(address, delivery, result.is_ok())
+                let receipt = Box::pin(self.deliver(&delivery)).await;
+                Input::Delivered(address, delivery, receipt)
             }
-            Effect::Answer(..) | Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => return None,
+            Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => {
+                return None;
+            }
         })
+    }
+
+    fn row_store(&self) -> Result<&dyn RowStore, StoreError> {
+        let lacks =
+            || StoreError::new(StoreTrouble::Misconfigured, "a child has rows, but `StateStore::rows` gives none");
+        self.state.rows.as_deref().ok_or_else(lacks)
+    }
+
+    async fn fetch(&self, reads: &[RowRead]) -> Result<Vec<RowPage>, StoreError> {
+        one_each(self.ask_store(self.row_store()?.read(reads)).await?, reads.len())
+    }
+
+    /// Reads a page of a child's rows from the store, without waking the child.
+    pub(crate) async fn read_rows(
+        &self,
+        address: &Address,
+        select: Select,
+        limit: usize,
+    ) -> Result<RowPage, StoreError> {
+        let (key, value_bytes) = (self.state.config.key(address), Some(self.state.config.sizes.record));
+        Ok(self.fetch(&[RowRead { key, select, limit, value_bytes }]).await?.pop().unwrap_or_default())
+    }
+
+    /// Sends a batch of writes to the store, and returns one result for each.
+    pub(crate) async fn write(&self, writes: Vec<RowWrite>) -> Vec<Written> {
+        let len = writes.len();
+        let written = self.ask_store(async {
+            if writes.iter().all(RowWrite::is_plain) {
+                let heads: Vec<_> = writes.into_iter().map(|write| write.head).collect();
+                return one_each(self.state.store.write(&heads).await, len);
+            }
+            one_each(self.row_store()?.write(&writes).await, len)
+        });
+        written.await.unwrap_or_else(|error| vec![Written::Unknown(error); len])
     }
 
     /// Awaits a request to the store. A timeout or a panic counts as a failure of the store.
@@ -232,15 +308,9 @@ impl Node {
         &self,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
-        ask_store(&self.layer, request).await
+        let result = self.layer.guard(STORE_TIMEOUT, request).await;
+        result.unwrap_or_else(|error| Err(StoreError::new(StoreTrouble::Unreachable, error)))
     }
-}
-
-async fn ask_store<T>(layer: &Layer, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
-    layer
-        .guard(STORE_TIMEOUT, request)
-        .await
-        .unwrap_or_else(|error| Err(StoreError::new(StoreTrouble::Unreachable, error)))
 }
 
 /// Rejects the answer of a faulty store unless it has exactly one result for each request.

@@ -8,8 +8,8 @@ use process_hub::layer::Layer;
 use process_hub::{HubId, Trouble};
 
 use super::lock;
-use crate::error::DurableError;
-use crate::machine::{Address, Note};
+use crate::handle::MessageBacklog;
+use crate::machine::{Address, Gauges, Note};
 use crate::store::{StoreError, Written};
 
 pub(super) struct Reporter {
@@ -17,7 +17,7 @@ pub(super) struct Reporter {
     names: Arc<[&'static str]>,
     /// The metrics of each kind.
     meters: Vec<Meters>,
-    troubles: Mutex<[Trouble; 5]>,
+    troubles: Mutex<[Trouble; 9]>,
 }
 
 /// The kinds of problem. The log lines of each are rate-limited separately.
@@ -28,6 +28,10 @@ enum Problem {
     Record,
     Alarm,
     Send,
+    Parked,
+    Report,
+    NearlyFull,
+    KeyReused,
 }
 
 #[derive(Clone, Copy)]
@@ -36,6 +40,8 @@ enum Count {
     Conflicts,
     AlarmFailures,
     WriteFailures,
+    DeliveryFailures,
+    NearlyFull,
 }
 
 impl Reporter {
@@ -66,6 +72,37 @@ impl Reporter {
                     tracing::error!(%hub, kind, id, error, times, "a durable child cannot be loaded");
                 }
             }
+            Note::NearlyFull(problem) => {
+                meters.count(Count::NearlyFull);
+                if let Some(times) = self.times(Problem::NearlyFull, now) {
+                    tracing::warn!(%hub, kind, id, problem, times, "the record of a durable child is more than half full");
+                }
+            }
+            Note::KeyReused(key) => {
+                if let Some(times) = self.times(Problem::KeyReused, now) {
+                    let key = key.as_str();
+                    tracing::warn!(%hub, kind, id, key, times, "a key was reused for another message, which was not handled");
+                }
+            }
+            Note::Undelivered(to, error) => {
+                meters.count(Count::DeliveryFailures);
+                if let Some(times) = self.times(Problem::Send, now) {
+                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    tracing::warn!(%hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
+                }
+            }
+            Note::Parked(to, error) => {
+                meters.count(Count::DeliveryFailures);
+                if let Some(times) = self.times(Problem::Parked, now) {
+                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    tracing::error!(%hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
+                }
+            }
+            Note::ReportFailed(error) => {
+                if let Some(times) = self.times(Problem::Report, now) {
+                    tracing::warn!(%hub, kind, id, error, times, "a child has failed to handle its parked message");
+                }
+            }
         }
     }
 
@@ -87,21 +124,12 @@ impl Reporter {
         }
     }
 
-    /// Logs a message between durable children if its receiver did not answer it, or failed to handle it.
-    pub(super) fn delivered(&self, now: Time, from: &Address, result: &Result<Option<DurableError>, DurableError>) {
-        let (error, is_repeated) = match result {
-            Ok(None) => return,
-            Ok(Some(error)) => (error, false),
-            Err(error) => (error, true),
-        };
-        if let Some(times) = self.times(Problem::Send, now) {
-            let (hub, kind, id, error) = (&self.hub, self.names[from.kind], from.id.as_str(), error.to_string());
-            tracing::warn!(%hub, kind, id, error, times, is_repeated, "a message of a durable child has not taken effect");
-        }
-    }
-
-    pub(super) fn gauges(&self, kind: usize, awake: usize, overdue: Duration, is_store_up: bool) {
-        self.meters[kind].gauges(awake, overdue, is_store_up);
+    pub(super) fn gauges(&self, kind: usize, gauges: Gauges, wall_ms: u64, is_store_up: bool) {
+        let MessageBacklog { oldest_unsent, parked, oldest_parked } = MessageBacklog::new(gauges.backlog, wall_ms);
+        let [overdue, oldest_unsent, oldest_parked] =
+            [gauges.overdue, oldest_unsent, oldest_parked].map(|span| span.as_secs_f64());
+        let (awake, bytes, is_store_up) = (gauges.awake as f64, gauges.bytes as f64, u8::from(is_store_up).into());
+        self.meters[kind].gauges([awake, bytes, overdue, oldest_unsent, parked as f64, oldest_parked, is_store_up]);
     }
 }
 
@@ -111,11 +139,10 @@ use process_hub::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram}
 #[cfg(feature = "metrics")]
 struct Meters {
     /// One counter for each variant of [`Count`], in the same order.
-    counters: [Counter; 4],
+    counters: [Counter; 6],
     write_time: Histogram,
-    awake: Gauge,
-    overdue: Gauge,
-    store_up: Gauge,
+    /// In the order of [`Reporter::gauges`].
+    gauges: [Gauge; 7],
 }
 
 #[cfg(feature = "metrics")]
@@ -128,11 +155,19 @@ impl Meters {
                 counter!("process_hub_durable_conflicts_total", labels.iter()),
                 counter!("process_hub_durable_alarm_failures_total", labels.iter()),
                 counter!("process_hub_durable_write_failures_total", labels.iter()),
+                counter!("process_hub_durable_delivery_failures_total", labels.iter()),
+                counter!("process_hub_durable_nearly_full_writes_total", labels.iter()),
             ],
             write_time: histogram!("process_hub_durable_write_duration_seconds", labels.iter()),
-            awake: gauge!("process_hub_durable_awake", labels.iter()),
-            overdue: gauge!("process_hub_durable_overdue_seconds", labels.iter()),
-            store_up: gauge!("process_hub_durable_store_up", labels.iter()),
+            gauges: [
+                gauge!("process_hub_durable_awake", labels.iter()),
+                gauge!("process_hub_durable_awake_bytes", labels.iter()),
+                gauge!("process_hub_durable_overdue_seconds", labels.iter()),
+                gauge!("process_hub_durable_oldest_unsent_seconds", labels.iter()),
+                gauge!("process_hub_durable_parked_messages", labels.iter()),
+                gauge!("process_hub_durable_oldest_parked_seconds", labels.iter()),
+                gauge!("process_hub_durable_store_up", labels.iter()),
+            ],
         }
     }
 
@@ -144,10 +179,8 @@ impl Meters {
         self.write_time.record(took);
     }
 
-    fn gauges(&self, awake: usize, overdue: Duration, is_store_up: bool) {
-        self.store_up.set(u8::from(is_store_up));
-        self.awake.set(awake as f64);
-        self.overdue.set(overdue);
+    fn gauges(&self, values: [f64; 7]) {
+        self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value));
     }
 }
 
@@ -164,5 +197,5 @@ impl Meters {
 
     fn wrote(&self, _: Duration) {}
 
-    fn gauges(&self, _: usize, _: Duration, _: bool) {}
+    fn gauges(&self, _: [f64; 7]) {}
 }

@@ -6,12 +6,13 @@ use std::sync::{Arc, Mutex, OnceLock};
 use process_hub::layer::{Extension, Layer, Task};
 use process_hub::{Distribution, NotReady, Redundancy, Runtime};
 
+use super::control::Probing;
 use super::report::Reporter;
-use super::{AnyKind, Machine, Node, State, ask_store};
+use super::{AnyKind, Machine, Node, State, lock};
 use crate::handle::Numbers;
-use crate::machine::{Budget, Config, Health, Host};
+use crate::machine::{Budget, Config, Host};
 use crate::simulation::{Observer, Sizes};
-use crate::store::{AnyStore, StateStore, StoreId, StoreTrouble};
+use crate::store::{AnyStore, StateStore, StoreTrouble};
 
 const LONGEST_KIND: usize = 64;
 /// The maximum number of durable kinds in a hub. It is limited because each kind uses one of a node's 64 labels.
@@ -35,16 +36,15 @@ impl Extension for Setup {
             if self.kinds.is_empty() {
                 return Ok(());
             }
-            let store = self.check(&layer)?;
-            let mut health = Health::default();
-            match ask_store(&layer, store.open(layer.cluster(), StoreId(layer.random_u64()))).await {
+            let state = Arc::new(self.state(&layer, self.check(&layer)?)?);
+            match (Node { layer: layer.clone(), state: state.clone() }).probe().await {
                 Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
-                opened => health.probed(layer.now(), opened),
+                opened => lock(&state.health).probed(layer.now(), opened),
             }
             // The node is not ready until it has checked that the shards use its store, so a rolling restart waits for
             // that.
             layer.hold_readiness(Some(NotReady::Comparing));
-            self.state.get_or_init(|| Arc::new(self.state(&layer, store, health)));
+            self.state.get_or_init(|| state);
             Ok(())
         })
     }
@@ -79,6 +79,14 @@ impl Setup {
             ));
         }
         self.kinds.iter().try_for_each(|kind| kind.check())?;
+        if let Some(kind) =
+            self.kinds.iter().find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none())
+        {
+            return Err(format!(
+                "kind `{}` has maps, logs or stored events, but the store has no rows: use SQLite or PostgreSQL",
+                kind.name()
+            ));
+        }
         if self.budget.children == 0 {
             return Err("the budget has room for no child: raise `Budget::children`".to_owned());
         }
@@ -94,7 +102,7 @@ impl Setup {
         Ok(store)
     }
 
-    fn state(&self, layer: &Layer, store: AnyStore, health: Health) -> State {
+    fn state(&self, layer: &Layer, store: AnyStore) -> Result<State, String> {
         let config = Config {
             kinds: self.kinds.iter().map(|kind| kind.config(layer.hub().id())).collect(),
             budget: self.budget,
@@ -108,17 +116,20 @@ impl Setup {
         layer.fill(&mut caller);
         let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
         let host = Host::new(config.clone(), seed);
-        State {
+        let (responders, lookups) = Default::default();
+        Ok(State {
             config,
             kinds: self.kinds.clone(),
             reporter: Reporter::new(layer, names.clone()),
             names,
+            rows: store.rows(),
             store,
+            probing: Probing::new(layer.hub())?.into(),
             observer: self.observer.clone(),
             numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
-            health: Mutex::new(health),
+            health: Mutex::default(),
             other_store: Mutex::default(),
-            machine: Mutex::new(Machine { host, responders: Default::default(), next_call: 0, tick_at: None }),
-        }
+            machine: Mutex::new(Machine { host, responders, lookups, next_call: 0, tick_at: None }),
+        })
     }
 }

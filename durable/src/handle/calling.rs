@@ -11,7 +11,7 @@ use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Delivery};
 use crate::record::{Outcome, millis};
 use crate::simulation::{Asked, CallName, Ended};
-use crate::wire::{Answer, CallKey, MAX_KEY, Op, Refusal, Request, Why};
+use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Refusal, Request, Stop, Why};
 
 /// For how long a request is repeated by default.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
@@ -21,8 +21,9 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 
 /// A request that has not yet been given the key that identifies its repeats.
 pub(super) enum Ask<'a> {
-    Call { name: Option<&'a str>, message: Bytes },
+    Call { name: Option<&'a str>, message: Bytes, is_strict: bool },
     Delete,
+    Unpark { number: u64, redeliver: bool },
     Query { query: Bytes, is_cached: bool },
 }
 
@@ -80,21 +81,27 @@ impl Node {
             awaited = Some(guard);
             key
         };
+        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. });
         let op = match ask {
             Ask::Call { name: Some(name), .. } if !(1..=MAX_KEY).contains(&name.len()) => {
                 let text = format!("the key has {} bytes: give one of 1 to {MAX_KEY}", name.len());
                 return Err(about(DurableError::new(ErrorKind::Invalid, text)));
             }
-            Ask::Call { name, message } => {
+            Ask::Call { name, message, .. } => {
                 Op::Call { key: name.map_or_else(numbered, |name| CallKey::Named(name.into())), message }
             }
             Ask::Delete => Op::Delete { key: numbered() },
+            Ask::Unpark { number, redeliver } => Op::Unpark { key: numbered(), number, redeliver },
             Ask::Query { query, is_cached } => Op::Query { query, is_cached },
         };
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let result = self.repeat(address, op, timeout).await;
+        let request = Request { is_strict, ..Request::new(address.id.clone(), op) };
+        let result = self.repeat(address.kind, request, timeout).await.and_then(|answer| match answer {
+            Answer::Done(outcome) => Ok(outcome),
+            _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
+        });
         drop(awaited);
         if let Some((observer, number)) = observed {
             let failed = |error: &DurableError| Ended::Error(error.to_string(), error.may_have_taken_effect());
@@ -103,35 +110,44 @@ impl Node {
         result.and_then(reply).map_err(about)
     }
 
-    /// Delivers a message from one durable child to another. `Ok` means that no retry is needed, and holds the
-    /// receiver's error if it failed.
-    pub(crate) async fn deliver(&self, delivery: &Delivery) -> Result<Option<DurableError>, DurableError> {
-        let Delivery { to, key, message } = delivery;
-        let about = |error: DurableError| error.about(&to.kind, to.id.as_str());
-        let address = Address::new(self.kind(&to.kind)?, to.id.clone());
-        let outcome = self.repeat(&address, Op::Call { key: key.clone(), message: message.clone() }, TIMEOUT).await;
-        Ok(reply(outcome.map_err(about)?).err().map(about))
+    /// Delivers messages from one durable child to another.
+    pub(crate) async fn deliver(&self, delivery: &Delivery) -> Receipt {
+        let answer = async { self.repeat(self.kind(&delivery.to.kind)?, delivery.request(), TIMEOUT).await };
+        let stopped = |stop, text| Receipt { applied: 0, stop: Some((stop, text)) };
+        match answer.await {
+            Ok(Answer::Delivered(receipt)) => receipt,
+            // A host of protocol 4 has handled only the first message. If it has a later one from this sender already,
+            // it refuses this one as abandoned.
+            Ok(Answer::Done(Outcome::Failed(text))) => stopped(Stop::Failed, text),
+            Ok(_) => Receipt { applied: 1, stop: None },
+            Err(error) => {
+                use ErrorKind::{Full, Invalid, Newer, UnknownKind, Unreadable};
+                let is_refusal = matches!(error.kind(), Full | Invalid | Newer | UnknownKind | Unreadable);
+                stopped(if is_refusal { Stop::Refused } else { Stop::Unanswered }, error.to_string())
+            }
+        }
     }
 
-    async fn repeat(&self, address: &Address, op: Op, timeout: Duration) -> Result<Outcome, DurableError> {
-        let (kind, config) = (&self.state.kinds[address.kind], &self.state.config.kinds[address.kind]);
-        let deadline = self.layer.now() + timeout.min(config.keep_keys / 2);
-        let is_send = matches!(op.key(), Some(CallKey::Numbered { is_send: true, .. }));
+    /// Sends a request until it has an answer other than a refusal.
+    async fn repeat(&self, kind: usize, request: Request, timeout: Duration) -> Result<Answer, DurableError> {
+        let (op, is_send) = (&request.op, request.batch.is_some());
+        let is_named = matches!(op.key(), Some(CallKey::Named(_)));
+        let keep_keys = if is_named { self.keep_keys(kind) } else { self.state.config.kinds[kind].keep_keys };
+        let (kind, deadline) = (&self.state.kinds[kind], self.layer.now() + timeout.min(keep_keys / 2));
         let (mut pause, mut perhaps, mut cause) = (FIRST_PAUSE, false, None::<DurableError>);
         let mut longest = LONGEST_ATTEMPT;
         loop {
             if let Some(error) = lock(&self.state.other_store).clone() {
                 return Err(error.perhaps(perhaps));
             }
-            let limit = deadline.since(self.layer.now()).min(longest);
-            let wait_ms = u32::try_from(millis(limit - (limit / 10).min(LONGEST_PAUSE))).unwrap_or(u32::MAX);
-            let request = Request { id: address.id.clone(), op: op.clone(), wait_ms };
-            let (error, is_final) = match kind.call(self, request, limit).await {
-                Ok(Answer::Done(outcome)) => return Ok(outcome),
-                // The receiver already has a later message from this sender, so another instance of the sender must
-                // have delivered this one.
-                Ok(Answer::Refused { refusal: Refusal { why: Why::Abandoned, .. }, .. }) if is_send => {
-                    return Ok(Outcome::Reply(Bytes::new()));
+            let left = deadline.since(self.layer.now());
+            let (limit, as_ms) = (left.min(longest), |span| u32::try_from(millis(span)).unwrap_or(u32::MAX));
+            let (wait_ms, spare_ms) = (as_ms(limit - (limit / 10).min(LONGEST_PAUSE)), as_ms(left - limit));
+            let (error, is_final) = match kind.call(self, Request { wait_ms, spare_ms, ..request.clone() }, limit).await
+            {
+                Ok(answer @ (Answer::Done(_) | Answer::Delivered(_))) => return Ok(answer),
+                Ok(answer @ Answer::Refused { refusal: Refusal { why: Why::Abandoned, .. }, .. }) if is_send => {
+                    return Ok(answer);
                 }
                 Ok(Answer::Refused { refusal, perhaps }) => refused(refusal, perhaps),
                 Err(error) => unanswered(&error),
@@ -176,17 +192,17 @@ fn reply(outcome: Outcome) -> Result<Bytes, DurableError> {
 
 /// The error for a shard's refusal, and whether a repeat is pointless.
 fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool) {
-    let (kind, is_final) = match why {
-        Why::Moved | Why::Expired | Why::Other => (ErrorKind::Timeout, false),
-        Why::Overloaded => (ErrorKind::Overloaded, false),
-        Why::Store => (ErrorKind::Store, false),
-        Why::Abandoned => (ErrorKind::Timeout, true),
-        Why::BadMessage => (ErrorKind::Invalid, true),
-        Why::Unreadable => (ErrorKind::Unreadable, true),
-        Why::Newer => (ErrorKind::Newer, true),
-        Why::Full => (ErrorKind::Full, true),
+    let kind = match why {
+        Why::Moved | Why::Expired | Why::Other | Why::Abandoned => ErrorKind::Timeout,
+        Why::Overloaded => ErrorKind::Overloaded,
+        Why::Store => ErrorKind::Store,
+        Why::BadMessage => ErrorKind::Invalid,
+        Why::Unreadable => ErrorKind::Unreadable,
+        Why::Newer => ErrorKind::Newer,
+        Why::Full => ErrorKind::Full,
+        Why::KeyReused => ErrorKind::KeyReused,
     };
-    (DurableError::new(kind, text).perhaps(perhaps), is_final)
+    (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
 }
 
 /// The error for an attempt that no shard has answered, and whether a repeat is pointless.
@@ -214,7 +230,7 @@ fn unanswered(error: &CallError) -> (DurableError, bool) {
 fn asked(op: &Op) -> Option<Asked> {
     match op {
         Op::Call { key, message } => Some(Asked::Call(CallName::of(key), message.clone())),
-        Op::Delete { key } => Some(Asked::Call(CallName::of(key), Bytes::new())),
+        Op::Delete { key } | Op::Unpark { key, .. } => Some(Asked::Call(CallName::of(key), Bytes::new())),
         Op::Query { query, is_cached } => (!is_cached).then(|| Asked::Query(query.clone())),
     }
 }

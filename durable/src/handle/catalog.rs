@@ -6,13 +6,13 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildId, Runtime};
+use process_hub::ChildId;
 
 use super::calling::{Ask, TIMEOUT};
-use crate::driver::{Node, lock, one_each};
+use crate::driver::{Node, SHORTEST_KEYS, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
-use crate::record::{Record, RecordInfo};
+use crate::record::{Record, RecordInfo, millis};
 use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version, Write, Written};
 use crate::wire::{Refusal, Why};
 
@@ -22,7 +22,7 @@ const LONGEST_PAGE: usize = 10_000;
 const EXPORT_BYTES: usize = 4 << 20;
 const EXPORT_IDS: usize = 1_024;
 /// How many records are read or written at once. Each may have 1 MiB.
-const BATCH: usize = 64;
+pub(super) const BATCH: usize = 64;
 
 /// The durable children of a hub. Returned by [`DurableHub::durables`](crate::DurableHub::durables). Cheap to clone.
 ///
@@ -56,13 +56,18 @@ impl Durables {
         Self(node)
     }
 
+    pub(super) fn node(&self) -> Option<&Node> {
+        self.0.as_ref()
+    }
+
     /// The kinds that are registered on this node.
     #[must_use]
     pub fn kinds(&self) -> &[&'static str] {
         self.0.as_ref().map_or(&[], |node| &node.state.names)
     }
 
-    /// The error of this node's last probe of the store. `None` if the probe succeeded, or the hub has no store.
+    /// The error of this node's last probe of the store, which also writes if other writes have failed. `None` if the
+    /// probe succeeded, or the hub has no store.
     #[must_use]
     pub fn store_failure(&self) -> Option<StoreError> {
         lock(&self.0.as_ref()?.state.health).failure().cloned()
@@ -71,7 +76,29 @@ impl Durables {
     /// For how long the oldest alarm or unsent message of this node's children has been due.
     #[must_use]
     pub fn overdue(&self) -> Duration {
-        self.0.as_ref().map_or(Duration::ZERO, Node::overdue)
+        let alarms = self.0.iter().flat_map(Node::gauges).map(|gauges| gauges.overdue);
+        alarms.fold(self.backlog().oldest_unsent, Duration::max)
+    }
+
+    /// Lowers for how long the children of a kind remember the keys of `call_once`, on all nodes and within seconds.
+    /// That frees room in the records of a store without rows; keys in rows keep their time. The setting is stored, and
+    /// `None` goes back to [`Durable::KEEP_KEYS`](crate::Durable::KEEP_KEYS).
+    ///
+    /// # Errors
+    /// When the kind is unknown, the store fails, or the span is under a minute or above `KEEP_KEYS`.
+    pub async fn keep_keys(&self, kind: &str, span: Option<Duration>) -> Result<(), DurableError> {
+        let (node, index) = self.with_store(kind)?;
+        require_own_store(node)?;
+        let longest = node.state.config.kinds[index].keep_keys;
+        if let Some(span) = span.filter(|span| !(SHORTEST_KEYS..=longest).contains(span)) {
+            let text = format!("keys cannot be kept for {span:?}: give {SHORTEST_KEYS:?} to the kind's {longest:?}");
+            return Err(DurableError::new(ErrorKind::Invalid, text));
+        }
+        let changed = node.change_control(|control| match span {
+            Some(span) => drop(control.keep_keys.insert(kind.to_owned(), millis(span))),
+            None => drop(control.keep_keys.remove(kind)),
+        });
+        Ok(changed.await?)
     }
 
     /// Up to `limit` ids after `after`, in the order of their bytes; at most 10,000. Deleted children are left out.
@@ -156,20 +183,18 @@ impl Durables {
             let is_new = seen.insert(id);
             let twice = || DurableError::new(ErrorKind::Invalid, "it occurs twice: keep one of its records");
             let record = record.and_then(|record| if is_new { Ok(record) } else { Err(twice()) });
-            rows.extend(record.map_err(|error| error.about(kind, id.as_str()))?.row().map(|row| (id.clone(), row)));
+            rows.extend(
+                record.map_err(|error| error.about(kind, id.as_str()))?.row(false, 0).map(|row| (id.clone(), row)),
+            );
         }
         for rows in rows.chunks(BATCH) {
             let ids: Vec<_> = rows.iter().map(|(id, _)| id.clone()).collect();
             let present = if replace { load(node, index, &ids).await? } else { vec![None; ids.len()] };
-            let write = |((id, row), present): (&(ChildId, _), Option<(Version, Bytes)>)| {
-                let mut version = Version([0; 16]);
-                node.layer.fill(&mut version.0);
-                Write {
-                    key: key(node, index, id),
-                    expected: present.map(|(version, _)| version),
-                    version,
-                    row: Some(Clone::clone(row)),
-                }
+            let write = |((id, row), present): (&(ChildId, _), Option<(Version, Bytes)>)| Write {
+                key: key(node, index, id),
+                expected: present.map(|(version, _)| version),
+                version: node.new_version(),
+                row: Some(Clone::clone(row)),
             };
             let writes: Vec<_> = rows.iter().zip(present).map(write).collect();
             let written = node.ask_store(async { one_each(node.state.store.write(&writes).await, writes.len()) }).await;
@@ -225,7 +250,7 @@ impl Durables {
     }
 
     /// The node and the index of a kind, if the node's store is open.
-    fn with_store(&self, kind: &str) -> Result<(&Node, usize), DurableError> {
+    pub(super) fn with_store(&self, kind: &str) -> Result<(&Node, usize), DurableError> {
         let node = self.0.as_ref().ok_or_else(|| DurableError::unknown_kind(kind, &[]))?;
         let kind = node.kind(kind)?;
         require_open(node)?;
@@ -270,7 +295,11 @@ async fn list(
     Ok(node.ask_store(node.state.store.list(&listing)).await?)
 }
 
-async fn load(node: &Node, kind: usize, ids: &[ChildId]) -> Result<Vec<Option<(Version, Bytes)>>, DurableError> {
+pub(super) async fn load(
+    node: &Node,
+    kind: usize,
+    ids: &[ChildId],
+) -> Result<Vec<Option<(Version, Bytes)>>, DurableError> {
     let reads: Vec<_> = ids.iter().map(|id| Read { key: key(node, kind, id), known: None }).collect();
     let found = |loaded| match loaded {
         Loaded::Found(version, body) => Some((version, body)),

@@ -51,17 +51,26 @@ impl<D: Durable> DurableRef<D> {
     /// # Errors
     /// When the call fails or times out. It may have taken effect anyway: see [`DurableError::may_have_taken_effect`].
     pub async fn call(&self, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.request(Ask::Call { name: None, message: self.encode(message)? }).await
+        self.request(Ask::Call { name: None, message: self.encode(message)?, is_strict: false }).await
     }
 
     /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For the duration of
     /// [`Durable::KEEP_KEYS`], any further call to this child under that key gets the first call's reply, even if its
-    /// message differs.
+    /// message differs. The child's node then logs a warning; [`DurableRef::call_strict`] fails instead.
     ///
     /// # Errors
     /// The same as for [`DurableRef::call`]. It is safe to repeat the call after any error, even from another process.
     pub async fn call_once(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
-        self.request(Ask::Call { name: Some(key), message: self.encode(message)? }).await
+        self.request(Ask::Call { name: Some(key), message: self.encode(message)?, is_strict: false }).await
+    }
+
+    /// Like [`DurableRef::call_once`], but refuses a key that was used for another message. Messages count as equal if
+    /// they differ only in the order within their maps, sets and lists.
+    ///
+    /// # Errors
+    /// [`ErrorKind::KeyReused`], and the same as for `call_once`.
+    pub async fn call_strict(&self, key: &str, message: D::Message) -> Result<D::Reply, DurableError> {
+        self.request(Ask::Call { name: Some(key), message: self.encode(message)?, is_strict: true }).await
     }
 
     /// Reads the state. The reply reflects every call that was answered before the query began. That guarantee costs a
@@ -74,7 +83,8 @@ impl<D: Durable> DurableRef<D> {
     }
 
     /// Like [`DurableRef::query`], but an awake child answers from the last state that it has seen in the store. That
-    /// may be stale if another node has had the child since, as during a partition.
+    /// may be stale if another node has had the child since, as during a partition. For a kind with
+    /// [`Durable::ROWS`] this is the same as `query`.
     ///
     /// # Errors
     /// The same as for [`DurableRef::query`].
@@ -82,7 +92,7 @@ impl<D: Durable> DurableRef<D> {
         self.request(Ask::Query { query: self.encode(query)?, is_cached: true }).await
     }
 
-    /// Discards the child's state and alarms, as [`Turn::delete`](crate::Turn::delete) does. No callback runs.
+    /// Discards the child's state, maps, logs and alarms, as [`Turn::delete`](crate::Turn::delete) does. No callback runs.
     ///
     /// # Errors
     /// The same as for [`DurableRef::call`].

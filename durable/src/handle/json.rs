@@ -24,7 +24,22 @@ impl Durables {
         message: &Value,
         timeout: Option<Duration>,
     ) -> Result<Value, DurableError> {
-        self.request_json(kind, id, message, Some(key), timeout).await
+        self.request_json(kind, id, message, Some((key, false)), timeout).await
+    }
+
+    /// Like [`Durables::call_json`], but with a key it is [`DurableRef::call_strict`](crate::DurableRef::call_strict).
+    ///
+    /// # Errors
+    /// [`ErrorKind::KeyReused`], and the same as for `call_json`.
+    pub async fn call_json_strict(
+        &self,
+        kind: &str,
+        id: &str,
+        key: Option<&str>,
+        message: &Value,
+        timeout: Option<Duration>,
+    ) -> Result<Value, DurableError> {
+        self.request_json(kind, id, message, Some((key, true)), timeout).await
     }
 
     /// [`DurableRef::query`](crate::DurableRef::query) in JSON.
@@ -52,13 +67,13 @@ impl Durables {
         Ok(record.map(|record| (record.info(), record.state.and_then(|state| layer::decode(&state.bytes).ok()))))
     }
 
-    /// Sends a call or a query. `call` is `Some` for a call, and holds its key if it has one; it is `None` for a query.
+    /// Sends a call or a query. `call` is `Some` for a call, and holds its key if it has one, and whether that is strict.
     async fn request_json(
         &self,
         kind: &str,
         id: &str,
         json: &Value,
-        call: Option<Option<&str>>,
+        call: Option<(Option<&str>, bool)>,
         timeout: Option<Duration>,
     ) -> Result<Value, DurableError> {
         let (node, address) = self.address(kind, id)?;
@@ -69,7 +84,7 @@ impl Durables {
             .encode_json(json, call.is_none())
             .map_err(|problem| invalid(format!("the {what} does not fit: {problem}")))?;
         let ask = match call {
-            Some(name) => Ask::Call { name, message: bytes },
+            Some((name, is_strict)) => Ask::Call { name, message: bytes, is_strict },
             None => Ask::Query { query: bytes, is_cached: false },
         };
         let reply = node.request(&address, ask, timeout.unwrap_or(TIMEOUT)).await?;

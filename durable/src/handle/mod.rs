@@ -5,6 +5,7 @@ mod catalog;
 mod child_ref;
 #[cfg(feature = "json")]
 mod json;
+mod messages;
 mod subscribing;
 
 use std::marker::PhantomData;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 pub(crate) use calling::Numbers;
 pub use catalog::{Durables, ExportPage, Imported};
 pub use child_ref::DurableRef;
+pub use messages::{MessageBacklog, SenderPage};
 use process_hub::layer::Layer;
 use process_hub::{Hub, HubBuilder};
 

@@ -1,4 +1,4 @@
-//! Decides from probes of the store whether this node offers to host shards (rule 20).
+//! Decides from probes of the store whether it works, and whether this node offers to host shards (rule 20).
 
 use std::time::Duration;
 
@@ -17,6 +17,8 @@ pub(crate) struct Health {
     identity: Option<StoreId>,
     /// Since when the probes have failed, and the last error.
     failure: Option<(Time, StoreError)>,
+    /// The result of the last write of the control record. `None` before the first, and after other writes have failed.
+    writes: Option<Result<(), StoreError>>,
 }
 
 impl Health {
@@ -29,15 +31,28 @@ impl Health {
         self.failure = result.err().map(|error| (since, error));
     }
 
+    /// A write has failed. Its own record may be the cause, so only a write of the control record counts as a verdict.
+    pub(crate) fn write_failed(&mut self) {
+        self.writes.take_if(|writes| writes.is_ok());
+    }
+
+    pub(crate) fn doubts_writes(&self) -> bool {
+        self.writes != Some(Ok(()))
+    }
+
+    pub(crate) fn wrote_control(&mut self, result: Result<(), StoreError>) {
+        self.writes = Some(result);
+    }
+
     pub(crate) fn identity(&self) -> Option<StoreId> {
         self.identity
     }
 
     pub(crate) fn failure(&self) -> Option<&StoreError> {
-        self.failure.as_ref().map(|(_, error)| error)
+        self.failure.as_ref().map(|(_, error)| error).or(self.writes.as_ref().and_then(|writes| writes.as_ref().err()))
     }
 
-    /// Whether the node should host the shards of its store.
+    /// Whether the node should host the shards of its store. It does if only writes fail, since it still answers queries.
     pub(crate) fn offers(&self, now: Time) -> bool {
         let is_tolerable = |(since, error): &(Time, StoreError)| {
             now.since(*since) < TOLERANCE && error.trouble() != StoreTrouble::Replaced
@@ -47,6 +62,6 @@ impl Health {
 
     /// The wait until the next probe.
     pub(crate) fn interval(&self) -> Duration {
-        if self.failure.is_some() { PROBE_FAILING_EVERY } else { PROBE_EVERY }
+        if self.failure().is_some() { PROBE_FAILING_EVERY } else { PROBE_EVERY }
     }
 }

@@ -3,88 +3,44 @@
 //!
 //! | machine | decides |
 //! |---|---|
-//! | `child` | for one child: when to run, write and answer |
-//! | `host` | for a node's shards: which children are awake, and which wake for an alarm |
+//! | `child` | for one child: when to run, read, write, answer and deliver |
+//! | `host` | for a node's shards: which children are awake, and how they share the node |
 //! | `batcher` | which reads and writes travel together |
 //! | `scanner` | when to look for due records |
+//! | `control` | when to write the hub's control record, and which settings follow from it |
 //! | `health` | whether the node offers to host shards |
 
 mod batcher;
 mod child;
+mod config;
+mod control;
 mod health;
 mod host;
+mod paging;
 mod scanner;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+pub use config::Budget;
+pub(crate) use config::{Config, KindConfig, Settings, space};
+pub(crate) use control::{Control, Controller, Warning};
 pub(crate) use health::Health;
-pub(crate) use host::{Host, Input};
+pub(crate) use host::{Gauges, Host, Input};
+pub(crate) use paging::{Changes, Page};
 use process_hub::ChildId;
 use process_hub::core::Time;
 use process_hub::layer::Position;
-use smol_str::{SmolStr, format_smolstr};
+use smol_str::SmolStr;
 
-use crate::record::{Order, Receiver, State};
-use crate::sabotage::Sabotage;
-use crate::simulation::{Applied, Sizes};
-use crate::store::{Key, Profile, Read, Scan, Version, Write, shard_of};
-use crate::wire::{Answer, CallKey, Refusal};
-
-/// How much memory the durable children of one hub may take on a node. Begin with the default, and change fields.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Budget {
-    /// How many children may be awake. Idle ones sleep early to make room, the least recently used first. Default
-    /// 100,000.
-    pub children: usize,
-    /// How many bytes the awake children may take, counting each as its record plus 2.8 KB. Idle ones sleep early to
-    /// stay below this. Default 256 MiB.
-    pub bytes: usize,
-    /// How many bytes of unanswered calls the node holds. Further calls are refused, and their callers retry. Default
-    /// 64 MiB.
-    pub waiting_bytes: usize,
-}
-
-impl Default for Budget {
-    fn default() -> Self {
-        Self { children: 100_000, bytes: 256 << 20, waiting_bytes: 64 << 20 }
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Config {
-    pub(crate) kinds: Vec<KindConfig>,
-    pub(crate) budget: Budget,
-    pub(crate) profile: Profile,
-    pub(crate) sizes: Sizes,
-    pub(crate) is_observed: bool,
-    /// The number of the rule in `docs/durable-protocol.md` that a test breaks on purpose, or 0 for none.
-    pub(crate) broken_rule: u8,
-}
-
-impl Config {
-    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.broken_rule == by as u8
-    }
-
-    pub(crate) fn key(&self, address: &Address) -> Key {
-        Key { space: self.kinds[address.kind].space.clone(), id: address.id.clone() }
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct KindConfig {
-    pub(crate) space: SmolStr,
-    pub(crate) idle: Duration,
-    pub(crate) keep_keys: Duration,
-}
-
-pub(crate) fn space(hub: &str, kind: &str) -> SmolStr {
-    format_smolstr!("{hub}/{kind}")
-}
+use crate::record::rows::Bounds;
+use crate::record::{Order, Receiver, SentMessage, State};
+use crate::simulation::Applied;
+use crate::store::{Read, RowRead, RowWrite, Scan, Select, Version, shard_of};
+use crate::wire::{Answer, Batch, CallKey, Op, Refusal, Request};
 
 /// The current time on the node's monotonic clock and on its wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -124,8 +80,9 @@ pub(crate) struct Job {
     pub(crate) state: Option<State>,
     /// The number of the child's last event.
     pub(crate) published: u64,
+    pub(crate) logs: BTreeMap<SmolStr, Bounds>,
     pub(crate) work: Work,
-    /// The attempt that asks for the work; `None` for an alarm.
+    /// The attempt that asks for the work; `None` for an alarm or a report.
     pub(crate) call: Option<CallId>,
 }
 
@@ -134,6 +91,19 @@ pub(crate) enum Work {
     Handle(Bytes),
     Query(Bytes),
     Alarm(SmolStr),
+    /// Reports a parked message to its sender.
+    Report(Box<SentMessage>),
+}
+
+/// Identifies one read of a callback on this node, until it is answered.
+pub(crate) type Ticket = u64;
+
+/// A callback's request for rows of its maps and logs. Its keys are names, without area and generation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Lookup {
+    pub(crate) ticket: Ticket,
+    pub(crate) select: Select,
+    pub(crate) limit: usize,
 }
 
 /// The result of a [`Job`].
@@ -146,25 +116,44 @@ pub(crate) enum Ran {
         reply: Bytes,
     },
     Failed(String),
-    /// The callback has not run.
+    /// The callback has not run, or has met a row that it cannot decode.
     Refused(Refusal),
+    /// The callback was dropped at a read, because [`Effect::Rows`] had no page.
+    Dropped,
 }
 
-/// A message from one durable child to another. It is resent under the same key until it is answered.
+/// Messages from one durable child to another. They are resent under the same numbers until they are answered.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Delivery {
     pub(crate) to: Receiver,
-    pub(crate) key: CallKey,
-    pub(crate) message: Bytes,
+    pub(crate) sender: u128,
+    /// The first message, and its number.
+    pub(crate) first: (u64, Bytes),
+    pub(crate) batch: Batch,
 }
 
-/// An action for the driver. The results of `Run`, `Load`, `Write`, `Scan` and `Deliver` come back as an [`Input`].
+impl Delivery {
+    pub(crate) fn request(&self) -> Request {
+        let (number, message) = self.first.clone();
+        let key = CallKey::Numbered { caller: self.sender, number, floor: number, is_send: true };
+        Request {
+            batch: Some(Box::new(self.batch.clone())),
+            ..Request::new(self.to.id.clone(), Op::Call { key, message })
+        }
+    }
+}
+
+/// An action for the driver. The results of `Run`, `Load`, `Fetch`, `Write`, `Scan` and `Deliver` come back as an
+/// [`Input`].
 #[derive(Debug)]
 pub(crate) enum Effect {
     Answer(CallId, Answer),
     Run(Address, Job),
+    /// Answers a callback's [`Lookup`]. Without a page, the driver must drop the callback.
+    Rows(Ticket, Option<Page>),
     Load(Vec<Address>, Vec<Read>),
-    Write(Vec<Address>, Vec<Write>),
+    Fetch(Vec<Address>, Vec<RowRead>),
+    Write(Vec<Address>, Vec<RowWrite>),
     Scan(usize, Scan),
     Deliver(Address, Delivery),
     /// Publishes stored events. They follow the given position, and are the record's latest events.
@@ -181,4 +170,12 @@ pub(crate) enum Note {
     Conflict,
     AlarmFailed(SmolStr, String),
     Unreadable(String),
+    /// The record is over half of its limit. The text names its largest part, and a remedy.
+    NearlyFull(String),
+    KeyReused(SmolStr),
+    /// A delivery has failed, and will be repeated.
+    Undelivered(Receiver, String),
+    Parked(Receiver, String),
+    /// The callback for a parked message has failed.
+    ReportFailed(String),
 }

@@ -61,6 +61,11 @@ impl Scanner {
         })
     }
 
+    /// Whether the next page may hold a record that was due before `at_ms`.
+    pub(super) fn may_find_before(&self, at_ms: u64) -> bool {
+        self.is_outdated || self.pass.as_ref().and_then(|pass| pass.after.as_ref()).is_none_or(|after| after.0 < at_ms)
+    }
+
     /// The bounds of the page to ask for now, if one is wanted.
     pub(super) fn ask(&mut self, now: Now, config: &Config) -> Option<(u64, Option<Due>)> {
         self.deadline(now).filter(|at| *at <= now.time)?;

@@ -3,8 +3,9 @@
 
 use super::*;
 use crate::record::{Outcome, Record};
-use crate::store::{Due, Loaded, StoreError, StoreId, StoreTrouble, Written};
-use crate::wire::{Op, Request, Why};
+use crate::simulation::Sizes;
+use crate::store::{Due, Loaded, Profile, StoreError, StoreId, StoreTrouble, Write, Written};
+use crate::wire::{Receipt, Why};
 
 /// A host with all shards, whose first scan has found nothing.
 struct Bench {
@@ -24,7 +25,15 @@ fn down() -> StoreError {
 
 impl Bench {
     fn new(change: impl FnOnce(&mut Config)) -> Self {
-        let kind = KindConfig { space: "h/k".into(), idle: Duration::from_secs(2), keep_keys: Duration::from_secs(60) };
+        let kind = KindConfig {
+            name: "k",
+            space: "h/k".into(),
+            idle: Duration::from_secs(2),
+            keep_keys: Duration::from_secs(60),
+            keep_events: Duration::ZERO,
+            uses_rows: false,
+            attempts: Some(2),
+        };
         let profile = Profile { batches: 1, ..Profile::default() };
         let mut config = Config {
             kinds: vec![kind],
@@ -54,7 +63,7 @@ impl Bench {
     }
 
     fn ask(&mut self, call: CallId, id: &str, op: Op) {
-        self.input(Input::Call(0, call, Request { id: address(id).id, op, wait_ms: 1_000 }));
+        self.input(Input::Call(0, call, Request { wait_ms: 1_000, ..Request::new(address(id).id, op) }));
     }
 
     fn call(&mut self, call: CallId, id: &str, key: &str) {
@@ -99,14 +108,21 @@ impl Bench {
             Effect::Load(addresses, _) => Some(format!("load {}", ids(&addresses))),
             Effect::Write(addresses, _) => Some(format!("write {}", ids(&addresses))),
             Effect::Scan(..) => Some("scan".to_owned()),
-            Effect::Deliver(_, delivery) => Some(format!("deliver {:?} to {}", delivery.message, delivery.to.id)),
+            Effect::Deliver(_, delivery) => {
+                Some(format!("deliver {} to {}", delivery.batch.more.len() + 1, delivery.to.id))
+            }
+            Effect::Answer(call, Answer::Delivered(receipt)) => Some(format!("receipt {call} {}", receipt.applied)),
+            Effect::Fetch(addresses, _) => Some(format!("fetch {}", ids(&addresses))),
+            Effect::Rows(ticket, page) => Some(format!("rows {ticket} {:?}", page.map(|page| page.entries.len()))),
             Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => None,
         };
         self.effects.drain(..).filter_map(words).collect()
     }
 
     fn last_write(&self) -> Write {
-        let write = |effect: &Effect| if let Effect::Write(_, writes) = effect { writes.last().cloned() } else { None };
+        let write = |effect: &Effect| {
+            if let Effect::Write(_, writes) = effect { writes.last().map(|write| write.head.clone()) } else { None }
+        };
         self.effects.iter().rev().find_map(write).unwrap()
     }
 }
@@ -200,7 +216,7 @@ fn idle_children_sleep_without_a_write() {
     bench.wake("a");
     assert_eq!(bench.host.deadline(bench.now), Some(bench.now.time + Duration::from_secs(2)));
     bench.wait(2_000);
-    assert_eq!((bench.take().len(), bench.host.gauges(bench.now, 0).0), (0, 0));
+    assert_eq!((bench.take().len(), bench.host.gauges(bench.now, 0).awake), (0, 0));
 }
 
 #[test]
@@ -229,10 +245,10 @@ fn few_alarms_run_at_once_and_each_is_postponed_first() {
     let mut record = Record::default();
     record.apply(Order::SetAlarm { name: "ring".into(), at_ms: 0 }, 0, || 0);
     bench.input(Input::Scanned(0, Ok(vec![Due(0, address("a").id), Due(1, address("b").id)])));
-    bench.loaded(&["a"], &Loaded::Found(Version([1; 16]), record.encode()));
+    bench.loaded(&["a"], &Loaded::Found(Version([1; 16]), record.encode(false)));
     assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
     assert_eq!(bench.take(), ["load a", "write a"]);
-    assert_eq!(bench.host.gauges(bench.now, 0).1, Duration::from_millis(49));
+    assert_eq!(bench.host.gauges(bench.now, 0).overdue, Duration::from_millis(49));
     bench.written(&["a"], &Written::Done);
     bench.ran("a", 1, Vec::new());
     assert_eq!(bench.last_write().row.unwrap().due_ms, None);
@@ -254,9 +270,9 @@ fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
         .effects
         .iter()
         .find_map(|effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None });
-    assert_eq!(bench.take(), ["answer 1", "deliver b\"1\" to b", "deliver b\"3\" to c"]);
-    bench.input(Input::Delivered(address("a"), first.unwrap(), true));
-    assert_eq!(bench.take(), ["deliver b\"2\" to b", "write a"]);
+    assert_eq!(bench.take(), ["answer 1", "deliver 2 to b", "deliver 1 to c"]);
+    bench.input(Input::Delivered(address("a"), first.unwrap(), Receipt { applied: 1, stop: None }));
+    assert_eq!(bench.take(), ["deliver 1 to b"], "the acknowledgement rides on a later write");
 }
 
 #[test]

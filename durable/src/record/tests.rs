@@ -2,6 +2,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use super::*;
+use crate::wire::{CallKey, Why};
 
 const FIXTURE: &[u8] = include_bytes!("../../tests/data/record-1.bin");
 
@@ -13,24 +14,25 @@ fn numbered(number: u64, floor: u64) -> CallKey {
 fn whole() -> Record {
     let state = State { version: 3, bytes: process_hub::layer::encode(&("tea", 2), 99).unwrap() };
     let mut record = Record { state: Some(state), ..Record::default() };
-    record.keys.insert(&numbered(5, 4), Outcome::Reply("yes".into()), 9_000);
-    record.keys.insert(&CallKey::Named("order-17".into()), Outcome::Failed("no".into()), 8_000);
+    record.keys.insert(&numbered(5, 4), Outcome::Reply("yes".into()), None, 9_000);
+    record.keys.insert(&CallKey::Named("order-17".into()), Outcome::Failed("no".into()), None, 8_000);
     record.apply(Order::SetAlarm { name: "abandoned".into(), at_ms: 7_000 }, 0, || 0);
     record.apply(
         Order::Send { kind: "mailer".into(), id: ChildId::new("m").unwrap(), message: "hi".into() },
         1_000,
         || 11,
     );
+    record.outbox.resend.postpone(1_000);
     record
 }
 
 #[test]
 fn format_1_keeps_its_bytes() {
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
-        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-1.bin"), whole().encode()).unwrap();
+        std::fs::write(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-1.bin"), whole().encode(false)).unwrap();
     }
     assert_eq!(Record::decode(FIXTURE), Ok(whole()));
-    assert_eq!(whole().encode(), FIXTURE);
+    assert_eq!(whole().encode(false), FIXTURE);
 }
 
 #[test]
@@ -39,12 +41,100 @@ fn format_2_keeps_its_bytes() {
     record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-2.bin");
     if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
-        std::fs::write(path, record.encode()).unwrap();
+        std::fs::write(path, record.encode(false)).unwrap();
     }
     let fixture = std::fs::read(path).unwrap();
-    assert_eq!(record.encode(), fixture);
+    assert_eq!(record.encode(false), fixture);
     assert_eq!(Record::decode(&fixture).as_ref(), Ok(&record));
     assert_eq!(record.position(), Position { epoch: 1 << 60, number: 1 });
+}
+
+/// A record with something in every field of format 3.
+fn extended() -> Record {
+    let (mut record, retry) = (whole(), Schedule { at_ms: 6_500, attempts: 2 });
+    record.apply(Order::Publish { event: "hi".into(), kept_until_ms: 9_500 }, 0, || 1 << 60);
+    record.keys.insert(&CallKey::Named("order-18".into()), Outcome::Reply("ok".into()), Some(77), 8_500);
+    record.keys.set_failing(9, Failing { number: 3, retry, error: "it has panicked".into() }, 9_900);
+    record.apply(Order::Send { kind: "mailer".into(), id: ChildId::new("n").unwrap(), message: "ho".into() }, 0, || 0);
+    for sent in record.outbox.messages.values_mut() {
+        *sent = Sent { since_ms: 1_000, until_ms: 99_000, retry, error: Some("busy".into()), ..sent.clone() };
+    }
+    record.outbox.park(1, "no".into(), true);
+    record.outbox.parked.values_mut().for_each(|sent| sent.is_reported = true);
+    record.rows.renew(rows::Area::Data, 2_000, 5);
+    for name in [rows::log_key("lines", 1), rows::parked_key(7)] {
+        record.rows.key_to_put(&name, 3_000, || 6);
+    }
+    record.apply(Order::Log { name: "lines".into(), first: 4, next: 9 }, 0, || 0);
+    (record.outbox.parked_rows, record.rows.keys_until_ms, record.is_importing) = (2, 7_700, true);
+    record
+}
+
+#[test]
+fn format_3_keeps_its_bytes() {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3.bin");
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, extended().encode(true)).unwrap();
+    }
+    let fixture = std::fs::read(path).unwrap();
+    assert_eq!(extended().encode(false), fixture, "a record with rows keeps its format");
+    assert_eq!(Record::decode(&fixture), Ok(extended()));
+}
+
+#[test]
+fn rows_keep_their_bytes() {
+    let mut record = extended();
+    let keys = [
+        rows::map_key("seats", b"a1"),
+        rows::log_key("lines", 4),
+        rows::event_key(record.position()),
+        rows::parked_key(7),
+    ];
+    let mut entries = record.keys.move_out(0, |_| false);
+    entries.extend(keys.map(|key| crate::store::Entry::new(key, Bytes::new(), None)));
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
+    let line = |it: &crate::store::Entry| {
+        format!("{} {:?} [{}]\n", hex(&record.rows.key(&it.key).unwrap()), it.expires_ms, hex(&it.value))
+    };
+    let (text, path) =
+        (entries.iter().map(line).collect::<String>(), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/rows-1.txt"));
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, &text).unwrap();
+    }
+    assert_eq!(text, std::fs::read_to_string(path).unwrap());
+    entries.iter().for_each(|entry| record.keys.move_in(&entry.key, &entry.value).unwrap());
+    assert_eq!(record, extended());
+}
+
+#[test]
+fn format_3_is_written_only_when_it_is_allowed_and_needed() {
+    let mut record = whole();
+    assert_eq!([false, true].map(|may_extend| record.encode(may_extend)[3]), [1, 3]);
+    record.outbox.messages.clear();
+    assert_eq!(record.encode(true)[3], 1);
+}
+
+#[test]
+fn a_field_of_a_later_release_is_not_erased() {
+    let later = BTreeMap::from([("activities", 1)]);
+    assert_eq!(decode_value::<Record>(&encode_value(&later)).unwrap_err().why, Why::Newer);
+}
+
+#[test]
+fn digests_ignore_order_and_nothing_else() {
+    let of = |pairs: [(&str, u8); 2]| {
+        struct InOrder<'a>([(&'a str, u8); 2]);
+        impl Serialize for InOrder<'_> {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                serializer.collect_map(self.0)
+            }
+        }
+        digest(&encode_value(&InOrder(pairs)))
+    };
+    assert_eq!(of([("a", 1), ("b", 2)]), of([("b", 2), ("a", 1)]));
+    assert_ne!(of([("a", 1), ("b", 2)]), of([("a", 2), ("b", 1)]));
+    assert_ne!(digest(&encode_value(&[1, 1])), digest(&encode_value(&[2, 2])));
+    assert_eq!(of([("a", 1), ("b", 2)]), 13_522_123_210_876_179_971, "digests are stored");
 }
 
 #[test]
@@ -52,9 +142,9 @@ fn a_tombstone_keeps_the_numbering_of_events_for_a_while() {
     let mut record = Record::default();
     record.apply(Order::Publish { event: "bye".into(), kept_until_ms: 500 }, 0, || 7);
     record.expire_published(499);
-    assert_eq!(record.row().map(|row| (row.due_ms, row.is_deleted)), Some((Some(500), true)));
+    assert_eq!(record.row(false, 0).map(|row| (row.due_ms, row.is_deleted)), Some((Some(500), true)));
     record.expire_published(500);
-    assert!(record.row().is_none());
+    assert!(record.row(false, 0).is_none());
 }
 
 #[test]
@@ -64,11 +154,11 @@ fn shards_are_fixed() {
 
 #[test]
 fn any_damage_is_noticed() {
-    let bytes = whole().encode();
+    let bytes = whole().encode(false);
     for at in 0..bytes.len() {
         let mut flipped = bytes.to_vec();
         flipped[at] ^= 0x10;
-        let why = if at == MAGIC.len() { Why::Newer } else { Why::Unreadable };
+        let why = if at == 3 { Why::Newer } else { Why::Unreadable };
         assert_eq!(Record::decode(&flipped).unwrap_err().why, why, "byte {at}");
         assert_eq!(Record::decode(&bytes[..at]).unwrap_err().why, Why::Unreadable, "{at} bytes");
     }
@@ -77,9 +167,9 @@ fn any_damage_is_noticed() {
 
 #[test]
 fn mutated_records_are_read_or_refused() {
-    let (bytes, mut random) = (whole().encode(), ChaCha8Rng::seed_from_u64(1));
-    for _ in 0..2_000 {
-        let mut body = bytes[MAGIC.len() + 1..bytes.len() - 8].to_vec();
+    let mut random = ChaCha8Rng::seed_from_u64(1);
+    for bytes in [whole().encode(false), extended().encode(true)].iter().cycle().take(4_000) {
+        let mut body = bytes[4..bytes.len() - 8].to_vec();
         let at = random.random_range(0..body.len());
         body[at] = random.random();
         crate::simulation::fuzz_record(&body);
@@ -89,12 +179,12 @@ fn mutated_records_are_read_or_refused() {
 #[test]
 fn a_floor_drops_outcomes_and_bars_their_calls() {
     let mut keys = Keys::default();
-    (1..=3).for_each(|number| keys.insert(&numbered(number, 1), Outcome::Reply(Bytes::new()), 1));
+    (1..=3).for_each(|number| keys.insert(&numbered(number, 1), Outcome::Reply(Bytes::new()), None, 1));
     keys.raise_floor(&numbered(4, 3));
     keys.raise_floor(&numbered(2, 1));
     assert!(matches!(
         [2, 3, 4].map(|number| keys.find(&numbered(number, 0))),
-        [Seen::Abandoned, Seen::Done(_), Seen::New]
+        [Some(Seen::Abandoned), Some(Seen::Done(..)), Some(Seen::New)]
     ));
     assert_eq!(keys.size(), 2 * ENTRY);
 }
@@ -102,13 +192,13 @@ fn a_floor_drops_outcomes_and_bars_their_calls() {
 #[test]
 fn a_tombstone_is_due_when_its_last_key_expires() {
     let mut record = whole();
-    assert_eq!(record.due_ms(), Some(6_000), "the message is sent again first");
+    assert_eq!(record.due_ms(0), Some(6_000), "the message is sent again first");
     record.outbox.messages.clear();
-    assert_eq!(record.due_ms(), Some(7_000));
+    assert_eq!(record.due_ms(0), Some(7_000));
     record.apply(Order::Delete, 0, || 0);
-    assert!(record.row().is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000)));
-    record.keys.expire(9_000);
-    assert_eq!(record.row(), None);
+    assert!(record.row(false, 0).is_some_and(|row| row.is_deleted && row.due_ms == Some(9_000)));
+    record.keys.expire(9_000, 0);
+    assert_eq!(record.row(false, 0), None);
 }
 
 #[test]

@@ -112,7 +112,6 @@ impl RowRead {
     }
 
     /// Whether these rows fill a page, so that more may follow.
-    #[allow(dead_code)]
     pub(crate) fn is_full(&self, page: &[Entry]) -> bool {
         !page.is_empty() && self.is_full_at(page.len(), page.iter().map(|entry| entry.value.len()).sum())
     }
@@ -142,7 +141,6 @@ impl RowWrite {
     }
 
     /// The size of the head and the changes, in bytes.
-    #[allow(dead_code)]
     pub(crate) fn size(&self) -> usize {
         let (puts, removals) = (self.puts.iter(), self.removals.iter());
         let rows = puts.map(|put| put.key.len() + put.value.len()).chain(removals.map(Bytes::len));

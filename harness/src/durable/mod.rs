@@ -20,9 +20,10 @@ use crate::process::Process;
 use crate::world::lock;
 
 /// Sizes reduced for simulation. Each kind's 256 shards (groups of durable children) are hosted by only eight ordinary
-/// children, which keeps runs quick. The page size of scans and the limit on concurrent alarms are low, so that a few
-/// children are enough to reach these limits.
-const SIZES: Sizes = Sizes { shards_together: 32, page: 4, alarms: 16 };
+/// children, which keeps runs quick. Pages, batches and the room for keys in a head are small, so that a few
+/// children and calls are enough to reach these limits.
+const SIZES: Sizes =
+    Sizes { shards_together: 32, page: 4, alarms: 32, keys: 200, rows: 2_000, batch: 4, ..Sizes::REAL };
 
 /// Connects a hub to the run's store, if it has durable children.
 pub(crate) fn attach(hub: HubBuilder, process: &Process) -> HubBuilder {

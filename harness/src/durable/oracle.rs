@@ -27,6 +27,8 @@ pub(super) struct Oracle {
     requests: Vec<Request>,
     /// The latest time that the wall clock of any writer has shown.
     wall_ms: u64,
+    /// How many messages their senders or an operator have given up.
+    dropped: usize,
 }
 
 #[derive(Default)]
@@ -126,6 +128,7 @@ impl Oracle {
 
     fn apply(&mut self, key: &Key, turn: Applied) -> Verdict {
         let (child, who) = (self.children.entry(key.clone()).or_default(), || named(key));
+        let has_succeeded = turn.reply.is_some();
         if let Cause::Call(name, message) | Cause::Send(name, message) = &turn.cause {
             let has_expired = |until_ms| matches!(name, CallName::Named(_)) && until_ms <= self.wall_ms;
             if child
@@ -164,7 +167,10 @@ impl Oracle {
                     )
                 };
                 let at = child.expected.iter().position(|sent| sent == message).ok_or_else(unsent)?;
-                child.expected.remove(at);
+                // A message that has failed must remain with its sender.
+                if has_succeeded {
+                    child.expected.remove(at);
+                }
             }
             _ => {}
         }
@@ -174,7 +180,8 @@ impl Oracle {
                 Order::SetAlarm { name, .. } => drop(alarms.insert(name.to_string())),
                 Order::CancelAlarm(name) => drop(alarms.remove(name.as_str())),
                 Order::Delete => alarms.clear(),
-                Order::Publish { .. } => {}
+                Order::Publish { .. } | Order::Row { .. } | Order::Log { .. } => {}
+                Order::DropMessage(_) => self.dropped += 1,
                 Order::Send { kind, id, message } => {
                     let hub = key.space.rsplit_once('/').map_or("", |(hub, _)| hub);
                     self.children
@@ -243,7 +250,7 @@ impl Oracle {
     }
 
     pub(super) fn at_rest<'a>(&self, rows: impl Iterator<Item = (&'a Key, &'a Row)>, wall_ms: u64) -> Verdict {
-        let mut unsent = 0;
+        let mut unsent = self.dropped;
         for (key, row) in rows {
             let (Some((info, _)), Some(due_ms)) = (inspect(&row.body), row.due_ms) else { continue };
             if due_ms.saturating_add(SLACK_MS) < wall_ms {
@@ -258,7 +265,7 @@ impl Oracle {
             if info.unsent > 0 && due_ms < wall_ms + RESEND_MS {
                 return Err((Promise::Progress, format!("{} has not delivered {} messages", named(key), info.unsent)));
             }
-            unsent += info.unsent;
+            unsent += info.unsent + info.parked as usize;
         }
         let has_damage = self.children.values().any(|child| child.is_damaged);
         let mut expected =

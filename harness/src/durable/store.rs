@@ -1,14 +1,16 @@
 //! The simulated store of durable children, and each node's connection to it.
 
 use std::collections::BTreeMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use process_hub::{ChildId, Runtime};
-use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, epoch, inspect};
+use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, RowTable, epoch, inspect};
 use process_hub_durable::store::{
-    Due, Key, Listing, Loaded, Read, Row, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
+    Due, Key, Listing, Loaded, Read, Row, RowPage, RowRead, RowStore, RowWrite, Scan, StateStore, StoreError, StoreId,
+    StoreTrouble, Version, Write, Written,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
@@ -37,8 +39,10 @@ pub(crate) struct Store {
 struct State {
     identity: Option<StoreId>,
     rows: BTreeMap<Key, (Version, Row)>,
+    /// The rows beside each record.
+    tables: BTreeMap<Key, RowTable>,
     /// Delayed writes, each with its arrival time and the machine that sent it. They arrive even if the sender crashes.
-    late: Vec<(Duration, usize, Write)>,
+    late: Vec<(Duration, usize, RowWrite)>,
     rng: ChaCha8Rng,
     oracle: Oracle,
 }
@@ -48,6 +52,7 @@ impl Store {
         let state = State {
             identity: None,
             rows: BTreeMap::new(),
+            tables: BTreeMap::new(),
             late: Vec::new(),
             rng: stream(seed, "store"),
             oracle: Oracle::default(),
@@ -76,9 +81,11 @@ impl Store {
 }
 
 impl State {
-    fn land(&mut self, world: &World, machine: usize, write: &Write, is_late: bool) -> Written {
+    fn land(&mut self, world: &World, machine: usize, with_rows: &RowWrite, is_late: bool) -> Written {
+        let write = &with_rows.head;
         let (node, child) = (|| name(machine), || named(&write.key));
-        let is_detailed = lock(&world.log).detailed;
+        // The hub's control record is no child.
+        let is_detailed = lock(&world.log).detailed && !write.key.space.ends_with("/$hub");
         if self.rows.get(&write.key).map(|(version, _)| *version) != write.expected {
             if is_detailed {
                 world.log(machine, Event::Detail(format!("A write of {} by {} conflicts.", child(), node())));
@@ -97,6 +104,9 @@ impl State {
             Some(row) => drop(self.rows.insert(write.key.clone(), (write.version, row.clone()))),
             None => drop(self.rows.remove(&write.key)),
         }
+        if !with_rows.is_plain() {
+            self.tables.entry(write.key.clone()).or_default().write(with_rows);
+        }
         report(world, self.oracle.landed(write));
         for event in self.oracle.events(write.version) {
             let kind = write.key.space.rsplit('/').next().unwrap_or_default();
@@ -107,7 +117,7 @@ impl State {
     }
 
     /// Handles a write in a lossy store: picks one of its faults at random, or none.
-    fn land_lossily(&mut self, world: &World, machine: usize, write: &Write) -> Written {
+    fn land_lossily(&mut self, world: &World, machine: usize, write: &RowWrite) -> Written {
         let lost = || Written::Unknown(failure("its answer is lost"));
         let (fate, delay) = (self.rng.random_range(0..8), self.rng.random_range(10..6_000));
         let now = (!matches!(fate, 0 | 1)).then(|| self.land(world, machine, write, false));
@@ -189,17 +199,7 @@ impl StateStore for Connection {
     }
 
     async fn write(&self, writes: &[Write]) -> Vec<Written> {
-        let (world, machine, wall_ms) = (&*self.0.world, self.0.machine, self.0.wall_clock_ms());
-        let land = |state: &mut State, write| {
-            if world.store.lossy.is_closed() {
-                state.land_lossily(world, machine, write)
-            } else {
-                state.land(world, machine, write, false)
-            }
-        };
-        self.oracle(|oracle| oracle.saw_wall_clock(wall_ms));
-        let written = self.request(|state| writes.iter().map(|write| land(state, write)).collect()).await;
-        written.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
+        RowStore::write(self, &writes.iter().cloned().map(RowWrite::from).collect::<Vec<_>>()).await
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
@@ -228,6 +228,40 @@ impl StateStore for Connection {
                 .collect()
         })
         .await
+    }
+
+    fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        Some(Arc::new(Self(self.0.clone())))
+    }
+}
+
+impl RowStore for Connection {
+    fn prepare(&self) -> BoxFuture<'_, Result<(), StoreError>> {
+        Box::pin(self.request(|_| ()))
+    }
+
+    fn read<'a>(&'a self, reads: &'a [RowRead]) -> BoxFuture<'a, Result<Vec<RowPage>, StoreError>> {
+        let page = |state: &State, read: &RowRead| {
+            let entries = state.tables.get(&read.key).map(|table| table.read(read));
+            RowPage::new(state.rows.get(&read.key).map(|(version, _)| *version), entries.unwrap_or_default())
+        };
+        Box::pin(Connection::read(self, move |state| reads.iter().map(|read| page(state, read)).collect()))
+    }
+
+    fn write<'a>(&'a self, writes: &'a [RowWrite]) -> BoxFuture<'a, Vec<Written>> {
+        Box::pin(async move {
+            let (world, machine, wall_ms) = (&*self.0.world, self.0.machine, self.0.wall_clock_ms());
+            let land = |state: &mut State, write| {
+                if world.store.lossy.is_closed() {
+                    state.land_lossily(world, machine, write)
+                } else {
+                    state.land(world, machine, write, false)
+                }
+            };
+            self.oracle(|oracle| oracle.saw_wall_clock(wall_ms));
+            let written = self.request(|state| writes.iter().map(|write| land(state, write)).collect()).await;
+            written.unwrap_or_else(|error| vec![Written::Unknown(error); writes.len()])
+        })
     }
 }
 

@@ -25,6 +25,9 @@ impl Driver {
         let id = &hub.config().id;
         let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.saves(id, now)));
         let (down_children, down_child) = self.journal.down(id);
+        let mut protocols = hub.protocols();
+        hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));
+        protocols.retain(|_, version| *version < process_hub_core::wire::PROTOCOL);
         HubCheckup {
             id: id.clone(),
             locks: counts.locks,
@@ -34,6 +37,7 @@ impl Driver {
             down_child: down_child.cloned(),
             unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved),
             crowded: hub.crowded().map(|crowded| crowded.to_string()),
+            older_nodes: protocols.into_keys().collect(),
         }
     }
 }

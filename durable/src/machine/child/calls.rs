@@ -1,237 +1,175 @@
-//! Runs a child's calls and queries in order, and holds their answers until the store has confirmed them.
+//! Runs a child's calls and queries in order, each once its key is known to be new.
 
 use bytes::Bytes;
-use process_hub::core::Time;
 
-use super::draft::{TooLarge, Turn};
-use super::{Child, Running, Step};
-use crate::machine::{CallId, Job, Ran, Work};
-use crate::record::{Order, Outcome, Seen};
-use crate::wire::{Answer, CallKey, Op, Refusal, Why};
-
-/// How many calls may wait for one child.
-const MAX_CALLS: usize = 1_024;
-
-/// One attempt of a call or a query.
-#[derive(Debug)]
-pub(in crate::machine) struct Call {
-    pub(super) id: CallId,
-    pub(super) op: Op,
-    deadline: Time,
-    /// How many requests the child had sent to the store when the call arrived.
-    pub(super) arrived: u64,
-    /// Whether the call has been applied to the in-memory record (the draft). If so, it may have been stored, even if
-    /// the store reported a failure.
-    pub(super) has_run: bool,
-}
-
-impl Call {
-    pub(in crate::machine) fn new(id: CallId, op: Op, deadline: Time) -> Self {
-        Self { id, op, deadline, arrived: 0, has_run: false }
-    }
-
-    pub(super) fn refused(&self, refusal: Refusal) -> Answer {
-        Answer::Refused { refusal, perhaps: self.has_run }
-    }
-}
-
-/// An answer that waits for the store.
-#[derive(Debug)]
-pub(super) struct Waiting {
-    pub(super) call: Call,
-    answer: Answer,
-    /// The answer is held until this many changes of the in-memory record (the draft) are stored.
-    changes: u64,
-    /// The answer is also held until the child's store request with this number, or a later one, has succeeded.
-    trip: u64,
-}
-
-/// The condition under which an answer may be sent.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Needs {
-    /// The answer is part of the in-memory record (the draft), so it may be sent once the draft is stored (rules 1 and
-    /// 4).
-    Write,
-    /// The answer depends on the state but is not stored. A store request that was sent after the call arrived must
-    /// also confirm that the draft is current (rule 8).
-    Proof,
-}
+use super::draft::{Found, Turn};
+use super::queue::Needs;
+use super::room::{Claimant, TooLarge};
+use super::{Call, Child, Running, Step};
+use crate::machine::{Effect, Job, Note, Ran, Work};
+use crate::record::{Order, Outcome, Seen, digest};
+use crate::wire::{Answer, CallKey, Op, Refusal, Stop, Why};
 
 impl Child {
-    pub(super) fn accept(&mut self, call: Call, step: &mut Step<'_>) {
-        step.shared.waiting_bytes += call.op.size();
-        if self.calls() >= MAX_CALLS {
-            let text = format!("{MAX_CALLS} calls wait for it already: send fewer at once");
-            return step.refuse(&call, Refusal::new(Why::Overloaded, text));
-        }
-        if self.calls() == 0 {
-            self.first_deadline = None;
-        }
-        self.watch(call.deadline);
-        self.queue.push_back(Call { arrived: self.trips, ..call });
-    }
-
-    fn watch(&mut self, deadline: Time) {
-        self.first_deadline = Some(self.first_deadline.map_or(deadline, |first| first.min(deadline)));
-    }
-
-    /// Puts a call back at the head of the queue.
-    pub(super) fn run_again(&mut self, call: Call) {
-        self.watch(call.deadline);
-        self.queue.push_front(call);
-    }
-
     pub(super) fn run_calls(&mut self, step: &mut Step<'_>) {
         if !step.is_hosted {
             self.queue.drain(..).for_each(|call| step.refuse(&call, Refusal::new(Why::Moved, "its shard has moved")));
         }
-        while self.running.is_none() && self.draft.is_some() {
+        while self.running.is_none() && self.draft.as_ref().is_some_and(|draft| draft.may_run(step)) {
             let Some(call) = self.queue.pop_front() else { return };
             if call.deadline <= step.now.time {
                 step.refuse(&call, self.expiry());
-            } else {
-                self.begin_call(call, step);
+            } else if let Some(call) = self.begin_call(call, step) {
+                self.lacks_keys = true;
+                return self.queue.push_front(call);
             }
         }
     }
 
-    fn begin_call(&mut self, call: Call, step: &mut Step<'_>) {
-        let Some(draft) = &mut self.draft else { return };
+    /// Returns the call if it must wait for a row.
+    fn begin_call(&mut self, call: Call, step: &mut Step<'_>) -> Option<Call> {
+        let Some(draft) = &mut self.draft else { return Some(call) };
         // Rule 5: when a call runs again after a write conflict, the call keys in the reloaded record show whether its
         // earlier write was stored after all.
-        if let Some(key) = call.op.key().filter(|_| !(sabotaged!(step, RerunWithoutKeys) && call.has_run)) {
-            match draft.record.keys.find(key) {
-                Seen::New => draft.record.keys.raise_floor(key),
-                Seen::Done(outcome) if sabotaged!(step, AnswerRepeatEarly) => {
-                    return step.answer(&call, Answer::Done(outcome.clone()));
-                }
-                Seen::Done(outcome) => {
-                    let answer = Answer::Done(outcome.clone());
-                    return self.hold(Call { has_run: true, ..call }, answer, Needs::Write, step);
-                }
-                Seen::Abandoned => {
-                    let refusal = Refusal::new(Why::Abandoned, "its caller has stopped waiting");
-                    return step.answer(&call, Answer::Refused { refusal, perhaps: true });
-                }
+        let key = call.key().filter(|_| !(sabotaged!(step, RerunWithoutKeys) && call.has_run));
+        match key.map_or(Found::Known(Seen::New), |key| draft.find_key(&key, step)) {
+            Found::Unread => return Some(call),
+            Found::Unreadable(refusal) => self.decline(call, refusal, step),
+            Found::Known(Seen::Done(outcome, digest)) => self.repeat(call, outcome, digest, step),
+            // The receiver has a later message from this sender, so it has applied this one.
+            Found::Known(Seen::Abandoned) if call.sender().is_some() => self.message_applied(call, step),
+            Found::Known(Seen::Abandoned) => {
+                let refusal = Refusal::new(Why::Abandoned, "its caller has stopped waiting");
+                step.answer(&call, Answer::Refused { refusal, perhaps: true });
             }
+            Found::Known(Seen::Failing(failing)) if failing.retry.wait_ms(step.now.wall_ms) > 0 => {
+                let wait = Stop::Failing(failing.retry.wait_ms(step.now.wall_ms));
+                self.end_delivery(call, Some((wait, failing.error)), step);
+            }
+            Found::Known(Seen::New | Seen::Failing(_)) => return self.begin_turn(call, step),
         }
-        let (state, work) = match &call.op {
-            Op::Call { message, .. } => (&draft.record.state, Work::Handle(message.clone())),
-            Op::Query { query, is_cached: false } => (&draft.record.state, Work::Query(query.clone())),
-            Op::Query { query, is_cached: true } => (&draft.stored.state, Work::Query(query.clone())),
-            Op::Delete { .. } => {
-                let deleted = Ran::Done { state: None, orders: vec![Order::Delete], reply: Bytes::new() };
-                return self.call_ran(call, deleted, step);
+        None
+    }
+
+    /// Answers a call whose key has an outcome.
+    pub(super) fn repeat(&mut self, call: Call, outcome: Outcome, first: Option<u64>, step: &mut Step<'_>) {
+        if let Some(CallKey::Named(name)) = call.op.key()
+            && first.is_some_and(|first| first != digest(&call.message()))
+        {
+            if call.is_strict {
+                let text = "its key was used for another message: give each call a key of its own";
+                let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };
+                return self.hold(call, answer, Needs::Write, step);
+            }
+            step.note(Note::KeyReused(name.clone()));
+        }
+        if sabotaged!(step, AnswerRepeatEarly) {
+            return step.answer(&call, Answer::Done(outcome));
+        }
+        self.conclude(call, outcome, step);
+    }
+
+    /// Returns the call if it must wait for a row.
+    fn begin_turn(&mut self, call: Call, step: &mut Step<'_>) -> Option<Call> {
+        let is_too_late = self.is_too_late(&call, step);
+        let Some(draft) = &mut self.draft else { return Some(call) };
+        let done = |orders, reply| Ran::Done { state: None, orders, reply };
+        let ran = match &call.op {
+            Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
+            Op::Unpark { number, redeliver, .. } => match draft.unpark(*number, *redeliver) {
+                Found::Unread => return Some(call),
+                Found::Unreadable(refusal) => Ran::Refused(refusal),
+                Found::Known(orders) if orders.is_empty() => done(orders, Bytes::new()),
+                Found::Known(orders) => done(orders, Bytes::from_static(b"found")),
+            },
+            _ if is_too_late => {
+                step.refuse(&call, self.too_slow());
+                return None;
+            }
+            op => {
+                let state = if is_cached(op, step) { &draft.stored.state } else { &draft.record.state };
+                let work = if let Op::Query { query, .. } = op {
+                    Work::Query(query.clone())
+                } else {
+                    Work::Handle(call.message())
+                };
+                let job = Job { state: state.clone(), call: Some(call.id), ..draft.job(work) };
+                step.effects.push(Effect::Run(step.address.clone(), job));
+                self.running = Some(Running::new(Some(call), step));
+                return None;
             }
         };
-        step.run(Job { state: state.clone(), published: draft.record.position().number, work, call: Some(call.id) });
-        self.running = Some(Running { call: Some(call), is_outdated: false });
+        self.call_ran(call, ran, step);
+        None
     }
 
     pub(super) fn call_ran(&mut self, call: Call, ran: Ran, step: &mut Step<'_>) {
         let (turn, outcome) = match ran {
             Ran::Done { state, orders, reply } => (Turn { state, orders }, Outcome::Reply(reply)),
             Ran::Failed(text) => (Turn::default(), Outcome::Failed(text)),
-            Ran::Refused(refusal) => {
-                let answer = call.refused(refusal);
-                return self.hold(call, answer, Needs::Proof, step);
-            }
+            Ran::Refused(refusal) => return self.decline(call, refusal, step),
+            Ran::Dropped => return self.run_next(call),
         };
-        let (key, message) = match &call.op {
-            Op::Query { is_cached: true, .. } => return step.answer(&call, Answer::Done(outcome)),
-            Op::Query { .. } => return self.hold(call, Answer::Done(outcome), Needs::Proof, step),
-            Op::Call { key, message } => (key, message.clone()),
-            Op::Delete { key } => (key, Bytes::new()),
-        };
-        match self.take_turn(key, &message, turn, outcome, step) {
-            Ok(outcome) => self.hold(Call { has_run: true, ..call }, Answer::Done(outcome), Needs::Write, step),
-            Err(refusal) => self.call_ran(call, Ran::Refused(refusal), step),
+        match call.key() {
+            Some(key) => self.take_turn(call, &key, turn, outcome, step),
+            None if is_cached(&call.op, step) => step.answer(&call, Answer::Done(outcome)),
+            None => self.hold(call, Answer::Done(outcome), Needs::Proof, step),
         }
     }
 
-    /// Applies a call to the in-memory record, and returns its outcome. The outcome is stored even if the call changes
-    /// nothing (rule 7) or has failed (rule 11), because a repeat of the call could otherwise get a different outcome.
-    fn take_turn(
-        &mut self,
-        key: &CallKey,
-        message: &Bytes,
-        turn: Turn,
-        outcome: Outcome,
-        step: &mut Step<'_>,
-    ) -> Result<Outcome, Refusal> {
-        let Some(draft) = &mut self.draft else { return Err(Refusal::new(Why::Moved, "its record is not loaded")) };
-        let (outcome, key_size) = match (key, outcome) {
-            (CallKey::Numbered { is_send: true, .. }, Outcome::Reply(_)) => (Outcome::Reply(Bytes::new()), 0),
-            (CallKey::Numbered { .. }, outcome) => (outcome, 0),
-            (CallKey::Named(name), outcome) => (outcome, name.len()),
+    /// Applies a call to the in-memory record. The outcome is stored even if the call changes nothing (rule 7) or has
+    /// failed (rule 11), because a repeat of the call could otherwise get a different outcome.
+    fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
+        let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
+        let (claimant, outcome) = match (&call.op, outcome) {
+            (_, Outcome::Reply(_)) if call.sender().is_some() => (Claimant::Inside, Outcome::Reply(Bytes::new())),
+            (_, failure) if call.sender().is_some() => (Claimant::Relief, failure),
+            (Op::Delete { .. } | Op::Unpark { .. }, outcome) => (Claimant::Relief, outcome),
+            (_, outcome) => (Claimant::Outside, outcome),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));
         if sabotaged!(step, SkipUnchangedWrite) && turn.state == draft.record.state && turn.orders.is_empty()
             || sabotaged!(step, ForgetFailure) && is_failure
         {
-            return Ok(outcome);
+            return self.conclude(call, outcome, step);
         }
-        match draft.check_room(&turn, key_size + outcome.size(), step) {
-            Ok(()) => {
-                draft.apply_call(key, message, turn, &outcome, step);
-                Ok(outcome)
+        match (draft.check_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
+            (Ok(()), Outcome::Failed(text)) if call.sender().is_some() => self.message_failed(call, key, &text, step),
+            (Ok(()), outcome) => {
+                draft.apply_call(&call, key, turn, &outcome, step);
+                self.conclude(call, outcome, step);
             }
-            Err(TooLarge::Turn(text)) if !is_failure => {
-                self.take_turn(key, message, Turn::default(), Outcome::Failed(text), step)
+            (Err(TooLarge::Turn(text)), _) if !is_failure => {
+                self.take_turn(call, key, Turn::default(), Outcome::Failed(text), step);
             }
-            Err(TooLarge::Turn(text)) => Err(Refusal::new(Why::Full, text)),
-            Err(TooLarge::Record(refusal)) => Err(refusal),
+            (Err(TooLarge::Turn(text)), _) => self.decline(call, Refusal::new(Why::Full, text), step),
+            (Err(TooLarge::Record(refusal)), _) => self.decline(call, refusal, step),
         }
     }
 
-    fn hold(&mut self, call: Call, answer: Answer, needs: Needs, step: &Step<'_>) {
-        let changes =
-            self.draft.as_ref().filter(|_| !sabotaged!(step, ReplyBeforeWrite)).map_or(0, |draft| draft.changes);
-        let trip =
-            if needs == Needs::Proof { call.arrived + u64::from(!sabotaged!(step, AnswerStaleQuery)) } else { 0 };
-        self.watch(call.deadline);
-        self.waiting.push(Waiting { call, answer, changes, trip });
-    }
-
-    /// Whether an answer still waits for a store request to confirm that the in-memory record is current.
-    pub(super) fn needs_proof(&self) -> bool {
-        self.waiting.iter().any(|waiting| waiting.trip > self.verified)
-    }
-
-    pub(super) fn release_answers(&mut self, step: &mut Step<'_>) {
-        let Some(stored) = self.draft.as_ref().map(|draft| draft.stored.changes) else { return };
-        let verified = self.verified;
-        for waiting in self.waiting.extract_if(.., |waiting| waiting.changes <= stored && waiting.trip <= verified) {
-            step.answer(&waiting.call, waiting.answer);
+    /// Goes on with a call whose outcome is in the draft.
+    pub(super) fn conclude(&mut self, call: Call, outcome: Outcome, step: &mut Step<'_>) {
+        let call = Call { has_run: true, ..call };
+        match (call.sender(), outcome) {
+            (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),
+            (Some(_), Outcome::Failed(text)) => self.end_delivery(call, Some((Stop::Failed, text)), step),
+            (None, outcome) => self.hold(call, Answer::Done(outcome), Needs::Write, step),
         }
     }
 
-    /// Refuses the calls whose deadlines have passed. If such a call has already run, its effects stay in the in-memory
-    /// record.
-    pub(super) fn expire_calls(&mut self, step: &mut Step<'_>) {
-        let (now, refusal) = (step.now.time, self.expiry());
-        self.queue.retain(|call| {
-            let is_alive = call.deadline > now;
-            if !is_alive {
-                step.refuse(call, refusal.clone());
-            }
-            is_alive
-        });
-        for waiting in self.waiting.extract_if(.., |waiting| waiting.call.deadline <= now) {
-            step.refuse(&waiting.call, refusal.clone());
+    /// Refuses a call because of something in the draft.
+    fn decline(&mut self, call: Call, refusal: Refusal, step: &mut Step<'_>) {
+        if call.sender().is_some() && call.batch.is_some() && (refusal.why.is_lasting() || call.applied > 0) {
+            let stop = if refusal.why.is_lasting() { Stop::Refused } else { Stop::Unanswered };
+            return self.end_delivery(call, Some((stop, refusal.text)), step);
         }
-        let calls = self.queue.iter().chain(self.waiting.iter().map(|waiting| &waiting.call));
-        self.first_deadline = calls.map(|call| call.deadline).min();
+        let answer = call.refused(refusal);
+        self.hold(call, answer, Needs::Proof, step);
     }
+}
 
-    /// The reason why a call has not been answered in time.
-    fn expiry(&self) -> Refusal {
-        match self.trip.as_ref().filter(|_| self.running.is_none()).map(|trip| trip.failure()) {
-            Some(Some(error)) => Refusal::new(Why::Store, error),
-            Some(None) => {
-                Refusal::new(Why::Store, "the store has not answered in time: check that it runs and is not overloaded")
-            }
-            None => Refusal::new(Why::Expired, "it was busy with other calls until the deadline: try again later"),
-        }
-    }
+/// Whether a query is answered from the last stored state. Rows in memory are ahead of that state, so a kind with rows
+/// answers every query like an ordinary one.
+fn is_cached(op: &Op, step: &Step<'_>) -> bool {
+    matches!(op, Op::Query { is_cached: true, .. }) && !step.kind().uses_rows
 }

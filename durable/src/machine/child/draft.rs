@@ -1,24 +1,43 @@
 //! A child's record in memory: the stored record, with the changes that are not confirmed yet.
 
+use std::collections::VecDeque;
+
 use bytes::Bytes;
 use process_hub::layer::Position;
 use smol_str::SmolStr;
 
-use super::Step;
-use crate::machine::Effect;
-use crate::record::{ENTRY, MAX_RECORD, Order, Outcome, Record, State, millis};
+use super::layers::Layers;
+use super::{Call, Step};
+use crate::machine::{Effect, Job, Work};
+use crate::record::rows::{self, PREFIX};
+use crate::record::{Backlog, ENTRY, Keys, LATEST, Order, Outcome, Record, Seen, State, digest, millis};
 use crate::simulation::{Applied, CallName, Cause};
-use crate::store::Version;
-use crate::wire::{CallKey, Refusal, Why};
+use crate::store::{Entry, Version};
+use crate::wire::{CallKey, Refusal};
+
+/// The entries of this many nodes stay in the head, so that their calls need no read.
+const RECENT_CALLERS: usize = 16;
 
 #[derive(Debug)]
 pub(super) struct Draft {
     pub(super) record: Record,
+    pub(super) layers: Layers,
     /// How often `record` has changed since it was loaded.
     pub(super) changes: u64,
+    /// The value of `changes` when a message was last parked or dropped.
+    pub(super) settled_at: u64,
     pub(super) stored: Stored,
+    /// Whether a read has shown that another node has written the record. The draft is discarded once the request for
+    /// its head has ended.
+    pub(super) is_stale: bool,
     /// The size of the record when it was last loaded or written.
-    pub(super) bytes: usize,
+    pub(super) head_bytes: usize,
+    /// The bytes that turns have added since the last write began, and those of the write under way.
+    pub(super) unwritten: (usize, usize),
+    /// The nodes that have called last, the latest first.
+    recent: VecDeque<u128>,
+    /// The caller whose call has begun last.
+    current: Option<u128>,
     /// The events that callbacks have published since the last write began. They are sent once they are stored.
     pub(super) events: Vec<Bytes>,
     /// The callback runs (turns) that were applied since the last write. Empty unless a simulation observes the child.
@@ -37,12 +56,21 @@ pub(super) struct Stored {
     pub(super) sent: u64,
     pub(super) due_ms: Option<u64>,
     pub(super) position: Position,
+    pub(super) backlog: Backlog,
 }
 
 impl Stored {
-    pub(super) fn of(record: &Record, version: Option<Version>, changes: u64) -> Self {
-        let (state, sent) = (record.state.clone(), record.outbox.next);
-        Self { version, changes, state, sent, due_ms: record.due_ms(), position: record.position() }
+    pub(super) fn of(record: &Record, version: Option<Version>, changes: u64, step: &Step<'_>) -> Self {
+        let (state, sent, backlog) = (record.state.clone(), record.outbox.next, record.outbox.backlog());
+        Self {
+            version,
+            changes,
+            state,
+            sent,
+            due_ms: record.due_ms(step.lag_ms()),
+            position: record.position(),
+            backlog,
+        }
     }
 
     /// Publishes this record's last events. Even an empty list lets subscribers detect that they have missed events.
@@ -62,75 +90,163 @@ pub(super) struct Turn {
     pub(super) orders: Vec<Order>,
 }
 
-/// Why the effects of a callback (a turn) do not fit into the record.
-pub(super) enum TooLarge {
-    /// The turn itself is too large.
-    Turn(String),
-    /// The record's keys and unsent messages leave too little room for the turn.
-    Record(Refusal),
+/// The result of looking for something that may be in a row.
+pub(super) enum Found<T> {
+    Known(T),
+    /// The row must be read from the store first.
+    Unread,
+    Unreadable(Refusal),
 }
 
 impl Draft {
-    pub(super) fn new(record: Record, version: Option<Version>) -> Self {
-        let (stored, bytes) = (Stored::of(&record, version, 0), record.size());
-        Self { stored, bytes, record, changes: 0, events: Vec::new(), turns: Vec::new() }
+    pub(super) fn new(record: Record, version: Option<Version>, step: &Step<'_>) -> Self {
+        let mut draft = Self {
+            stored: Stored::of(&record, version, 0, step),
+            head_bytes: record.size(),
+            record,
+            layers: Layers::default(),
+            changes: 0,
+            settled_at: 0,
+            is_stale: false,
+            unwritten: (0, 0),
+            recent: VecDeque::new(),
+            current: None,
+            events: Vec::new(),
+            turns: Vec::new(),
+        };
+        draft.layers.ignores = (sabotaged!(step, ReadPastWrite), sabotaged!(step, ForgetLandedRows));
+        draft.stamp_messages(0, step);
+        draft
     }
 
     pub(super) fn is_stored(&self) -> bool {
         self.changes == self.stored.changes
     }
 
-    /// Checks that the record has room for a callback's effects (`turn`), and for `extra` bytes that hold the call's
-    /// key and outcome.
-    pub(super) fn check_room(&mut self, turn: &Turn, extra: usize, step: &Step<'_>) -> Result<(), TooLarge> {
-        let record = &mut self.record;
-        let deletes = turn.orders.contains(&Order::Delete);
-        let state = turn.state.as_ref().map_or(record.state_size(), |state| state.bytes.len());
-        let lasting = if deletes { 0 } else { state + record.alarms_size() };
-        let own = lasting + turn.orders.iter().map(Order::size).sum::<usize>() + extra + 4 * ENTRY;
-        if own > MAX_RECORD {
-            return Err(TooLarge::Turn(format!(
-                "its record would have {own} bytes, and the limit is {MAX_RECORD}: keep less in the state"
-            )));
+    pub(super) fn bytes(&self) -> usize {
+        self.head_bytes + self.unwritten.0 + self.unwritten.1 + self.layers.cache_bytes()
+    }
+
+    /// Whether the record may be written in format 3.
+    pub(super) fn may_extend(&self, step: &Step<'_>) -> bool {
+        step.shared.settings.may_extend || self.record.is_extended()
+    }
+
+    pub(super) fn may_use_rows(&self, step: &Step<'_>) -> bool {
+        step.shared.settings.has_rows && self.may_extend(step)
+    }
+
+    /// Whether another call may run. Rule 39: while writes fail or lag, a child stops adding to them.
+    pub(super) fn may_run(&self, step: &Step<'_>) -> bool {
+        let unwritten = self.unwritten.0 + self.unwritten.1;
+        let has_room = unwritten == 0 || unwritten < step.sizes().unwritten && !step.is_over_budget;
+        !self.is_stale && (has_room || sabotaged!(step, UnboundedDraft))
+    }
+
+    pub(super) fn job(&self, work: Work) -> Job {
+        let Record { state, rows, .. } = &self.record;
+        Job {
+            state: state.clone(),
+            published: self.record.position().number,
+            logs: rows.logs.clone(),
+            work,
+            call: None,
         }
-        let others = |record: &Record| record.size() - record.state_size() - record.alarms_size() - 2 * ENTRY;
-        if own + others(record) <= MAX_RECORD {
-            return Ok(());
+    }
+
+    /// The stored key of the row that may hold a call's key, if the head does not.
+    pub(super) fn key_row(&self, key: &CallKey, step: &Step<'_>) -> Option<Bytes> {
+        let has_rows = self.record.rows.keys_until_ms > step.expiry_ms() && !sabotaged!(step, SkipKeyRows);
+        (has_rows && self.record.keys.find(key).is_none()).then(|| self.record.rows.key(&rows::call_key(key)))?
+    }
+
+    /// Looks up the key of a call that is about to run. Rule 28: it may be in a row. A caller that has a new call moves
+    /// back into the head.
+    pub(super) fn find_key(&mut self, key: &CallKey, step: &Step<'_>) -> Found<Seen> {
+        if let Some(stored) = self.key_row(key, step) {
+            let Some(row) = self.layers.get(&stored) else { return Found::Unread };
+            if let Some(Entry { value, expires_ms, .. }) = row.cloned() {
+                if expires_ms > Some(step.expiry_ms()) {
+                    let mut alone = Keys::default();
+                    match alone.move_in(&stored[PREFIX..], &value).map(|()| alone.find(key)) {
+                        Ok(Some(seen @ (Seen::Done(..) | Seen::Abandoned))) => return Found::Known(seen),
+                        Ok(_) => self.record.keys.append(alone),
+                        Err(refusal) => return Found::Unreadable(refusal),
+                    }
+                }
+                self.layers.remove(stored);
+            }
         }
-        record.keys.expire(step.now.wall_ms);
-        let taken = others(record);
-        if own + taken <= MAX_RECORD {
-            Ok(())
-        } else if own + taken - record.keys.awaited_size() <= MAX_RECORD {
-            Err(TooLarge::Record(Refusal::new(
-                Why::Overloaded,
-                "too many of its replies are under way: send fewer calls at once",
-            )))
-        } else {
-            let text = format!(
-                "its keys and unsent messages take {taken} of the record's {MAX_RECORD} bytes: wait until they expire, or \
-                 lower `KEEP_KEYS`"
-            );
-            Err(TooLarge::Record(Refusal::new(Why::Full, text)))
+        let seen = self.record.keys.find(key).unwrap_or(Seen::New);
+        if seen == Seen::New {
+            self.record.keys.raise_floor(key);
         }
+        if let CallKey::Numbered { caller, is_send, .. } = key {
+            self.current = Some(*caller);
+            if !is_send && self.recent.front() != Some(caller) {
+                self.recent.retain(|recent| recent != caller);
+                self.recent.truncate(RECENT_CALLERS - 1);
+                self.recent.push_front(*caller);
+            }
+        }
+        Found::Known(seen)
+    }
+
+    /// Rule 27: moves keys to rows, until the head has at most `room` bytes of them besides those of recent callers.
+    /// With no room, these move too. Rule 29: the caller whose call may be running stays, since its entry is about to
+    /// change.
+    pub(super) fn move_keys_out(&mut self, room: usize, step: &mut Step<'_>) {
+        if !self.may_use_rows(step) || self.record.keys.size() <= room || sabotaged!(step, KeepKeysInHead) {
+            return;
+        }
+        let current = self.current.filter(|_| !sabotaged!(step, MoveRunningCaller));
+        let must_stay = |caller: &u128| current == Some(*caller) || room > 0 && self.recent.contains(caller);
+        for entry in self.record.keys.move_out(room, must_stay) {
+            let until_ms = &mut self.record.rows.keys_until_ms;
+            *until_ms = entry.expires_ms.unwrap_or(0).max(*until_ms);
+            self.put(entry, step);
+        }
+    }
+
+    /// Puts a row, whose key is still its name.
+    pub(super) fn put(&mut self, entry: Entry, step: &mut Step<'_>) {
+        let key = self.record.rows.key_to_put(&entry.key, step.now.wall_ms, || step.random());
+        let expires_ms = entry.expires_ms.map(|at_ms| at_ms.min(LATEST));
+        expires_ms.into_iter().for_each(|at_ms| self.record.rows.clean_by(step.clean_time_ms(at_ms)));
+        self.layers.put(Entry::new(key, entry.value, expires_ms));
     }
 
     /// Applies the effects of a call's callback. Rule 3: the call's key and outcome go into the same write as its
     /// effects.
     pub(super) fn apply_call(
         &mut self,
+        call: &Call,
         key: &CallKey,
-        message: &Bytes,
         turn: Turn,
         outcome: &Outcome,
         step: &mut Step<'_>,
     ) {
-        let cause = || match key {
-            CallKey::Numbered { is_send: true, .. } => Cause::Send(CallName::of(key), message.clone()),
-            _ => Cause::Call(CallName::of(key), message.clone()),
+        let cause = || match call.sender() {
+            Some(_) => Cause::Send(CallName::of(key), call.message()),
+            None => Cause::Call(CallName::of(key), call.message()),
         };
-        self.record.keys.insert(key, outcome.clone(), key_expiry(step));
+        if let Some(number) = self.own_message(key, outcome) {
+            self.record.outbox.messages.remove(&number);
+        }
+        let digest = matches!(key, CallKey::Named(_)).then(|| digest(&call.message()));
+        self.record.keys.insert(key, outcome.clone(), digest, call.expires_ms(step));
+        self.unwritten.0 += ENTRY + outcome.size();
         self.apply(turn, cause, outcome.reply(), step);
+    }
+
+    /// The number of the message that the child has sent to itself, if this call applies it. Its room is free at once.
+    pub(super) fn own_message(&self, key: &CallKey, outcome: &Outcome) -> Option<u64> {
+        match (key, outcome) {
+            (&CallKey::Numbered { caller, number, is_send: true, .. }, Outcome::Reply(_)) => {
+                (caller == self.record.outbox.sender).then_some(number)
+            }
+            _ => None,
+        }
     }
 
     /// Applies the effects of an alarm's callback. Rule 17: the alarm is removed first, so that the callback can set it
@@ -143,32 +259,76 @@ impl Draft {
         }
     }
 
-    fn apply(&mut self, turn: Turn, cause: impl FnOnce() -> Cause, reply: Option<Bytes>, step: &mut Step<'_>) {
+    pub(super) fn apply(
+        &mut self,
+        mut turn: Turn,
+        cause: impl FnOnce() -> Cause,
+        reply: Option<Bytes>,
+        step: &mut Step<'_>,
+    ) {
+        let deletes = turn.orders.contains(&Order::Delete);
+        if deletes {
+            turn.orders.retain(|order| !matches!(order, Order::Row { .. } | Order::Log { .. }));
+            let publishes = turn.orders.iter().any(|order| matches!(order, Order::Publish { .. }));
+            // The subscribers' copies of the state are now wrong, so they get a gap.
+            if self.record.state.is_some() && self.record.published.is_some() || publishes {
+                turn.orders.push(Order::Publish { event: Bytes::new(), kept_until_ms: step.key_expiry_ms() });
+            }
+        }
         let bytes = |record: &Record| record.state.as_ref().map(|state| state.bytes.clone());
         let observed = step.shared.config.is_observed.then(|| (bytes(&self.record), turn.orders.clone()));
-        if turn.state.is_some() {
-            self.record.state = turn.state;
+        if let Some(state) = turn.state {
+            self.unwritten.0 += state.bytes.len().saturating_sub(self.record.state_size());
+            self.record.state = Some(state);
         }
-        for order in turn.orders {
-            if let Order::Publish { event, .. } = &order {
-                self.events.push(event.clone());
-            }
-            self.record.apply(order, step.now.wall_ms, || step.random());
-        }
+        let next = self.record.outbox.next;
         self.changes += 1;
+        turn.orders.into_iter().for_each(|order| self.apply_order(order, step));
+        if self.record.outbox.next > next {
+            self.stamp_messages(next, step);
+        }
         if let Some((before, orders)) = observed {
+            let kept_until_ms = step.key_expiry_ms().saturating_sub(step.keys_early_ms());
             self.turns.push(Applied {
                 cause: cause(),
                 before,
                 after: bytes(&self.record),
                 orders,
                 reply,
-                kept_until_ms: key_expiry(step),
+                kept_until_ms,
             });
         }
     }
-}
 
-fn key_expiry(step: &Step<'_>) -> u64 {
-    step.now.wall_ms.saturating_add(millis(step.shared.config.kinds[step.address.kind].keep_keys))
+    fn apply_order(&mut self, order: Order, step: &mut Step<'_>) {
+        self.unwritten.0 += order.size();
+        let rows_before =
+            (order == Order::Delete && sabotaged!(step, DeleteKeepsRows)).then(|| self.record.rows.clone());
+        self.record.apply(order.clone(), step.now.wall_ms, || step.random());
+        match order {
+            Order::Publish { event, .. } => {
+                let keep_ms = millis(step.kind().keep_events);
+                if keep_ms > 0 && self.may_use_rows(step) {
+                    let expires_ms = Some(step.now.wall_ms.saturating_add(keep_ms));
+                    self.put(Entry::new(rows::event_key(self.record.position()), event.clone(), expires_ms), step);
+                }
+                self.events.push(event);
+            }
+            Order::Row { key, value } => {
+                self.unwritten.0 += ENTRY + key.len() + value.as_ref().map_or(0, Bytes::len);
+                match value {
+                    Some(value) => self.put(Entry::new(key, value, None), step),
+                    None => self.record.rows.key(&key).into_iter().for_each(|key| self.layers.remove(key)),
+                }
+            }
+            Order::Log { .. } => drop(self.remove_trimmed(step)),
+            Order::DropMessage(_) => self.settled_at = self.changes,
+            Order::Send { .. } if sabotaged!(step, SendPostponesRetry) => {
+                let failed = self.record.outbox.messages.values_mut().filter(|sent| sent.retry.attempts > 0);
+                failed.for_each(|sent| sent.retry.at_ms = step.now.wall_ms + 5_000);
+            }
+            Order::Delete => rows_before.into_iter().for_each(|rows| self.record.rows = rows),
+            Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) => {}
+        }
+    }
 }

@@ -1,114 +1,97 @@
-//! One awake child. It runs callbacks one at a time, has at most one request to the store under way, and answers a call
-//! once the store has confirmed everything that the answer depends on.
+//! One awake child. It runs callbacks one at a time, and answers a call once the store has confirmed everything that
+//! the answer depends on. It has at most one request for its head under way, and beside it one for its rows.
 //!
 //! | file | job |
 //! |---|---|
-//! | `calls` | runs calls and queries, and releases their answers |
+//! | `queue` | admits calls, expires them, and releases their answers |
+//! | `calls` | runs calls and queries |
+//! | `receiving` | applies the messages of other children |
+//! | `sending` | delivers and parks the child's own messages |
+//! | `waking` | fires alarms, and begins other scheduled work |
 //! | `draft` | the record in memory, and the changes that turns make to it |
+//! | `room` | whether the record has room for a turn |
+//! | `layers` | the rows in memory |
 //! | `storing` | loads, checks and writes the record |
-//! | `waking` | fires alarms, and delivers the messages that the child has sent |
+//! | `reading` | reads rows |
+//! | `cleaning` | removes the rows that are no longer needed |
 
 mod calls;
+mod cleaning;
 mod draft;
+mod layers;
+mod queue;
+mod reading;
+mod receiving;
+mod room;
+mod sending;
+mod step;
 mod storing;
 mod waking;
 
 use std::collections::VecDeque;
+use std::time::Duration;
 
 use process_hub::core::Time;
-use rand::RngExt;
-use rand_chacha::ChaCha12Rng;
 
-pub(super) use self::calls::Call;
-use self::calls::Waiting;
 use self::draft::Draft;
-use self::storing::Trip;
-use self::waking::{Deliveries, Wake};
-use super::batcher::Batcher;
-use super::{Address, Config, Delivery, Effect, Job, Note, Now, Ran};
-use crate::sabotage::Sabotage;
-use crate::store::{Loaded, Read, StoreError, Write, Written};
-use crate::wire::{Answer, Refusal};
+pub(super) use self::queue::Call;
+use self::queue::Waiting;
+use self::reading::Fetch;
+use self::sending::Deliveries;
+pub(super) use self::step::{Shared, Step};
+use self::storing::{Retry, Trip};
+use self::waking::Wake;
+use super::{Delivery, Lookup, Ran};
+use crate::record::Backlog;
+use crate::store::{Loaded, RowPage, StoreError, Written};
+use crate::wire::Receipt;
 
-/// The memory of an awake child apart from its record, in bytes, as measured by the benchmark `scale`.
-const OVERHEAD: usize = 2_800;
+/// The memory of an awake child apart from its record and rows, in bytes.
+const OVERHEAD: usize = 3_200;
 
 #[derive(Debug)]
 pub(super) enum Event {
     Call(Call),
     /// The child has scheduled work that is due, such as an alarm, according to a timer or a scan of the store.
     Wake,
+    /// The host has reserved this many bytes for the child's record, so that the child may load it.
+    Room(usize),
+    Lookup(Lookup),
     Ran(Ran),
     Loaded(Result<Loaded, StoreError>),
+    Fetched(Result<RowPage, StoreError>),
     Written(Written),
-    Delivered(Delivery, bool),
+    Delivered(Delivery, Receipt),
     Tick,
-}
-
-/// The state that all children of a node share.
-#[derive(Debug)]
-pub(super) struct Shared {
-    pub(super) config: Config,
-    pub(super) random: ChaCha12Rng,
-    pub(super) reads: Batcher<Read>,
-    pub(super) writes: Batcher<Write>,
-    /// The size of all unanswered calls.
-    pub(super) waiting_bytes: usize,
-}
-
-/// The context of one step of a child.
-pub(super) struct Step<'a> {
-    pub(super) now: Now,
-    pub(super) address: &'a Address,
-    /// Whether the child's shard is on this node. If not, the child only finishes the work that it has begun.
-    pub(super) is_hosted: bool,
-    pub(super) shared: &'a mut Shared,
-    pub(super) effects: &'a mut Vec<Effect>,
-}
-
-impl Step<'_> {
-    fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.shared.config.is_sabotaged(by)
-    }
-
-    fn random(&mut self) -> u128 {
-        self.shared.random.random()
-    }
-
-    fn note(&mut self, note: Note) {
-        self.effects.push(Effect::Note(self.address.clone(), note));
-    }
-
-    fn run(&mut self, job: Job) {
-        self.effects.push(Effect::Run(self.address.clone(), job));
-    }
-
-    fn answer(&mut self, call: &Call, answer: Answer) {
-        self.shared.waiting_bytes -= call.op.size();
-        self.effects.push(Effect::Answer(call.id, answer));
-    }
-
-    fn refuse(&mut self, call: &Call, refusal: Refusal) {
-        self.answer(call, call.refused(refusal));
-    }
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Child {
-    /// The in-memory copy of the record. `None` until the record is loaded, and again after a write conflict.
+    /// The in-memory copy of the record. `None` until the record is loaded, and again after a conflict.
     draft: Option<Draft>,
     /// Calls that have yet to run.
     queue: VecDeque<Call>,
     running: Option<Running>,
     /// Calls that have run, and whose answers wait for the store.
     waiting: Vec<Waiting>,
+    /// The size of all unanswered calls.
+    waiting_bytes: usize,
     /// No call expires before this.
     first_deadline: Option<Time>,
+    /// How long recent callbacks have taken.
+    pace: Duration,
     trip: Option<Trip>,
-    /// How many requests the child has sent to the store. A repeat of a request does not count.
+    /// How many requests for its head the child has sent to the store. A repeat of a request does not count.
     trips: u64,
-    /// The number of the last store request that confirmed that `draft` is based on the current stored record.
+    /// The number of the last such request that confirmed that `draft` is based on the current stored record.
     verified: u64,
+    /// The conflicts since the last successful write.
+    conflicts: u32,
+    /// The bytes that are reserved for the record while it loads.
+    reserved: usize,
+    fetch: Option<Box<Fetch>>,
+    /// Whether a queued call may need a row that the child has not read.
+    lacks_keys: bool,
     wake: Option<Wake>,
     deliveries: Deliveries,
     /// Whether `take_due` has yet to report when the stored record next needs a wake-up.
@@ -118,10 +101,19 @@ pub(super) struct Child {
 /// The callback that is currently running.
 #[derive(Debug)]
 struct Running {
-    /// `None` for an alarm.
+    /// `None` for scheduled work.
     call: Option<Call>,
+    began: Time,
     /// Whether the in-memory record from which the callback got its state has been discarded since.
     is_outdated: bool,
+    /// The callback's unanswered reads.
+    lookups: VecDeque<Lookup>,
+}
+
+impl Running {
+    fn new(call: Option<Call>, step: &Step<'_>) -> Self {
+        Self { call, began: step.now.time, is_outdated: false, lookups: VecDeque::new() }
+    }
 }
 
 impl Child {
@@ -129,32 +121,53 @@ impl Child {
         match event {
             Event::Call(call) => self.accept(call, step),
             Event::Wake => self.begin_wake(step),
-            Event::Ran(ran) => match self.running.take() {
-                Some(Running { call: Some(call), is_outdated: true }) => self.run_again(call),
-                Some(Running { call: Some(call), .. }) => self.call_ran(call, ran, step),
-                Some(Running { call: None, is_outdated }) => self.alarm_ran(ran, is_outdated, step),
-                None => {}
-            },
+            Event::Room(bytes) => self.begin_load(bytes, step),
+            Event::Lookup(lookup) => self.look_up(lookup, step),
+            Event::Ran(ran) => self.ran(ran, step),
             Event::Loaded(result) => self.loaded(result, step),
+            Event::Fetched(result) => self.fetched(result, step),
             Event::Written(result) => self.written(result, step),
-            Event::Delivered(delivery, is_answered) => self.delivered(&delivery, is_answered),
+            Event::Delivered(delivery, receipt) => self.delivered(&delivery, receipt, step),
             Event::Tick => {
                 self.expire_calls(step);
                 self.repeat_trip(step);
+                self.repeat_fetch(step);
             }
         }
+        self.discard_stale_draft(step);
         // Handle a due alarm before the queued calls, so that a busy child cannot starve its alarms.
         self.advance_wake(step);
         self.run_calls(step);
-        self.begin_trip(step);
+        self.read_rows(step);
         self.release_answers(step);
         self.deliver(step);
+        self.begin_trip(step);
+        self.waiting_bytes -= std::mem::take(&mut step.answered_bytes);
+        invariant!(self.calls() > 0 || self.waiting_bytes == 0, "{} bytes wait without a call", self.waiting_bytes);
+    }
+
+    fn ran(&mut self, ran: Ran, step: &mut Step<'_>) {
+        self.drop_lookups(step);
+        match self.running.take() {
+            Some(Running { call: Some(call), is_outdated: true, .. }) => self.run_again(call, step),
+            Some(Running { call: Some(call), began, .. }) => {
+                self.measure(step.now.time.since(began));
+                self.call_ran(call, ran, step);
+            }
+            Some(Running { call: None, is_outdated, .. }) => self.task_ran(ran, is_outdated, step),
+            None => {}
+        }
     }
 
     /// When the child next needs `Event::Tick`: to expire a call, or to retry a store request.
     pub(super) fn deadline(&self) -> Option<Time> {
         let calls = self.first_deadline.filter(|_| self.calls() > 0);
-        calls.into_iter().chain(self.trip.as_ref().and_then(Trip::repeats_at)).min()
+        let retries = self.retries().filter_map(Retry::repeats_at);
+        calls.into_iter().chain(retries).chain(self.lookup_deadline()).min()
+    }
+
+    fn retries(&self) -> impl Iterator<Item = &Retry> {
+        self.trip.iter().map(|trip| &trip.retry).chain(self.fetch.iter().map(|fetch| &fetch.retry))
     }
 
     /// How many calls are unanswered.
@@ -165,7 +178,7 @@ impl Child {
 
     /// Whether the child has nothing queued, running or unwritten.
     pub(super) fn is_settled(&self) -> bool {
-        self.calls() == 0 && self.running.is_none() && self.trip.is_none() && self.wake.is_none()
+        self.calls() == 0 && self.running.is_none() && self.retries().next().is_none() && self.wake.is_none()
     }
 
     /// Whether the child may sleep (rule 12).
@@ -177,19 +190,34 @@ impl Child {
         self.draft.is_some()
     }
 
+    /// Whether the child waits for [`Event::Room`].
+    pub(super) fn wants_room(&self) -> bool {
+        self.draft.is_none() && self.trip.is_none() && (!self.queue.is_empty() || self.is_waking())
+    }
+
     pub(super) fn is_waking(&self) -> bool {
         self.wake.is_some()
     }
 
-    pub(super) fn bytes(&self) -> usize {
-        OVERHEAD + self.draft.as_ref().map_or(0, |draft| draft.bytes)
+    pub(super) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
     }
 
-    /// When the child must next wake, according to its stored record; `Some(None)` if nothing is scheduled. Returns
-    /// `None` if that time has not changed since it was last returned, or while a wake-up is in progress.
-    pub(super) fn take_due(&mut self) -> Option<Option<u64>> {
+    pub(super) fn reserved(&self) -> usize {
+        self.reserved
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        let fetch = self.fetch.as_ref().map_or(0, |fetch| fetch.bytes());
+        OVERHEAD + self.reserved + fetch + self.draft.as_ref().map_or(0, Draft::bytes)
+    }
+
+    /// When the child must next wake according to its stored record, and that record's messages in trouble. `None` if
+    /// they have not changed since they were last returned, or while a wake-up is in progress.
+    pub(super) fn take_due(&mut self) -> Option<(Option<u64>, Option<Backlog>)> {
         let is_new = self.wake.is_none() && std::mem::take(&mut self.has_new_due);
-        is_new.then(|| self.draft.as_ref().and_then(|draft| draft.stored.due_ms))
+        let stored = self.draft.as_ref().map(|draft| &draft.stored);
+        is_new.then(|| (stored.and_then(|stored| stored.due_ms), stored.map(|stored| stored.backlog)))
     }
 
     /// Frees the buffers that a burst of calls has left.

@@ -1,4 +1,4 @@
-//! A child's requests to the store: loading the record, checking that the in-memory copy (the draft) is current, and
+//! A child's requests for its head: loading the record, checking that the in-memory copy (the draft) is current, and
 //! writing it.
 
 use std::time::Duration;
@@ -9,8 +9,9 @@ use process_hub::core::Time;
 use super::draft::{Draft, Stored};
 use super::{Child, Step};
 use crate::machine::{Effect, Note};
+use crate::record::rows::Area;
 use crate::record::{Keys, Record};
-use crate::store::{Loaded, Read, Row, StoreError, Version, Write, Written};
+use crate::store::{Loaded, Read, Row, RowWrite, StoreError, Version, Write, Written};
 use crate::wire::{Answer, Op, Refusal, Why};
 
 const FIRST_RETRY: Duration = Duration::from_millis(25);
@@ -19,24 +20,16 @@ const LONGEST_RETRY: Duration = Duration::from_secs(1);
 /// record. That is as safe as a crash, and the next scan finds the child again if it has work due.
 const ATTEMPTS: u32 = 6;
 
-/// A request to the store, from its first attempt until it has a result.
-#[derive(Debug)]
-pub(super) struct Trip {
-    request: Request,
+/// The failures of a request to the store.
+#[derive(Debug, Default)]
+pub(super) struct Retry {
     failures: u32,
     failure: Option<StoreError>,
-    /// When the failed request is repeated. `None` while an attempt is under way.
+    /// When the request is sent again. `None` while an attempt is under way.
     repeats_at: Option<Time>,
 }
 
-#[derive(Debug)]
-enum Request {
-    Read(Read),
-    /// A write, the record that the store has if it succeeds, and the events to publish then.
-    Write(Box<(Write, Stored, Vec<Bytes>)>),
-}
-
-impl Trip {
+impl Retry {
     pub(super) fn repeats_at(&self) -> Option<Time> {
         self.repeats_at
     }
@@ -45,63 +38,109 @@ impl Trip {
         self.failure.as_ref()
     }
 
-    fn send(&mut self, step: &mut Step<'_>) {
+    pub(super) fn sent(&mut self) {
         self.repeats_at = None;
+    }
+
+    pub(super) fn failed(&mut self, error: StoreError, step: &Step<'_>) {
+        (self.failure, self.repeats_at) = (Some(error), Some(step.now.time + pause(self.failures)));
+        self.failures += 1;
+    }
+
+    /// Whether to repeat the request or to give up. `None` if it is not the time for either.
+    pub(super) fn repeats(&self, is_awaited: bool, step: &Step<'_>) -> Option<bool> {
+        self.repeats_at.filter(|at| *at <= step.now.time).map(|_| is_awaited || self.failures < ATTEMPTS)
+    }
+}
+
+fn pause(failures: u32) -> Duration {
+    FIRST_RETRY.saturating_mul(1 << failures.min(16)).min(LONGEST_RETRY)
+}
+
+/// A request for the head, from its first attempt until it has a result.
+#[derive(Debug)]
+pub(super) struct Trip {
+    request: Request,
+    pub(super) retry: Retry,
+}
+
+#[derive(Debug)]
+enum Request {
+    /// A read, and the bytes that it is expected to return.
+    Read(Read, usize),
+    /// A write, the record that the store has if it succeeds, and the events to publish then.
+    Write(Box<(RowWrite, Stored, Vec<Bytes>)>),
+}
+
+impl Trip {
+    fn send(&mut self, step: &mut Step<'_>) {
+        self.retry.sent();
         match &self.request {
-            Request::Read(read) => step.shared.reads.push(step.address.clone(), read.clone(), 0),
-            Request::Write(write) => {
-                let bytes = write.0.row.as_ref().map_or(0, |row| row.body.len());
-                step.shared.writes.push(step.address.clone(), write.0.clone(), bytes);
-            }
+            Request::Read(read, bytes) => step.shared.reads.push(step.address.clone(), read.clone(), *bytes),
+            Request::Write(write) => step.shared.writes.push(step.address.clone(), write.0.clone(), write.0.size()),
         }
     }
 }
 
 impl Child {
-    /// Sends the request that the child needs next, unless one is under way.
+    /// Loads the record into the room that the host has reserved.
+    pub(super) fn begin_load(&mut self, reserved: usize, step: &mut Step<'_>) {
+        invariant!(self.wants_room(), "a child gets room that it does not need");
+        let request = Request::Read(Read { key: step.shared.config.key(step.address), known: None }, reserved);
+        (self.reserved, self.trips) = (reserved, self.trips + 1);
+        let trip = self.trip.insert(Trip { request, retry: Retry::default() });
+        // Two nodes that host the child at once could otherwise keep discarding each other's work.
+        match self.conflicts.checked_sub(2) {
+            Some(more) => {
+                trip.retry.repeats_at = Some(step.now.time + pause(more) / 256 * u32::from(step.random() as u8))
+            }
+            None => trip.send(step),
+        }
+    }
+
+    /// Sends the write or the check that the child needs next, unless a request is under way.
     pub(super) fn begin_trip(&mut self, step: &mut Step<'_>) {
         if self.trip.is_some() {
             return;
         }
-        let (needs_proof, has_work) =
-            (self.needs_proof() || self.wake_needs_proof(), self.calls() > 0 || self.is_waking());
-        let read = |known| Request::Read(Read { key: step.shared.config.key(step.address), known });
+        let needs_proof = self.needs_proof() || self.wake_needs_proof();
         let request = match &mut self.draft {
-            None if has_work => read(None),
             Some(draft) if !draft.is_stored() => {
                 // A deleted child's event numbering must not expire while a callback runs, because the callback was
                 // given the last event's number.
                 if self.running.is_none() {
-                    draft.record.expire_published(step.now.wall_ms);
+                    draft.record.expire_published(step.expiry_ms());
                 }
                 write(draft, step)
             }
-            Some(draft) if needs_proof => read(draft.stored.version),
+            Some(draft) if needs_proof => {
+                Request::Read(Read { key: step.shared.config.key(step.address), known: draft.stored.version }, 0)
+            }
             _ => return,
         };
         self.trips += 1;
-        self.trip.insert(Trip { request, failures: 0, failure: None, repeats_at: None }).send(step);
+        self.trip.insert(Trip { request, retry: Retry::default() }).send(step);
     }
 
     /// Repeats a failed request. Rule 6: a failed write may still land, so the child repeats exactly the same write.
     pub(super) fn repeat_trip(&mut self, step: &mut Step<'_>) {
         let is_awaited = self.calls() > 0;
-        let Some(trip) = self.trip.as_mut().filter(|trip| trip.repeats_at.is_some_and(|at| at <= step.now.time)) else {
-            return;
-        };
-        if is_awaited || trip.failures < ATTEMPTS {
-            return trip.send(step);
+        let Some(trip) = &mut self.trip else { return };
+        match trip.retry.repeats(is_awaited, step) {
+            Some(true) => trip.send(step),
+            Some(false) => {
+                (self.trip, self.reserved) = (None, 0);
+                self.discard_draft(step);
+                self.wake = None;
+            }
+            None => {}
         }
-        self.trip = None;
-        self.discard_draft();
-        self.wake = None;
     }
 
     fn trip_failed(&mut self, error: StoreError, step: &Step<'_>) {
-        let Some(trip) = &mut self.trip else { return };
-        let wait = FIRST_RETRY.saturating_mul(1 << trip.failures.min(16)).min(LONGEST_RETRY);
-        trip.failures += 1;
-        (trip.failure, trip.repeats_at) = (Some(error), Some(step.now.time + wait));
+        if let Some(trip) = &mut self.trip {
+            trip.retry.failed(error, step);
+        }
     }
 
     pub(super) fn loaded(&mut self, result: Result<Loaded, StoreError>, step: &mut Step<'_>) {
@@ -113,11 +152,11 @@ impl Child {
             // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
-        self.trip = None;
+        (self.trip, self.reserved) = (None, 0);
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
-            self.discard_draft();
+            self.discard_draft(step);
             let Some(record) = self.read_record(body, step) else { return };
-            self.draft.insert(Draft::new(record, version)).stored.publish(Vec::new(), step);
+            self.draft.insert(Draft::new(record, version, step)).stored.publish(Vec::new(), step);
             self.deliveries.look_again();
         }
         (self.verified, self.has_new_due) = (self.trips, true);
@@ -126,6 +165,12 @@ impl Child {
     /// Decodes a record. If that fails, refuses the calls that had arrived when it was read.
     fn read_record(&mut self, body: Option<Bytes>, step: &mut Step<'_>) -> Option<Record> {
         let refusal = match body.map_or_else(|| Ok(Record::default()), |body| Record::decode(&body)) {
+            Ok(record) if record.is_importing => {
+                Refusal::new(Why::Store, "its import has not finished: wait for it, or import it again")
+            }
+            Ok(record) if record.rows.exists() && !step.shared.settings.has_rows => {
+                Refusal::new(Why::Store, "it has rows, but its node cannot use the store's rows: see that node's log")
+            }
             Ok(record) => return Some(record),
             Err(refusal) => refusal,
         };
@@ -135,7 +180,11 @@ impl Child {
             // Deleting the child is the operator's way to replace a damaged record.
             if matches!(call.op, Op::Delete { .. }) && refusal.why == Why::Unreadable {
                 self.queue.push_front(call);
-                return Some(Record::default());
+                let mut record = Record::default();
+                if step.shared.settings.has_rows && step.shared.settings.may_extend {
+                    Area::ALL.into_iter().for_each(|area| record.rows.renew(area, step.now.wall_ms, step.random()));
+                }
+                return Some(record);
             }
             step.refuse(&call, refusal.clone());
         }
@@ -150,19 +199,20 @@ impl Child {
                     step.answer(&waiting.call, Answer::Refused { refusal: refusal.clone(), perhaps: false });
                 }
                 self.trip = None;
-                self.discard_draft();
+                self.discard_draft(step);
             }
             Written::Unknown(error) => self.trip_failed(error, step),
             Written::Conflict if !sabotaged!(step, IgnoreConflict) => {
                 step.note(Note::Conflict);
-                self.trip = None;
-                self.discard_draft();
+                (self.trip, self.conflicts) = (None, self.conflicts + 1);
+                self.discard_draft(step);
             }
             Written::Done | Written::Conflict => {
                 if let (Some(Trip { request: Request::Write(write), .. }), Some(draft)) =
                     (self.trip.take(), &mut self.draft)
                 {
-                    draft.stored = write.1;
+                    (draft.stored, draft.unwritten.1, self.conflicts) = (write.1, 0, 0);
+                    draft.layers.end_write(step.sizes().rows);
                     // Rule 21: events go out only after their write.
                     if !write.2.is_empty() {
                         draft.stored.publish(write.2, step);
@@ -174,18 +224,28 @@ impl Child {
         }
     }
 
+    /// Discards a draft that a read of rows has shown to be stale, once its write has settled.
+    pub(super) fn discard_stale_draft(&mut self, step: &mut Step<'_>) {
+        if self.trip.is_none() && self.draft.as_ref().is_some_and(|draft| draft.is_stale) {
+            self.release_answers(step);
+            self.discard_draft(step);
+        }
+    }
+
     /// Discards the in-memory record and everything that was computed from it, so that the calls run again on the
     /// stored record (rule 5).
-    fn discard_draft(&mut self) {
+    fn discard_draft(&mut self, step: &Step<'_>) {
         if self.draft.take().is_none() {
             return;
         }
         if let Some(running) = &mut self.running {
             running.is_outdated = true;
         }
-        for waiting in std::mem::take(&mut self.waiting).into_iter().rev() {
-            self.run_again(waiting.call);
+        let (waiting, queued) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.queue));
+        for call in waiting.into_iter().map(|waiting| waiting.call).chain(queued).rev() {
+            self.run_again(call, step);
         }
+        self.abandon_fetch();
         self.restart_wake();
     }
 }
@@ -193,31 +253,40 @@ impl Child {
 /// Builds the request that writes all changes in `draft`. Rule 2: it succeeds only if the store still has the version
 /// that the draft is based on.
 fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
-    draft.record.keys.expire(step.now.wall_ms);
-    draft.bytes = draft.record.size();
+    draft.record.keys.expire(step.expiry_ms(), step.keys_early_ms());
+    draft.move_keys_out(step.sizes().keys, step);
+    if draft.may_use_rows(step) {
+        draft.move_parked_out(step);
+    }
+    draft.record.outbox.schedule(step.now.wall_ms);
+    draft.weigh(step);
     let (version, expected) = (Version(step.random().to_le_bytes()), draft.stored.version);
-    let row = match row(&draft.record, step) {
+    let row = match row(draft, step) {
         // An empty record is normally removed. The store cannot remove a record that it does not have, so in that case
         // write the record marked as deleted.
-        None if expected.is_none() => Some(Row { body: draft.record.encode(), due_ms: None, is_deleted: true }),
+        None if expected.is_none() => Some(Row { body: draft.record.encode(false), due_ms: None, is_deleted: true }),
         row => row,
     };
     if step.shared.config.is_observed {
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
-    let stored = Stored::of(&draft.record, row.is_some().then_some(version), draft.changes);
+    let stored = Stored::of(&draft.record, row.is_some().then_some(version), draft.changes, step);
     if sabotaged!(step, PublishBeforeWrite) {
         stored.publish(std::mem::take(&mut draft.events), step);
     }
-    let write = Write { key: step.shared.config.key(step.address), expected, version, row };
-    Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
+    let (puts, removals) = draft.layers.begin_write(stored.version);
+    draft.unwritten = (0, draft.unwritten.0);
+    let head = Write { key: step.shared.config.key(step.address), expected, version, row };
+    Request::Write(Box::new((RowWrite { head, puts, removals }, stored, std::mem::take(&mut draft.events))))
 }
 
 /// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one
 /// row, so they are written together.
-fn row(record: &Record, step: &Step<'_>) -> Option<Row> {
+fn row(draft: &Draft, step: &Step<'_>) -> Option<Row> {
+    let (record, may_extend, lag_ms) = (&draft.record, draft.may_extend(step), step.lag_ms());
     if sabotaged!(step, WriteWithoutKeys) || sabotaged!(step, DeleteWithoutTombstone) && record.state.is_none() {
-        return Record { keys: Keys::default(), ..record.clone() }.row();
+        return Record { keys: Keys::default(), ..record.clone() }.row(may_extend, lag_ms);
     }
-    record.row().map(|row| Row { due_ms: row.due_ms.filter(|_| !sabotaged!(step, WriteWithoutDueTime)), ..row })
+    let row = record.row(may_extend, lag_ms)?;
+    Some(Row { due_ms: row.due_ms.filter(|_| !sabotaged!(step, WriteWithoutDueTime)), ..row })
 }

@@ -1,47 +1,65 @@
-//! The work that a child does without a caller: firing alarms, delivering its messages, and removing the record that
-//! remains after its deletion (the tombstone).
+//! The work that a child does without a caller. A wake-up fires an alarm, reports a parked message, takes a step of a
+//! clean-up, or only writes the record: that resends its messages, and removes a tombstone.
 
-use std::collections::BTreeSet;
-
+use bytes::Bytes;
 use smol_str::SmolStr;
 
-use super::draft::{TooLarge, Turn};
+use super::draft::{Draft, Turn};
+use super::room::{Claimant, TooLarge};
 use super::{Child, Running, Step};
-use crate::machine::{Delivery, Effect, Job, Note, Ran, Work};
-use crate::record::{Receiver, Schedule};
-use crate::wire::CallKey;
+use crate::machine::{Effect, Note, Ran, Work};
+use crate::record::{Schedule, SentMessage};
+use crate::simulation::Cause;
 
-/// The most receivers to which a child delivers messages at the same time.
-const MAX_DELIVERIES: usize = 64;
+/// How often a child's code may fail to handle the report of a parked message. The message stays parked.
+const REPORTS: u32 = 5;
 
-/// The stages of a wake-up for scheduled work. One wake-up fires at most one alarm, so that children take turns.
+/// The stages of a wake-up for scheduled work. One wake-up runs at most one callback, so that children take turns.
 #[derive(Debug)]
 pub(super) enum Wake {
     /// The child has yet to find the due work. Holds the number of store requests that it had sent when it was woken.
     Asked(u64),
-    /// The named alarm has been rescheduled, in case it fails. It fires once the store has the given number of the
-    /// child's changes, which include the new schedule.
-    Claimed(SmolStr, Option<Schedule>, u64),
-    Firing(SmolStr),
+    /// The task has been rescheduled, in case it fails. It runs once the store has the given number of the child's
+    /// changes, which include the new schedule.
+    Claimed(Task, Option<Schedule>, u64),
+    Firing(Task),
+    /// A clean-up waits for its read.
+    Cleaning,
     /// The wake-up ends once the store has this many of the child's changes.
     Ending(u64),
 }
 
-#[derive(Debug, Default)]
-pub(super) struct Deliveries {
-    under_way: BTreeSet<Receiver>,
-    /// The receivers that have not answered. They are tried again at the outbox's next resend time.
-    resting: BTreeSet<Receiver>,
-    may_begin: bool,
+/// Scheduled work that runs a callback.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Task {
+    Alarm(SmolStr),
+    /// Reports the parked message with this number.
+    Report(u64),
 }
 
-impl Deliveries {
-    pub(super) fn is_idle(&self) -> bool {
-        self.under_way.is_empty()
+impl Draft {
+    fn schedule(&mut self, task: &Task) -> Option<&mut Schedule> {
+        match task {
+            Task::Alarm(name) => self.record.alarms.get_mut(name),
+            Task::Report(number) => self.record.outbox.parked.get_mut(number).map(|sent| &mut sent.retry),
+        }
     }
 
-    pub(super) fn look_again(&mut self) {
-        self.may_begin = true;
+    /// Marks the parked messages as reported that their sender's code cannot be given: it has failed too often, or the
+    /// child is deleted and must not be revived.
+    fn skip_reports(&mut self) {
+        let is_deleted = self.record.state.is_none();
+        let parked = self.record.outbox.parked.values_mut();
+        parked.for_each(|sent| sent.is_reported |= is_deleted || sent.retry.attempts >= REPORTS);
+    }
+
+    /// The work that has been due for longest; `Some(None)` for a clean-up.
+    fn first_due(&self, step: &Step<'_>) -> Option<Option<Task>> {
+        let (record, wall_ms) = (&self.record, step.now.wall_ms);
+        let alarms = record.alarms.iter().map(|(name, alarm)| (alarm.at_ms, Some(Task::Alarm(name.clone()))));
+        let report = record.outbox.next_report(wall_ms).map(|(at_ms, number)| (at_ms, Some(Task::Report(number))));
+        let clean = record.rows.clean_at_ms.map(|at_ms| (at_ms.saturating_add(step.lag_ms()), None));
+        alarms.chain(report).chain(clean).filter(|(at_ms, _)| *at_ms <= wall_ms).min().map(|(_, task)| task)
     }
 }
 
@@ -53,7 +71,7 @@ impl Child {
     }
 
     pub(super) fn restart_wake(&mut self) {
-        if matches!(self.wake, Some(Wake::Claimed(..) | Wake::Ending(_))) {
+        if matches!(self.wake, Some(Wake::Claimed(..) | Wake::Cleaning | Wake::Ending(_))) {
             self.wake = Some(Wake::Asked(self.trips));
         }
     }
@@ -64,12 +82,12 @@ impl Child {
 
     pub(super) fn advance_wake(&mut self, step: &mut Step<'_>) {
         let Some(wake) = self.wake.take() else { return };
-        let stored = self.draft.as_ref().map(|draft| draft.stored.changes);
+        let stored = self.draft.as_ref().filter(|draft| !draft.is_stale).map(|draft| draft.stored.changes);
         self.wake = match wake {
             Wake::Asked(_) if !step.is_hosted => None,
             Wake::Asked(trips) if stored.is_some() => self.claim(step).or((self.verified <= trips).then_some(wake)),
-            Wake::Claimed(name, schedule, changes) if stored >= Some(changes) && self.running.is_none() => {
-                self.fire(name, schedule, step)
+            Wake::Claimed(task, schedule, changes) if stored >= Some(changes) && self.running.is_none() => {
+                self.fire(task, schedule, step)
             }
             Wake::Ending(changes) if stored >= Some(changes) => None,
             wake => Some(wake),
@@ -82,89 +100,68 @@ impl Child {
     /// alarm.
     fn claim(&mut self, step: &Step<'_>) -> Option<Wake> {
         let (draft, wall_ms) = (self.draft.as_mut()?, step.now.wall_ms);
-        draft.record.due_ms().filter(|due_ms| *due_ms <= wall_ms)?;
+        draft.record.due_ms(0).into_iter().chain(draft.stored.due_ms).find(|due_ms| *due_ms <= wall_ms)?;
+        draft.skip_reports();
+        self.deliveries.look_again();
+        let due = draft.first_due(step);
+        if due == Some(None) {
+            if !draft.remove_trimmed(step) {
+                return Some(Wake::Cleaning);
+            }
+            draft.record.rows.clean_at_ms = Some(step.expiry_ms());
+        }
         draft.changes += 1;
-        let outbox = &mut draft.record.outbox;
-        if !outbox.messages.is_empty() && outbox.resend.at_ms <= wall_ms {
-            outbox.resend.postpone(wall_ms);
-            self.deliveries.resting.clear();
+        let Some(Some(task)) = due else { return Some(Wake::Ending(draft.changes)) };
+        draft.schedule(&task)?.postpone(wall_ms);
+        if let (Task::Alarm(name), true) = (&task, sabotaged!(step, DropAlarmBeforeRun)) {
+            draft.record.alarms.remove(name);
         }
-        let due = draft.record.alarms.iter_mut().filter(|(_, alarm)| alarm.at_ms <= wall_ms);
-        let Some((name, alarm)) = due.min_by_key(|(_, alarm)| alarm.at_ms) else {
-            return Some(Wake::Ending(draft.changes));
+        let schedule = draft.schedule(&task).copied();
+        Some(Wake::Claimed(task, schedule, draft.changes))
+    }
+
+    /// Runs the callback of a task, unless a call has cancelled or replaced the task since `claim` rescheduled it.
+    fn fire(&mut self, task: Task, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
+        let draft = self.draft.as_mut()?;
+        if draft.schedule(&task).copied() != claimed {
+            return None;
+        }
+        let work = match &task {
+            Task::Alarm(name) => Work::Alarm(name.clone()),
+            Task::Report(number) => {
+                let sent = draft.record.outbox.parked.get(number).filter(|_| draft.record.state.is_some())?;
+                Work::Report(Box::new(SentMessage::new(*number, sent, true)))
+            }
         };
-        alarm.postpone(wall_ms);
-        let name = name.clone();
-        if sabotaged!(step, DropAlarmBeforeRun) {
-            draft.record.alarms.remove(&name);
-        }
-        let schedule = draft.record.alarms.get(&name).copied();
-        Some(Wake::Claimed(name, schedule, draft.changes))
+        step.effects.push(Effect::Run(step.address.clone(), draft.job(work)));
+        self.running = Some(Running::new(None, step));
+        Some(Wake::Firing(task))
     }
 
-    /// Runs the callback of an alarm, unless a call has cancelled or replaced the alarm since `claim` rescheduled it.
-    fn fire(&mut self, name: SmolStr, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
-        let record =
-            self.draft.as_ref().map(|draft| &draft.record).filter(|it| it.alarms.get(&name).copied() == claimed)?;
-        let (state, published) = (record.state.clone(), record.position().number);
-        step.run(Job { state, published, work: Work::Alarm(name.clone()), call: None });
-        self.running = Some(Running { call: None, is_outdated: false });
-        Some(Wake::Firing(name))
-    }
-
-    pub(super) fn alarm_ran(&mut self, ran: Ran, is_outdated: bool, step: &mut Step<'_>) {
-        let Some(Wake::Firing(name)) = self.wake.take() else { return };
+    pub(super) fn task_ran(&mut self, ran: Ran, is_outdated: bool, step: &mut Step<'_>) {
+        let Some(Wake::Firing(task)) = self.wake.take() else { return };
         self.has_new_due = true;
         let Some(draft) = self.draft.as_mut().filter(|_| !is_outdated) else { return };
-        let problem = match ran {
-            Ran::Done { state, orders, .. } => {
-                let turn = Turn { state, orders };
-                match draft.check_room(&turn, 0, step) {
-                    Ok(()) => {
-                        draft.apply_alarm(&name, turn, step);
-                        self.wake = Some(Wake::Ending(draft.changes));
-                        return;
-                    }
-                    Err(TooLarge::Turn(text)) => text,
-                    Err(TooLarge::Record(refusal)) => refusal.text,
-                }
-            }
-            Ran::Failed(text) => text,
-            Ran::Refused(refusal) => refusal.text,
+        let turn = match ran {
+            Ran::Done { state, orders, .. } => Ok(Turn { state, orders }),
+            Ran::Failed(text) => Err(text),
+            Ran::Refused(refusal) => Err(refusal.text),
+            Ran::Dropped => Err("its rows could not be read".to_owned()),
         };
-        step.note(Note::AlarmFailed(name, problem));
-    }
-
-    /// Begins to deliver the oldest stored message for each receiver.
-    pub(super) fn deliver(&mut self, step: &mut Step<'_>) {
-        let Deliveries { under_way, resting, may_begin } = &mut self.deliveries;
-        let Some(draft) = self.draft.as_ref().filter(|_| std::mem::take(may_begin) && step.is_hosted) else { return };
-        let outbox = &draft.record.outbox;
-        if outbox.messages.is_empty() {
-            resting.clear();
-        }
-        for (number, unsent) in outbox.messages.range(..draft.stored.sent) {
-            if under_way.len() == MAX_DELIVERIES {
-                return;
+        let turn = turn.and_then(|turn| match draft.check_room(&turn, None, Claimant::Inside, step) {
+            Ok(()) => Ok(turn),
+            Err(TooLarge::Turn(text)) => Err(text),
+            Err(TooLarge::Record(refusal)) => Err(refusal.text),
+        });
+        match (task, turn) {
+            (Task::Alarm(name), Ok(turn)) => draft.apply_alarm(&name, turn, step),
+            (Task::Report(number), Ok(turn)) => {
+                draft.record.outbox.parked.entry(number).and_modify(|sent| sent.is_reported = true);
+                draft.apply(turn, || Cause::Report(number), Some(Bytes::new()), step);
             }
-            if !resting.contains(&unsent.to) && under_way.insert(unsent.to.clone()) {
-                let key = CallKey::Numbered { caller: outbox.sender, number: *number, floor: *number, is_send: true };
-                let delivery = Delivery { to: unsent.to.clone(), key, message: unsent.message.clone() };
-                step.effects.push(Effect::Deliver(step.address.clone(), delivery));
-            }
+            (Task::Alarm(name), Err(problem)) => return step.note(Note::AlarmFailed(name, problem)),
+            (Task::Report(_), Err(problem)) => return step.note(Note::ReportFailed(problem)),
         }
-    }
-
-    pub(super) fn delivered(&mut self, delivery: &Delivery, is_answered: bool) {
-        self.deliveries.under_way.remove(&delivery.to);
-        self.deliveries.look_again();
-        if !is_answered {
-            self.deliveries.resting.insert(delivery.to.clone());
-        } else if let (Some(draft), CallKey::Numbered { caller, number, .. }) = (&mut self.draft, &delivery.key)
-            && draft.record.outbox.sender == *caller
-            && draft.record.outbox.messages.remove(number).is_some()
-        {
-            draft.changes += 1;
-        }
+        self.wake = Some(Wake::Ending(draft.changes));
     }
 }

@@ -1,0 +1,154 @@
+//! Probes the store: opens it, prepares its rows, and keeps the host's settings in step with the control record.
+
+use std::mem::{Discriminant, discriminant};
+
+use process_hub::core::id::Member;
+use process_hub::{NodeId, Runtime};
+
+use super::{Node, lock, one_each};
+use crate::machine::{Control, Controller, Input, Warning};
+use crate::store::{StateStore, StoreError, StoreId, StoreTrouble, Version, Written};
+
+/// How often a change of the control record is tried while other nodes write it too.
+const ATTEMPTS: usize = 8;
+
+/// The state of the probes. Its lock is held during their requests, so that these cannot overtake each other.
+pub(super) struct Probing {
+    controller: Controller,
+    /// The result of preparing the store's rows. `None` if it has none, or has not answered.
+    rows: Option<Result<(), StoreError>>,
+    /// The last warning in the log, and the nodes that were last logged as holding format 3 back.
+    warned: Option<Discriminant<Warning>>,
+    older: Vec<NodeId>,
+}
+
+fn writer(member: &Member) -> String {
+    format!("{}#{}", member.node, member.boot.0)
+}
+
+impl Probing {
+    pub(super) fn new(hub: &process_hub::Hub) -> Result<Self, String> {
+        let controller = Controller::new(hub.id().as_str(), writer(hub.member())).map_err(|error| error.to_string())?;
+        Ok(Self { controller, rows: None, warned: None, older: Vec::new() })
+    }
+}
+
+impl Node {
+    /// Opens the store, and reads the settings under which this node may host children.
+    pub(super) async fn probe(&self) -> Result<StoreId, StoreError> {
+        let (store, probing) = (&self.state.store, &mut *self.state.probing.lock().await);
+        let identity = self.ask_store(store.open(self.layer.cluster(), StoreId(self.layer.random_u64()))).await?;
+        if let Some(rows) = self.state.rows.as_ref().filter(|_| probing.rows != Some(Ok(()))) {
+            match self.ask_store(rows.prepare()).await {
+                Err(error) if error.trouble() == StoreTrouble::Unreachable || self.needs_rows() => return Err(error),
+                Err(error) if probing.rows.is_none() => {
+                    let (hub, text) = (self.layer.hub().id(), error.to_string());
+                    tracing::warn!(%hub, error = text, "the store has no table for rows, so keys can fill a child's record");
+                    probing.rows = Some(Err(error));
+                }
+                prepared => probing.rows = Some(prepared),
+            }
+        }
+        self.read_control(probing).await.map(|()| identity)
+    }
+
+    fn needs_rows(&self) -> bool {
+        self.state.config.kinds.iter().any(|kind| kind.needs_rows())
+    }
+
+    async fn read_control(&self, probing: &mut Probing) -> Result<(), StoreError> {
+        let loaded = self.ask_store(self.state.store.load(&[probing.controller.read()])).await?;
+        let is_member = |name: &str| self.layer.hub().members().iter().any(|member| writer(member) == name);
+        one_each(loaded, 1)?
+            .pop()
+            .into_iter()
+            .for_each(|loaded| probing.controller.loaded(self.now(), loaded, is_member));
+        self.apply_control(probing);
+        Ok(())
+    }
+
+    fn apply_control(&self, probing: &Probing) {
+        let settings = probing.controller.settings(&self.state.config, probing.rows == Some(Ok(())));
+        settings.into_iter().for_each(|settings| self.input(Input::Settings(settings)));
+    }
+
+    /// Writes the control record if that is due, or if other writes have failed: its result shows whether the store
+    /// takes writes at all. Enables format 3 once every node that the hub remembers reads it. Only for a node that has
+    /// joined, and so knows those nodes.
+    pub(super) async fn keep_control(&self) {
+        let (hub, probing) = (self.layer.hub().id(), &mut *self.state.probing.lock().await);
+        let Some(format) = probing.controller.control().map(|control| control.format) else { return };
+        let older = if format < 3 { self.layer.checkup().await.map(|checkup| checkup.older_nodes) } else { None };
+        let enables = older.as_ref().is_some_and(Vec::is_empty);
+        if let Some(older) = older.filter(|older| !older.is_empty() && *older != probing.older) {
+            let held_by = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" ");
+            tracing::info!(%hub, held_by, "durable children get rows and parking once these nodes are upgraded or forgotten");
+            probing.older = older;
+        }
+        self.warn(probing);
+        if enables || probing.controller.is_due(self.now()) || lock(&self.state.health).doubts_writes() {
+            let enable = |control: &mut Control| control.format = control.format.max(if enables { 3 } else { 0 });
+            let mut written = self.write_control(probing, enable).await;
+            if written == Ok(false) {
+                written = self.read_control(probing).await.map(|()| false);
+            }
+            lock(&self.state.health).wrote_control(written.map(drop));
+        }
+    }
+
+    fn warn(&self, probing: &mut Probing) {
+        let (hub, warning) = (self.layer.hub().id(), probing.controller.warning(self.now()));
+        if std::mem::replace(&mut probing.warned, warning.as_ref().map(discriminant)) == probing.warned {
+            return;
+        }
+        match warning {
+            Some(Warning::ClockAhead(by)) => tracing::warn!(
+                %hub, by_s = by.as_secs(),
+                "this node's clock is ahead of the store's, so keys expire late: unless all nodes were down, check the clocks"
+            ),
+            Some(Warning::ClockBehind(by)) => {
+                tracing::warn!(%hub, by_s = by.as_secs(), "this node's clock is behind the store's: check the clocks");
+            }
+            Some(Warning::Stranger(writer)) => tracing::warn!(
+                %hub, writer,
+                "a node outside this hub uses its store: mend the partition, or give each cluster its own name and store"
+            ),
+            None => {}
+        }
+    }
+
+    /// Returns whether the write has won.
+    async fn write_control(
+        &self,
+        probing: &mut Probing,
+        change: impl FnOnce(&mut Control),
+    ) -> Result<bool, StoreError> {
+        let version = self.new_version();
+        let Some((write, control)) = probing.controller.write(self.now(), version, change) else { return Ok(false) };
+        match self.ask_store(async { one_each(self.state.store.write(&[write]).await, 1) }).await?.pop() {
+            Some(Written::Done) => probing.controller.written(self.now(), version, control),
+            Some(Written::Unknown(error)) => return Err(error),
+            _ => return Ok(false),
+        }
+        self.apply_control(probing);
+        Ok(true)
+    }
+
+    /// Changes the control record. Other nodes follow with their next probe.
+    pub(crate) async fn change_control(&self, change: impl Fn(&mut Control)) -> Result<(), StoreError> {
+        let probing = &mut *self.state.probing.lock().await;
+        for _ in 0..ATTEMPTS {
+            self.read_control(probing).await?;
+            if self.write_control(probing, &change).await? {
+                return Ok(());
+            }
+        }
+        Err(StoreError::new(StoreTrouble::Unreachable, "other nodes keep changing the hub's control record"))
+    }
+
+    pub(crate) fn new_version(&self) -> Version {
+        let mut version = Version([0; 16]);
+        self.layer.fill(&mut version.0);
+        version
+    }
+}

@@ -1,0 +1,72 @@
+//! The receiver's side of a delivery. Its messages run one after the other, like calls, and stop at the first that does
+//! not take effect.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::draft::Turn;
+use super::queue::Needs;
+use super::sending::{SENDER_KEPT, brief};
+use super::{Call, Child, Step};
+use crate::record::{Failing, Outcome, Schedule, Seen, millis};
+use crate::wire::{Answer, CallKey, Receipt, Refusal, Stop, Why};
+
+/// About how long one delivery may hold up other calls.
+const SLICE: Duration = Duration::from_millis(100);
+
+impl Call {
+    /// When the entry for this call expires, if it is stored now. Rule 35: a sender's entry outlasts its retries,
+    /// whatever `KEEP_KEYS` is.
+    pub(super) fn expires_ms(&self, step: &Step<'_>) -> u64 {
+        let keep_ms = match (self.sender(), &self.batch) {
+            _ if sabotaged!(step, ForgetSenderEarly) => 0,
+            (Some(_), Some(batch)) => batch.keep_ms,
+            (Some(_), None) => millis(SENDER_KEPT),
+            (None, _) => 0,
+        };
+        step.key_expiry_ms().max(step.now.wall_ms.saturating_add(keep_ms))
+    }
+}
+
+impl Child {
+    /// Goes on to the next message, unless that would delay the receipt or other calls for too long.
+    pub(super) fn message_applied(&mut self, call: Call, step: &mut Step<'_>) {
+        let call = Call { applied: call.applied + 1, has_run: true, ..call };
+        let is_fair = self.queue.is_empty() || self.pace.saturating_mul(call.applied as u32) < SLICE;
+        if call.later_message().is_some() && is_fair && step.now.time + self.pace * 2 + SLICE * 10 < call.deadline {
+            return self.run_next(call);
+        }
+        self.end_delivery(call, None, step);
+    }
+
+    /// Counts a failure of the handler. Only the last attempt's failure becomes the message's outcome.
+    pub(super) fn message_failed(&mut self, call: Call, key: &CallKey, error: &str, step: &mut Step<'_>) {
+        let (Some(draft), &CallKey::Numbered { caller, number, .. }) = (&mut self.draft, key) else { return };
+        let mut retry = match draft.record.keys.find(key) {
+            Some(Seen::Failing(failing)) => failing.retry,
+            _ => Schedule::default(),
+        };
+        retry.postpone(step.now.wall_ms);
+        let may_park = call.batch.as_ref().is_some_and(|batch| batch.may_park);
+        if may_park && step.kind().attempts.is_some_and(|most| retry.attempts >= most) {
+            let outcome = Outcome::Failed(brief(error));
+            draft.apply_call(&call, key, Turn::default(), &outcome, step);
+            return self.conclude(call, outcome, step);
+        }
+        draft.record.keys.set_failing(caller, Failing { number, retry, error: brief(error) }, call.expires_ms(step));
+        draft.changes += 1;
+        self.end_delivery(call, Some((Stop::Failing(retry.wait_ms(step.now.wall_ms)), brief(error))), step);
+    }
+
+    pub(super) fn end_delivery(&mut self, call: Call, stop: Option<(Stop, String)>, step: &mut Step<'_>) {
+        let needs = if matches!(stop, Some((Stop::Refused, _))) { Needs::Proof } else { Needs::Write };
+        let answer = match stop {
+            stop if call.batch.is_some() => Answer::Delivered(Receipt { applied: call.applied, stop }),
+            // A sender of protocol 4 drops a message that has an outcome, and later resends one that was refused.
+            None => Answer::Done(Outcome::Reply(Bytes::new())),
+            Some((_, text)) => call.refused(Refusal::new(Why::BadMessage, text)),
+        };
+        self.hold(call, answer, needs, step);
+    }
+}

@@ -1,0 +1,137 @@
+//! Decides whether a record has room for a turn, and explains a record that is full.
+
+use super::Step;
+use super::draft::{Draft, Turn};
+use crate::machine::Note;
+use crate::record::{ENTRY, Order, Outcome, Sent};
+use crate::wire::{CallKey, Refusal, Why};
+
+/// The work that needs room. Rule 37: outside calls are refused first, since only the other work can free room.
+#[derive(Clone, Copy)]
+pub(super) enum Claimant {
+    Outside,
+    /// A message from a child, or an alarm.
+    Inside,
+    /// A deletion, an operator's act on a message, or the record of a failed message.
+    Relief,
+}
+
+impl Claimant {
+    pub(super) fn limit(self, step: &Step<'_>) -> usize {
+        let record = step.sizes().record;
+        match self {
+            _ if sabotaged!(step, NoReserve) => record,
+            Self::Outside => record,
+            Self::Inside => record / 4 * 6,
+            Self::Relief => record / 4 * 7,
+        }
+    }
+}
+
+/// Why the effects of a callback (a turn) do not fit into the record.
+pub(super) enum TooLarge {
+    /// The turn itself is too large.
+    Turn(String),
+    /// The record's keys and messages leave too little room for the turn, or it cannot have rows yet.
+    Record(Refusal),
+}
+
+const LESS_STATE: &str = "keep less in the state, and move what grows to a map or a log";
+
+impl Draft {
+    /// Checks that the record has room for a callback's effects (`turn`), and for the key and outcome of its call.
+    pub(super) fn check_room(
+        &mut self,
+        turn: &Turn,
+        call: Option<(&CallKey, &Outcome)>,
+        claimant: Claimant,
+        step: &mut Step<'_>,
+    ) -> Result<(), TooLarge> {
+        let needs_rows = |order: &Order| match order {
+            Order::Publish { .. } => !step.kind().keep_events.is_zero(),
+            order => matches!(order, Order::Row { .. } | Order::Log { .. }),
+        };
+        if !self.may_use_rows(step) && turn.orders.iter().any(needs_rows) {
+            let text = "it needs rows, which begin once all nodes speak protocol 5: upgrade or forget the other nodes";
+            return Err(TooLarge::Record(Refusal::new(Why::Store, text)));
+        }
+        let (own, limit) = (self.check_turn(turn, call, step)?, claimant.limit(step));
+        let applied =
+            call.and_then(|(key, outcome)| self.own_message(key, outcome)).filter(|_| !sabotaged!(step, NoReserve));
+        let freed = applied.and_then(|number| self.record.outbox.messages.get(&number)).map_or(0, Sent::size);
+        let total = |draft: &Self| own + draft.record.keys.size() + draft.record.outbox.size() - freed;
+        if total(self) <= limit {
+            return Ok(());
+        }
+        self.record.keys.expire(step.expiry_ms(), step.keys_early_ms());
+        self.move_keys_out(0, step);
+        let excess = total(self).saturating_sub(limit);
+        if excess == 0 {
+            return Ok(());
+        }
+        // Keys from a release with a longer `KEEP_KEYS` would keep the record full for that long.
+        self.changes += u64::from(self.record.keys.shorten(step.key_expiry_ms()));
+        let outbox = &self.record.outbox;
+        let is_flowing = outbox.backlog().unsent_since_ms.is_none();
+        let unsent = if is_flowing { outbox.messages.values().map(Sent::size).sum() } else { 0 };
+        Err(TooLarge::Record(if excess <= self.record.keys.awaited_size() + unsent {
+            Refusal::new(Why::Overloaded, "too many of its replies or messages are under way: send fewer calls at once")
+        } else {
+            Refusal::new(Why::Full, format!("its record is full: {}", self.largest_part(step)))
+        }))
+    }
+
+    /// The bytes that the record would have without its earlier keys and messages.
+    fn check_turn(&self, turn: &Turn, call: Option<(&CallKey, &Outcome)>, step: &Step<'_>) -> Result<usize, TooLarge> {
+        let state = turn.state.as_ref().map_or(self.record.state_size(), |state| state.bytes.len());
+        let (state, names) =
+            if turn.orders.contains(&Order::Delete) { (0, 0) } else { (state, self.record.names_size()) };
+        let orders = turn.orders.iter().map(Order::size).sum::<usize>();
+        let reply = call
+            .map_or(0, |(key, outcome)| outcome.size() + if let CallKey::Named(name) = key { name.len() } else { 0 });
+        let (own, limit) = (state + names + orders + reply + 4 * ENTRY, step.sizes().record);
+        if own <= limit {
+            return Ok(own);
+        }
+        let parts = [
+            (state, "its state", LESS_STATE),
+            (names, "its alarms", "set fewer alarms"),
+            (orders, "the messages, events and alarms of this turn", "spread them over several turns"),
+            (reply, "its reply", "reply with less, and read the rest with a query"),
+        ];
+        let (bytes, part, remedy) = parts.into_iter().max().unwrap_or_default();
+        Err(TooLarge::Turn(format!(
+            "its record would have {own} bytes, {bytes} of them for {part}, and the limit is {limit}: {remedy}"
+        )))
+    }
+
+    /// Names the largest part of the record, and how to make it smaller.
+    fn largest_part(&self, step: &Step<'_>) -> String {
+        let (record, kind) = (&self.record, step.kind().name);
+        let fewer_keys = if step.shared.settings.has_rows {
+            "upgrade or forget the nodes that do not speak protocol 5, so that keys move to rows".to_owned()
+        } else {
+            format!(
+                "use a store with rows, such as PostgreSQL, or keep keys for less long with `process-hub durable keep-keys {kind}`"
+            )
+        };
+        let messages =
+            format!("see why with `process-hub durable messages {kind}`, then mend the receiver or drop them");
+        let parts = [
+            (record.state_size(), "its state", LESS_STATE),
+            (record.names_size(), "its alarms", "set fewer alarms"),
+            (record.keys.size(), "the keys of its calls and senders", &fewer_keys),
+            (record.outbox.size(), "its unsent and parked messages", &messages),
+        ];
+        let (bytes, part, remedy) = parts.into_iter().max().unwrap_or_default();
+        format!("{bytes} of at most {} bytes are for {part}: {remedy}", step.sizes().record)
+    }
+
+    /// Measures the record for a write, and warns of one that is more than half full.
+    pub(super) fn weigh(&mut self, step: &mut Step<'_>) {
+        self.head_bytes = self.record.size();
+        if self.head_bytes > step.sizes().record / 2 {
+            step.note(Note::NearlyFull(self.largest_part(step)));
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! The sender's side of messages between children: delivers them in batches, retries them, and parks those that cannot
+//! be delivered.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::draft::{Draft, Found};
+use super::room::Claimant;
+use super::{Child, Step};
+use crate::machine::{Delivery, Effect, KindConfig, Note};
+use crate::record::rows;
+use crate::record::{Order, Receiver, Sent, decode_value, encode_value, millis};
+use crate::store::Entry;
+use crate::wire::{Batch, Receipt, Stop};
+
+/// The most receivers to which a child delivers messages at the same time.
+const MAX_DELIVERIES: usize = 64;
+/// The most bytes in a delivery, unless its first message is larger.
+const BATCH_BYTES: usize = 256 << 10;
+/// How long a receiver remembers a sender at least, without rows and with them. A message is parked after half of that.
+pub(super) const SENDER_KEPT: Duration = Duration::from_secs(24 * 3_600);
+const SENDER_KEPT_IN_ROWS: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// A message that its receiver refuses is parked at this age, which leaves time for a rolling upgrade.
+const REFUSED_FOR: Duration = Duration::from_secs(3_600);
+/// The longest pause after a delivery that was refused or not answered.
+const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+/// An outbox with more messages than this keeps no errors for unsent ones, so that failures cannot outgrow the record.
+const MOST_EXPLAINED: usize = 1_000;
+
+/// The beginning of an error, for a record.
+pub(super) fn brief(error: &str) -> String {
+    error[..error.floor_char_boundary(300)].to_owned()
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Deliveries {
+    under_way: BTreeSet<Receiver>,
+    may_begin: bool,
+}
+
+impl Deliveries {
+    pub(super) fn is_idle(&self) -> bool {
+        self.under_way.is_empty()
+    }
+
+    pub(super) fn look_again(&mut self) {
+        self.may_begin = true;
+    }
+}
+
+fn kind_of<'a>(to: &Receiver, step: &'a Step<'_>) -> Option<&'a KindConfig> {
+    step.shared.config.kinds.iter().find(|kind| kind.name == to.kind)
+}
+
+impl Child {
+    /// Begins to deliver the stored messages for each receiver whose retry time has come.
+    pub(super) fn deliver(&mut self, step: &mut Step<'_>) {
+        let Deliveries { under_way, may_begin } = &mut self.deliveries;
+        let Some(draft) = self.draft.as_mut().filter(|_| std::mem::take(may_begin) && step.is_hosted) else { return };
+        if draft.record.outbox.messages.is_empty() {
+            return;
+        }
+        let may_park = draft.may_extend(step);
+        let is_over = |sent: &Sent| may_park && sent.until_ms <= step.expiry_ms();
+        let outbox = &draft.record.outbox;
+        let over = outbox.firsts().filter(|(_, sent)| is_over(sent) && !under_way.contains(&sent.to));
+        for (number, error) in
+            over.take(MAX_DELIVERIES).map(|(number, sent)| (number, sent.error.clone())).collect::<Vec<_>>()
+        {
+            draft.park(number, error.unwrap_or_else(|| "it was not delivered in time".to_owned()), false, step);
+        }
+        // Rule 33: a receiver takes a message as the sender's word that all earlier ones are settled.
+        if draft.stored.changes < draft.settled_at && !sabotaged!(step, DeliverBeforeParked) {
+            return;
+        }
+        let mut batches = BTreeMap::<&Receiver, Option<(Delivery, usize)>>::new();
+        for (&number, sent) in draft.record.outbox.messages.range(..draft.stored.sent) {
+            let (message, is_over) = ((number, sent.message.clone()), may_park && sent.until_ms <= step.expiry_ms());
+            let keep_ms = sent.until_ms.saturating_sub(step.expiry_ms()).saturating_mul(2).max(millis(SENDER_KEPT));
+            match batches.get_mut(&sent.to) {
+                Some(Some((delivery, bytes))) => {
+                    *bytes = if is_over { usize::MAX } else { bytes.saturating_add(sent.size()) };
+                    if *bytes <= BATCH_BYTES && delivery.batch.more.len() + 1 < step.sizes().batch {
+                        delivery.batch.more.push(message);
+                        delivery.batch.keep_ms = delivery.batch.keep_ms.max(keep_ms);
+                    }
+                }
+                Some(None) => {}
+                None if under_way.len() == MAX_DELIVERIES => {}
+                None => {
+                    let is_due = !is_over && sent.retry.wait_ms(step.now.wall_ms) == 0;
+                    let (to, sender) = (sent.to.clone(), draft.record.outbox.sender);
+                    let batch = Batch { more: Vec::new(), keep_ms, may_park };
+                    let delivery = (Delivery { to, sender, first: message, batch }, sent.size());
+                    batches.insert(&sent.to, (is_due && under_way.insert(sent.to.clone())).then_some(delivery));
+                }
+            }
+        }
+        let deliveries = batches.into_values().flatten().map(|(delivery, _)| delivery);
+        step.effects.extend(deliveries.map(|delivery| Effect::Deliver(step.address.clone(), delivery)));
+    }
+
+    pub(super) fn delivered(&mut self, delivery: &Delivery, receipt: Receipt, step: &mut Step<'_>) {
+        self.deliveries.under_way.remove(&delivery.to);
+        // Looking takes a pass over the outbox, so a child with many receivers lets some receipts gather first.
+        self.deliveries.may_begin |= self.deliveries.under_way.len() <= MAX_DELIVERIES / 2;
+        let Some(draft) = self.draft.as_mut().filter(|draft| draft.record.outbox.sender == delivery.sender) else {
+            return;
+        };
+        let mut numbers = std::iter::once(&delivery.first).chain(&delivery.batch.more).map(|(number, _)| *number);
+        let messages = &mut draft.record.outbox.messages;
+        let removed = numbers.by_ref().take(receipt.applied).filter_map(|number| messages.remove(&number)).count();
+        // An acknowledgement rides on the next write, which the record's due time ensures. Losing it costs a repeat.
+        draft.changes += u64::from(removed > 0 && messages.is_empty());
+        if let (Some(number), Some((stop, error))) = (numbers.next(), receipt.stop) {
+            draft.delivery_stopped(number, stop, brief(&error), step);
+        }
+    }
+}
+
+impl Draft {
+    /// Gives the messages from this number on their times, unless they have them.
+    pub(super) fn stamp_messages(&mut self, from: u64, step: &Step<'_>) {
+        let has_rows = self.may_use_rows(step);
+        for (_, sent) in self.record.outbox.messages.range_mut(from..).filter(|(_, sent)| sent.until_ms == 0) {
+            let keep_keys = kind_of(&sent.to, step).map_or(Duration::ZERO, |kind| kind.keep_keys);
+            let kept = if has_rows { SENDER_KEPT_IN_ROWS } else { SENDER_KEPT.max(keep_keys) };
+            (sent.since_ms, sent.until_ms) = (step.now.wall_ms, step.expiry_ms().saturating_add(millis(kept / 2)));
+        }
+    }
+
+    /// Rule 32: a message that has not taken effect is retried or parked, and never dropped.
+    fn delivery_stopped(&mut self, number: u64, stop: Stop, error: String, step: &mut Step<'_>) {
+        let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.outbox);
+        if stop == Stop::Failed && sabotaged!(step, DropFailedMessage) {
+            outbox.messages.remove(&number);
+        }
+        let is_explained = outbox.messages.len() <= MOST_EXPLAINED;
+        let Some(sent) = outbox.messages.get_mut(&number) else { return };
+        let is_lasting = sent.retry.attempts > 0 && wall_ms.saturating_sub(sent.since_ms) >= millis(REFUSED_FOR);
+        let blocks = kind_of(&sent.to, step).is_some_and(|kind| kind.attempts.is_none());
+        sent.retry.postpone(wall_ms);
+        sent.retry.at_ms = match stop {
+            Stop::Failing(wait_ms) => wall_ms.saturating_add(wait_ms),
+            _ => sent.retry.at_ms.min(wall_ms.saturating_add(millis(LONGEST_PAUSE))),
+        };
+        sent.error = is_explained.then(|| error.clone());
+        let to = sent.to.clone();
+        self.changes += 1;
+        let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting && !blocks;
+        if !(gives_up && self.park(number, error.clone(), stop == Stop::Failed, step)) {
+            step.note(Note::Undelivered(to, error));
+        }
+    }
+
+    /// Returns false if the record cannot hold a parked message. The message then keeps blocking later ones.
+    fn park(&mut self, number: u64, error: String, has_failed: bool, step: &mut Step<'_>) -> bool {
+        let has_room = self.record.size() + error.len() <= Claimant::Relief.limit(step);
+        let Some(sent) = self.record.outbox.messages.get(&number).filter(|_| has_room && self.may_extend(step)) else {
+            return false;
+        };
+        step.note(Note::Parked(sent.to.clone(), error.clone()));
+        self.record.outbox.park(number, error, has_failed);
+        self.changes += 1;
+        self.settled_at = self.changes;
+        true
+    }
+
+    /// Moves the parked messages that their sender's code has seen to rows.
+    pub(super) fn move_parked_out(&mut self, step: &mut Step<'_>) {
+        let reported: Vec<_> = self.record.outbox.parked.extract_if(.., |_, sent| sent.is_reported).collect();
+        for (number, sent) in reported {
+            self.put(Entry::new(rows::parked_key(number), encode_value(&sent), None), step);
+            self.record.outbox.parked_rows += 1;
+        }
+    }
+
+    /// The stored key of the row that may hold the parked message with this number.
+    pub(super) fn parked_row(&self, number: u64) -> Option<bytes::Bytes> {
+        let outbox = &self.record.outbox;
+        let is_in_head = outbox.messages.contains_key(&number) || outbox.parked.contains_key(&number);
+        self.record.rows.key(&rows::parked_key(number)).filter(|_| !is_in_head && outbox.parked_rows > 0)
+    }
+
+    /// The orders that drop a message or redeliver a parked one; none if there is no such message. A parked message
+    /// moves back from its row for that.
+    pub(super) fn unpark(&mut self, number: u64, redeliver: bool) -> Found<Vec<Order>> {
+        if let Some(key) = self.parked_row(number) {
+            match self.layers.get(&key).map(|row| row.map(|entry| decode_value(&entry.value))) {
+                None => return Found::Unread,
+                Some(None) => {}
+                Some(Some(Err(refusal))) if redeliver => return Found::Unreadable(refusal),
+                Some(Some(sent)) => {
+                    self.layers.remove(key);
+                    self.record.outbox.parked_rows -= 1;
+                    self.record.outbox.parked.extend(sent.ok().map(|sent| (number, sent)));
+                }
+            }
+        }
+        let outbox = &self.record.outbox;
+        Found::Known(match outbox.parked.get(&number) {
+            Some(Sent { to, message, .. }) if redeliver => {
+                let send = Order::Send { kind: to.kind.clone(), id: to.id.clone(), message: message.clone() };
+                vec![Order::DropMessage(number), send]
+            }
+            None if redeliver || !outbox.messages.contains_key(&number) => Vec::new(),
+            _ => vec![Order::DropMessage(number)],
+        })
+    }
+}

@@ -1,0 +1,106 @@
+//! The limits and settings under which a host works.
+
+use std::time::Duration;
+
+use process_hub::core::Time;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::{Address, Now};
+use crate::record::millis;
+use crate::sabotage::Sabotage;
+use crate::simulation::Sizes;
+use crate::store::{Key, Profile};
+
+/// How much memory the durable children of one hub may take on a node. Begin with the default, and change fields.
+///
+/// One child gets at most half of `waiting_bytes`. Among several kinds, one gets at most three quarters of each limit
+/// for children that are at work.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Budget {
+    /// How many children may be awake. Idle ones sleep early to make room, the least recently used first. Default
+    /// 100,000.
+    pub children: usize,
+    /// How many bytes the awake children may take, counting each as 3.2 KB plus its record, its cached rows and its
+    /// unwritten changes. Idle ones sleep early to stay below this. Default 256 MiB.
+    pub bytes: usize,
+    /// How many bytes of unanswered calls the node holds. Further calls are refused, and their callers retry. Default
+    /// 64 MiB.
+    pub waiting_bytes: usize,
+}
+
+impl Default for Budget {
+    fn default() -> Self {
+        Self { children: 100_000, bytes: 256 << 20, waiting_bytes: 64 << 20 }
+    }
+}
+
+#[derive(Clone, Debug)]
+pub(crate) struct Config {
+    pub(crate) kinds: Vec<KindConfig>,
+    pub(crate) budget: Budget,
+    pub(crate) profile: Profile,
+    pub(crate) sizes: Sizes,
+    pub(crate) is_observed: bool,
+    /// The number of the rule in `docs/durable-protocol.md` that a test breaks on purpose, or 0 for none.
+    pub(crate) broken_rule: u8,
+}
+
+impl Config {
+    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
+        self.broken_rule == by as u8
+    }
+
+    pub(crate) fn key(&self, address: &Address) -> Key {
+        Key { space: self.kinds[address.kind].space.clone(), id: address.id.clone() }
+    }
+}
+
+/// The constants of a [`Durable`](crate::Durable).
+#[derive(Clone, Debug)]
+pub(crate) struct KindConfig {
+    pub(crate) name: &'static str,
+    pub(crate) space: SmolStr,
+    pub(crate) idle: Duration,
+    pub(crate) keep_keys: Duration,
+    pub(crate) keep_events: Duration,
+    pub(crate) uses_rows: bool,
+    pub(crate) attempts: Option<u32>,
+}
+
+impl KindConfig {
+    pub(crate) fn needs_rows(&self) -> bool {
+        self.uses_rows || !self.keep_events.is_zero()
+    }
+}
+
+pub(crate) fn space(hub: &str, kind: &str) -> SmolStr {
+    format_smolstr!("{hub}/{kind}")
+}
+
+/// The settings that a node learns from its store while it runs.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Settings {
+    /// Whether all nodes read format 3, so that a record may change to it.
+    pub(crate) may_extend: bool,
+    /// Whether the store has rows.
+    pub(crate) has_rows: bool,
+    /// The store's clock in milliseconds since 1970, and when this node has read it.
+    pub(crate) clock: Option<(u64, Time)>,
+    /// The retention of named keys that an operator has set, in the order of [`Config::kinds`].
+    pub(crate) keep_keys: Vec<Option<Duration>>,
+}
+
+impl Settings {
+    /// The time by which keys and rows expire. Rule 40: it follows the wall clock, but at most twice as fast as time
+    /// passes, so that a clock which jumps ahead erases nothing.
+    pub(crate) fn expiry_ms(&self, now: Now) -> u64 {
+        let latest = |(clock_ms, at): (u64, Time)| clock_ms.saturating_add(millis(now.time.since(at) * 2));
+        self.clock.map_or(now.wall_ms, |clock| latest(clock).min(now.wall_ms))
+    }
+
+    pub(crate) fn keep_keys(&self, config: &Config, kind: usize) -> Duration {
+        let own = config.kinds[kind].keep_keys;
+        self.keep_keys.get(kind).copied().flatten().map_or(own, |lowered| lowered.min(own))
+    }
+}

@@ -1,0 +1,67 @@
+//! What children take of a node, and how they share it.
+//!
+//! A share is a multiple of the capacity that is still free. So the shares shrink as more children or kinds ask for
+//! theirs, and some capacity always remains for a newcomer.
+
+use crate::machine::Config;
+use crate::machine::child::Child;
+
+/// The resources of one child, one kind or all kinds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Usage {
+    pub(super) awake: usize,
+    pub(super) bytes: usize,
+    /// The children that cannot sleep now, and their bytes.
+    busy: usize,
+    busy_bytes: usize,
+    /// The busy children that have their record or room for it. They free that room sooner or later.
+    pub(super) holders: usize,
+    pub(super) reserved: usize,
+    waiting_bytes: usize,
+    /// The children that handle scheduled work.
+    waking: usize,
+}
+
+impl Usage {
+    pub(super) fn of(child: &Child) -> Self {
+        let (bytes, busy) = (child.bytes(), usize::from(!child.is_idle()));
+        Self {
+            awake: 1,
+            bytes,
+            busy,
+            busy_bytes: busy * bytes,
+            holders: busy * usize::from(child.is_loaded() || child.reserved() > 0),
+            reserved: child.reserved(),
+            waiting_bytes: child.waiting_bytes(),
+            waking: child.is_waking().into(),
+        }
+    }
+
+    /// Accounts for a child whose usage has changed.
+    pub(super) fn change(&mut self, before: Self, after: Self) {
+        self.awake = self.awake + after.awake - before.awake;
+        self.bytes = self.bytes + after.bytes - before.bytes;
+        self.busy = self.busy + after.busy - before.busy;
+        self.busy_bytes = self.busy_bytes + after.busy_bytes - before.busy_bytes;
+        self.holders = self.holders + after.holders - before.holders;
+        self.reserved = self.reserved + after.reserved - before.reserved;
+        self.waiting_bytes = self.waiting_bytes + after.waiting_bytes - before.waiting_bytes;
+        self.waking = self.waking + after.waking - before.waking;
+    }
+
+    /// Whether a node with this usage takes another call for a child whose calls have `child_waiting` bytes.
+    pub(super) fn admits(&self, kind: &Self, child_waiting: usize, config: &Config) -> bool {
+        let budget = config.budget;
+        let has_share = |own: usize, all: usize, limit: usize| own <= limit.saturating_sub(all).saturating_mul(3);
+        let kind_has_share = has_share(kind.waiting_bytes, self.waiting_bytes, budget.waiting_bytes)
+            && has_share(kind.busy_bytes, self.busy_bytes, budget.bytes)
+            && has_share(kind.busy, self.busy, budget.children);
+        self.waiting_bytes + child_waiting <= budget.waiting_bytes && (config.kinds.len() == 1 || kind_has_share)
+    }
+
+    /// Whether a node with this usage may wake one more child of this kind for scheduled work. The limit keeps a
+    /// backlog of alarms from starving calls, and the alarms of other kinds.
+    pub(super) fn may_wake(&self, kind: &Self, config: &Config) -> bool {
+        self.waking + kind.waking < config.sizes.alarms
+    }
+}

@@ -1,0 +1,106 @@
+//! Summaries of a record, for users and operators.
+
+use bytes::Bytes;
+use process_hub::{ChildId, layer};
+use smol_str::SmolStr;
+
+use super::{Record, Schedule, Sent};
+use crate::kind::Durable;
+
+/// A summary of a child's record.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RecordInfo {
+    /// The version of its state. `None` if the child was deleted.
+    pub state_version: Option<u32>,
+    /// Its alarms, by name.
+    pub alarms: Vec<AlarmInfo>,
+    /// How many callers and `call_once` keys the record remembers, in order to recognise repeated calls. Those that
+    /// have moved to rows do not count.
+    pub keys: usize,
+    /// How many of its messages to other children are unanswered.
+    pub unsent: usize,
+    /// How many of its messages to other children are parked.
+    pub parked: u64,
+    /// Its size without its rows, as it counts towards the limit of 1 MiB.
+    pub bytes: usize,
+}
+
+/// An alarm of a child.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AlarmInfo {
+    /// Its name.
+    pub name: String,
+    /// When it fires next, in milliseconds since 1970.
+    pub at_ms: u64,
+    /// How often it has fired without success.
+    pub attempts: u32,
+}
+
+/// A message from [`Turn::send`](crate::Turn::send) that is not known to have taken effect.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SentMessage {
+    /// Its number among the sender's messages.
+    pub number: u64,
+    /// The receiver's kind.
+    pub kind: String,
+    /// The receiver.
+    pub id: ChildId,
+    /// When it was sent, in milliseconds since 1970, if the record has that time.
+    pub sent_ms: Option<u64>,
+    /// Why its last delivery has failed.
+    pub error: Option<String>,
+    /// Whether the sender has stopped delivering it.
+    pub is_parked: bool,
+    /// False only if the receiver has stored its failure. Otherwise a redelivery could apply it a second time.
+    pub may_have_taken_effect: bool,
+    pub(crate) message: Bytes,
+}
+
+impl SentMessage {
+    pub(crate) fn new(number: u64, sent: &Sent, is_parked: bool) -> Self {
+        Self {
+            number,
+            kind: sent.to.kind.to_string(),
+            id: sent.to.id.clone(),
+            sent_ms: Some(sent.since_ms).filter(|since_ms| *since_ms > 0),
+            error: sent.error.clone(),
+            is_parked,
+            may_have_taken_effect: !sent.has_failed,
+            message: sent.message.clone(),
+        }
+    }
+
+    /// The message, if its receiver has the kind `R` and it fits that kind's present type.
+    #[must_use]
+    pub fn message<R: Durable>(&self) -> Option<R::Message> {
+        layer::decode(&self.message).ok().filter(|_| self.kind == R::KIND)
+    }
+
+    /// The message in JSON, if it has such a form.
+    #[cfg(feature = "json")]
+    #[must_use]
+    pub fn json(&self) -> Option<serde_json::Value> {
+        layer::decode(&self.message).ok()
+    }
+}
+
+impl Record {
+    pub(crate) fn info(&self) -> RecordInfo {
+        let alarm = |(name, it): (&SmolStr, &Schedule)| AlarmInfo {
+            name: name.to_string(),
+            at_ms: it.at_ms,
+            attempts: it.attempts,
+        };
+        RecordInfo {
+            state_version: self.state.as_ref().map(|state| state.version),
+            alarms: self.alarms.iter().map(alarm).collect(),
+            keys: self.keys.len(),
+            unsent: self.outbox.messages.len(),
+            parked: self.outbox.parked_len(),
+            bytes: self.size(),
+        }
+    }
+}

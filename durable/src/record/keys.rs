@@ -1,0 +1,218 @@
+//! The calls that have taken effect and may still be repeated. A key lives in the head or in a row, never in both.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use super::{ENTRY, Schedule, decode_value, encode_value, is_default, rows};
+use crate::store::Entry;
+use crate::wire::{CallKey, Refusal};
+
+/// The outcome of a call, which its repeats get too.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Outcome {
+    Reply(Bytes),
+    Failed(String),
+}
+
+impl Outcome {
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Self::Reply(bytes) => bytes.len(),
+            Self::Failed(text) => text.len(),
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Keys {
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) callers: BTreeMap<u128, Caller>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) named: BTreeMap<SmolStr, Named>,
+}
+
+/// A node, or a child that sends messages.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(super) struct Caller {
+    pub(super) expires_ms: u64,
+    pub(super) floor: u64,
+    pub(super) outcomes: BTreeMap<u64, Outcome>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(super) failing: Option<Box<Failing>>,
+}
+
+/// A sender's message whose handler has failed, and will be tried again. The receiver counts the attempts, because a
+/// handler can fail after its sender has stopped waiting.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Failing {
+    pub(crate) number: u64,
+    pub(crate) retry: Schedule,
+    pub(crate) error: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Named {
+    pub(super) expires_ms: u64,
+    pub(super) outcome: Outcome,
+    /// The [digest](super::digest()) of the call's message. Formats 1 and 2 have none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) digest: Option<u64>,
+}
+
+/// The result of looking up a call's key.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum Seen {
+    New,
+    /// The call's outcome, and the digest of its message if that is known.
+    Done(Outcome, Option<u64>),
+    /// The caller no longer awaits this call, and its outcome, if any, was dropped. The call must not run.
+    Abandoned,
+    Failing(Failing),
+}
+
+impl Caller {
+    fn size(&self) -> usize {
+        let failing = self.failing.as_ref().map_or(0, |failing| ENTRY + failing.error.len());
+        ENTRY + failing + self.outcomes.values().map(|outcome| ENTRY + outcome.size()).sum::<usize>()
+    }
+}
+
+impl Named {
+    fn size(&self, name: &str) -> usize {
+        ENTRY + name.len() + self.outcome.size()
+    }
+}
+
+impl Keys {
+    /// `None` if the head has neither the name nor the caller, so that a row may have it.
+    pub(crate) fn find(&self, key: &CallKey) -> Option<Seen> {
+        Some(match key {
+            CallKey::Named(name) => {
+                self.named.get(name).map(|named| Seen::Done(named.outcome.clone(), named.digest))?
+            }
+            CallKey::Numbered { caller, number, .. } => {
+                let Caller { floor, outcomes, failing, .. } = self.callers.get(caller)?;
+                match (outcomes.get(number), failing) {
+                    _ if number < floor => Seen::Abandoned,
+                    (Some(outcome), _) => Seen::Done(outcome.clone(), None),
+                    (None, Some(failing)) if failing.number == *number => Seen::Failing((**failing).clone()),
+                    (None, _) => Seen::New,
+                }
+            }
+        })
+    }
+
+    /// Drops the outcomes that the caller of `key` no longer awaits.
+    pub(crate) fn raise_floor(&mut self, key: &CallKey) {
+        if let CallKey::Numbered { caller, floor, .. } = key
+            && let Some(caller) = self.callers.get_mut(caller).filter(|caller| caller.floor < *floor)
+        {
+            caller.floor = *floor;
+            caller.outcomes = caller.outcomes.split_off(floor);
+        }
+    }
+
+    pub(crate) fn insert(&mut self, key: &CallKey, outcome: Outcome, digest: Option<u64>, expires_ms: u64) {
+        match key {
+            CallKey::Named(name) => drop(self.named.insert(name.clone(), Named { expires_ms, outcome, digest })),
+            CallKey::Numbered { caller, number, floor, .. } => {
+                let caller = self.caller(*caller, *floor, expires_ms);
+                caller.outcomes.insert(*number, outcome);
+                caller.failing = None;
+            }
+        }
+    }
+
+    pub(crate) fn set_failing(&mut self, sender: u128, failing: Failing, expires_ms: u64) {
+        let caller = self.caller(sender, failing.number, expires_ms);
+        caller.failing = Some(Box::new(failing));
+    }
+
+    fn caller(&mut self, id: u128, floor: u64, expires_ms: u64) -> &mut Caller {
+        let caller = self.callers.entry(id).or_insert_with(|| Caller { floor, ..Caller::default() });
+        caller.expires_ms = caller.expires_ms.max(expires_ms);
+        caller
+    }
+
+    /// Drops the expired keys. Named keys expire `early_ms` sooner, if an operator has lowered their retention.
+    pub(crate) fn expire(&mut self, expiry_ms: u64, early_ms: u64) {
+        self.callers.retain(|_, caller| caller.expires_ms > expiry_ms);
+        self.named.retain(|_, named| named.expires_ms.saturating_sub(early_ms) > expiry_ms);
+    }
+
+    /// Makes the named keys expire by `latest_ms`, and returns whether any would have lasted longer.
+    pub(crate) fn shorten(&mut self, latest_ms: u64) -> bool {
+        let longer = self.named.values_mut().filter(|named| named.expires_ms > latest_ms);
+        longer.map(|named| named.expires_ms = latest_ms).count() > 0
+    }
+
+    /// Takes out the keys that expire first, until those that may move have at most `room` bytes. Returns their rows.
+    pub(crate) fn move_out(&mut self, room: usize, must_stay: impl Fn(&u128) -> bool) -> Vec<Entry> {
+        let callers = self.callers.iter().filter(|(id, _)| !must_stay(id));
+        let callers = callers.map(|(id, caller)| (caller.expires_ms, Ok(*id), caller.size()));
+        let named = self.named.iter().map(|(name, named)| (named.expires_ms, Err(name.clone()), named.size(name)));
+        let mut movable: Vec<_> = callers.chain(named).collect();
+        let mut excess = movable.iter().map(|(.., size)| size).sum::<usize>().saturating_sub(room);
+        movable.sort_unstable();
+        let mut moved = Vec::new();
+        for (expires_ms, which, size) in movable {
+            if excess == 0 {
+                break;
+            }
+            excess = excess.saturating_sub(size);
+            let row = match which {
+                Ok(id) => self.callers.remove(&id).map(|caller| (rows::caller_key(id), encode_value(&caller))),
+                Err(name) => self.named.remove(&name).map(|named| (rows::named_key(&name), encode_value(&named))),
+            };
+            moved.extend(row.map(|(key, value)| Entry::new(key, value, Some(expires_ms))));
+        }
+        moved
+    }
+
+    /// Takes in a row that [`Keys::move_out`] has returned.
+    pub(crate) fn move_in(&mut self, key: &[u8], value: &[u8]) -> Result<(), Refusal> {
+        match rows::Name::of(key) {
+            Some(rows::Name::Caller(id)) => drop(self.callers.insert(id, decode_value(value)?)),
+            Some(rows::Name::Named(name)) => drop(self.named.insert(name.into(), decode_value(value)?)),
+            _ => {}
+        }
+        Ok(())
+    }
+
+    pub(crate) fn append(&mut self, other: Self) {
+        self.callers.extend(other.callers);
+        self.named.extend(other.named);
+    }
+
+    pub(super) fn last_expiry(&self) -> Option<u64> {
+        let callers = self.callers.values().map(|caller| caller.expires_ms);
+        callers.chain(self.named.values().map(|named| named.expires_ms)).max()
+    }
+
+    /// The bytes that are free again once the callers have received their replies.
+    pub(crate) fn awaited_size(&self) -> usize {
+        let outcomes = self.callers.values().flat_map(|caller| caller.outcomes.values().skip(1));
+        outcomes.map(|outcome| ENTRY + outcome.size()).sum()
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.callers.len() + self.named.len()
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        let named = self.named.iter().map(|(name, named)| named.size(name));
+        self.callers.values().map(Caller::size).chain(named).sum()
+    }
+
+    /// Whether formats 1 and 2 would drop a digest or a count of attempts.
+    pub(super) fn has_details(&self) -> bool {
+        self.named.values().any(|named| named.digest.is_some()) || self.callers.values().any(|it| it.failing.is_some())
+    }
+}

@@ -1,0 +1,221 @@
+//! The keys of a child's rows, and the head's account of them.
+//!
+//! A stored key is the byte of an *area*, the area's *generation* in eight bytes, and a *name*. Numbers are big-endian.
+//!
+//! | area | name | value |
+//! |---|---|---|
+//! | `d`, data | `m`, a map's name, a zero byte, the key | the kind's `VERSION` in four bytes, then the value |
+//! | | `l`, a log's name, a zero byte, the entry's number | the same |
+//! | `s`, system | `c`, a caller's id in 16 bytes | the caller's entry, as in the head |
+//! | | `n`, a named key | its entry, as in the head |
+//! | | `e`, an epoch, an event's number | the event |
+//! | | `p`, a parked message's number | the message, as in the head |
+//!
+//! A higher generation makes all rows of an area garbage at once. A deletion renews the data, and an import both areas.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use process_hub::layer::Position;
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use super::is_default;
+use crate::wire::CallKey;
+
+/// The length of the area and the generation, which precede the name in a stored key.
+pub(crate) const PREFIX: usize = 9;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RowIndex {
+    #[serde(skip_serializing_if = "is_default")]
+    data: Generation,
+    #[serde(skip_serializing_if = "is_default")]
+    system: Generation,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) logs: BTreeMap<SmolStr, Bounds>,
+    /// When the last key that has moved to a row expires. After that, calls need not look for their keys in rows.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) keys_until_ms: u64,
+    /// When rows must next be removed. Set as long as there is garbage or a row that expires.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) clean_at_ms: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Generation {
+    /// 0 before the area's first row.
+    number: u64,
+    /// Whether a row of this generation has been written.
+    is_used: bool,
+    /// Whether rows of lower generations may remain.
+    #[serde(skip_serializing_if = "is_default")]
+    has_garbage: bool,
+}
+
+/// A log has the entries from `first` to below `next`. The rows of those from `cleaned` to below `first` are garbage.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Bounds {
+    pub(crate) cleaned: u64,
+    pub(crate) first: u64,
+    pub(crate) next: u64,
+}
+
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { cleaned: 1, first: 1, next: 1 }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[repr(u8)]
+pub(crate) enum Area {
+    Data = b'd',
+    System = b's',
+}
+
+impl Area {
+    pub(crate) const ALL: [Self; 2] = [Self::Data, Self::System];
+
+    pub(crate) fn of(name: &[u8]) -> Self {
+        if matches!(name.first(), Some(b'm' | b'l')) { Self::Data } else { Self::System }
+    }
+
+    fn key(self, generation: u64, name: &[u8]) -> Bytes {
+        [&[self as u8][..], &generation.to_be_bytes(), name].concat().into()
+    }
+}
+
+/// The name of a row in the system area.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Name<'a> {
+    Caller(u128),
+    Named(&'a str),
+    Event(Position),
+    Parked(u64),
+}
+
+impl<'a> Name<'a> {
+    pub(crate) fn of(name: &'a [u8]) -> Option<Self> {
+        let number = |bytes: &[u8]| bytes.try_into().ok().map(u64::from_be_bytes);
+        Some(match name.split_first()? {
+            (b'c', id) => Self::Caller(u128::from_be_bytes(id.try_into().ok()?)),
+            (b'n', name) => Self::Named(str::from_utf8(name).ok()?),
+            (b'e', rest) => Self::Event(Position { epoch: number(rest.get(..8)?)?, number: number(&rest[8..])? }),
+            (b'p', rest) => Self::Parked(number(rest)?),
+            _ => return None,
+        })
+    }
+}
+
+pub(crate) fn map_key(map: &str, key: &[u8]) -> Bytes {
+    [b"m", map.as_bytes(), b"\0", key].concat().into()
+}
+
+/// A name above those of all keys of this map, and below those of the next map.
+pub(crate) fn map_end(map: &str) -> Bytes {
+    [b"m", map.as_bytes(), b"\x01"].concat().into()
+}
+
+pub(crate) fn log_key(log: &str, number: u64) -> Bytes {
+    [b"l", log.as_bytes(), b"\0", &number.to_be_bytes()].concat().into()
+}
+
+pub(super) fn caller_key(id: u128) -> Bytes {
+    [&b"c"[..], &id.to_be_bytes()].concat().into()
+}
+
+pub(super) fn named_key(name: &str) -> Bytes {
+    [b"n", name.as_bytes()].concat().into()
+}
+
+pub(crate) fn call_key(key: &CallKey) -> Bytes {
+    match key {
+        CallKey::Numbered { caller, .. } => caller_key(*caller),
+        CallKey::Named(name) => named_key(name),
+    }
+}
+
+pub(crate) fn event_key(Position { epoch, number }: Position) -> Bytes {
+    [&b"e"[..], &epoch.to_be_bytes(), &number.to_be_bytes()].concat().into()
+}
+
+pub(crate) fn parked_key(number: u64) -> Bytes {
+    [&b"p"[..], &number.to_be_bytes()].concat().into()
+}
+
+impl RowIndex {
+    fn generation(&mut self, area: Area) -> &mut Generation {
+        if area == Area::Data { &mut self.data } else { &mut self.system }
+    }
+
+    /// Whether the child has or had rows.
+    pub(crate) fn exists(&self) -> bool {
+        self.data.number > 0 || self.system.number > 0
+    }
+
+    /// The stored key for a name in `area`. `None` if the area has no rows.
+    pub(crate) fn key_in(&self, area: Area, name: &[u8]) -> Option<Bytes> {
+        let generation = if area == Area::Data { self.data } else { self.system };
+        generation.is_used.then(|| area.key(generation.number, name))
+    }
+
+    /// The stored key of the row with this name. `None` if there can be no such row.
+    pub(crate) fn key(&self, name: &[u8]) -> Option<Bytes> {
+        self.key_in(Area::of(name), name)
+    }
+
+    /// The stored key for a row that is about to be written.
+    pub(crate) fn key_to_put(&mut self, name: &[u8], wall_ms: u64, random: impl FnOnce() -> u128) -> Bytes {
+        let (area, generation) = (Area::of(name), self.generation(Area::of(name)));
+        if generation.number == 0 {
+            generation.number = fresh(wall_ms, random());
+        }
+        generation.is_used = true;
+        area.key(generation.number, name)
+    }
+
+    /// Makes all rows of an area garbage.
+    pub(crate) fn renew(&mut self, area: Area, wall_ms: u64, random: u128) {
+        let generation = self.generation(area);
+        let number = fresh(wall_ms, random).max(generation.number.saturating_add(1));
+        *generation = Generation { number, is_used: false, has_garbage: true };
+        self.clean_by(wall_ms);
+    }
+
+    pub(super) fn delete_data(&mut self, wall_ms: u64, random: impl FnOnce() -> u128) {
+        self.logs.clear();
+        if self.data.is_used {
+            self.renew(Area::Data, wall_ms, random());
+        }
+    }
+
+    pub(super) fn set_log(&mut self, name: SmolStr, first: u64, next: u64) {
+        let bounds = self.logs.entry(name).or_default();
+        (bounds.first, bounds.next) = (first, next);
+    }
+
+    /// Brings the next clean-up forward to this time, unless it is earlier already.
+    pub(crate) fn clean_by(&mut self, at_ms: u64) {
+        self.clean_at_ms = Some(self.clean_at_ms.map_or(at_ms, |planned| planned.min(at_ms)));
+    }
+
+    /// The first area that may have rows of lower generations, and the range of their keys.
+    pub(crate) fn garbage(&self) -> Option<(Area, Bytes, Bytes)> {
+        let (area, generation) = Area::ALL.into_iter().zip([self.data, self.system]).find(|(_, it)| it.has_garbage)?;
+        Some((area, area.key(0, &[]), area.key(generation.number, &[])))
+    }
+
+    pub(crate) fn garbage_removed(&mut self, area: Area) {
+        self.generation(area).has_garbage = false;
+    }
+}
+
+/// A generation that follows the clock. So it is also above the generations of a head that was lost, whose rows then
+/// count as garbage.
+fn fresh(wall_ms: u64, random: u128) -> u64 {
+    (wall_ms.min(u64::MAX >> 21) << 20 | random as u64 & 0xf_ffff).max(1)
+}

@@ -1,0 +1,134 @@
+//! A child's log: numbered entries, with one row for each.
+
+use std::fmt;
+use std::ops::{Bound, Deref, Range, RangeBounds};
+
+use process_hub::ChildError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{Migrate, Rows, checked};
+use crate::error::DurableError;
+use crate::kind::OldState;
+use crate::record::rows::{Bounds, log_key};
+use crate::store::{Entry, Select};
+
+/// The name and the type of a log that each child of a kind has. Pass it to [`Turn::log`](crate::Turn::log) or
+/// [`Rows::log`]. Its entries are numbered from 1, without gaps.
+///
+/// ```
+/// use process_hub_durable::Log;
+///
+/// const LINES: Log<String> = Log::new("lines");
+/// ```
+pub struct Log<V> {
+    name: &'static str,
+    migrate: Migrate<V>,
+}
+
+impl<V> Log<V> {
+    /// A log with this name in the store.
+    ///
+    /// # Panics
+    /// Unless the name has 1 to 64 ASCII characters and no space. In a constant that is an error of the build.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self { name: checked(name), migrate: None }
+    }
+
+    /// Like [`Map::migrate`](super::Map::migrate).
+    #[must_use]
+    pub const fn migrate(self, migrate: fn(OldState<'_>) -> Result<V, ChildError>) -> Self {
+        Self { migrate: Some(migrate), ..self }
+    }
+}
+
+impl<V> Clone for Log<V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for Log<V> {}
+
+impl<V> fmt::Debug for Log<V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Log").field(&self.name).finish()
+    }
+}
+
+/// One log of one child. `R` is `&mut Rows` in a turn, which can also change the log, and `&Rows` in a query.
+#[derive(Debug)]
+pub struct LogRef<R, V> {
+    pub(crate) rows: R,
+    pub(crate) log: Log<V>,
+}
+
+impl<R: Deref<Target = Rows>, V: DeserializeOwned> LogRef<R, V> {
+    /// The numbers of the entries. The range ends with the number that the next entry gets. This reads nothing.
+    #[must_use]
+    pub fn numbers(&self) -> Range<u64> {
+        let Bounds { first, next, .. } = self.rows.logs.get(self.log.name).copied().unwrap_or_default();
+        first..next
+    }
+
+    /// The first entries whose numbers are in `range`, with their numbers: at most `limit`, and about 200 KiB. Only an
+    /// empty result means that the range has no more.
+    pub async fn range(&self, range: impl RangeBounds<u64>, limit: usize) -> Vec<(u64, V)> {
+        let from = match range.start_bound() {
+            Bound::Included(number) => *number,
+            Bound::Excluded(number) => number.saturating_add(1),
+            Bound::Unbounded => 0,
+        };
+        let to = match range.end_bound() {
+            Bound::Included(number) => number.saturating_add(1),
+            Bound::Excluded(number) => *number,
+            Bound::Unbounded => u64::MAX,
+        };
+        let (numbers, key) = (self.numbers(), |number| log_key(self.log.name, number));
+        let range = Select::Ascending(key(from.max(numbers.start)), key(to.min(numbers.end)));
+        self.decode(self.rows.range(range, limit).await).await
+    }
+
+    /// The last entries, the oldest first: at most `limit`, and about 200 KiB.
+    pub async fn last(&self, limit: usize) -> Vec<(u64, V)> {
+        let (numbers, key) = (self.numbers(), |number| log_key(self.log.name, number));
+        let mut entries = self.rows.range(Select::Descending(key(numbers.start), key(numbers.end)), limit).await;
+        entries.reverse();
+        self.decode(entries).await
+    }
+
+    async fn decode(&self, entries: Vec<Entry>) -> Vec<(u64, V)> {
+        let decode = |Entry { key, value, .. }| {
+            Ok((key.last_chunk().copied().map_or(0, u64::from_be_bytes), self.rows.decode(&value, self.log.migrate)?))
+        };
+        self.rows.or_refuse(self.log.name, entries.into_iter().map(decode).collect()).await
+    }
+}
+
+impl<V: Serialize + DeserializeOwned> LogRef<&mut Rows, V> {
+    /// Adds an entry, and returns its number. This reads nothing.
+    ///
+    /// # Errors
+    /// When the entry is over 256 KiB or cannot be encoded and read back, or the turn has changed 1,000 rows or 1 MiB
+    /// already. The log is unchanged then.
+    pub fn append(&mut self, entry: &V) -> Result<u64, DurableError> {
+        let number = self.numbers().end;
+        self.rows.put(log_key(self.log.name, number), Some(entry))?;
+        self.bounds().next = number.saturating_add(1);
+        Ok(number)
+    }
+
+    /// Removes the entries with numbers below `first`, however many they are. No number is used again.
+    pub fn trim(&mut self, first: u64) {
+        let numbers = self.numbers();
+        if first.min(numbers.end) > numbers.start {
+            self.bounds().first = first.min(numbers.end);
+        }
+    }
+
+    fn bounds(&mut self) -> &mut Bounds {
+        self.rows.changed_logs.insert(self.log.name);
+        self.rows.logs.entry(self.log.name.into()).or_default()
+    }
+}

@@ -1,0 +1,173 @@
+//! A child's ordered map, with one row for each key.
+
+use std::borrow::Borrow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::ops::{Bound, Deref, RangeBounds};
+
+use bytes::Bytes;
+use process_hub::ChildError;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+use super::{MAX_KEY, MapKey, Migrate, Rows, checked, invalid};
+use crate::error::DurableError;
+use crate::kind::OldState;
+use crate::record::rows::{map_end, map_key};
+use crate::store::{Entry, Select};
+use crate::wire::{Refusal, Why};
+
+/// The name and the types of a map that each child of a kind has. Pass it to [`Turn::map`](crate::Turn::map) or
+/// [`Rows::map`].
+///
+/// ```
+/// use process_hub_durable::Map;
+///
+/// const SEATS: Map<String, u64> = Map::new("seats");
+/// ```
+pub struct Map<K, V> {
+    name: &'static str,
+    migrate: Migrate<V>,
+    key: PhantomData<fn() -> K>,
+}
+
+impl<K, V> Map<K, V> {
+    /// A map with this name in the store.
+    ///
+    /// # Panics
+    /// Unless the name has 1 to 64 ASCII characters and no space. In a constant that is an error of the build.
+    #[must_use]
+    pub const fn new(name: &'static str) -> Self {
+        Self { name: checked(name), migrate: None, key: PhantomData }
+    }
+
+    /// Converts each value that was stored with a lower [`Durable::VERSION`](crate::Durable::VERSION) when it is read.
+    /// Without this it is read as the present type, which works if the new fields have defaults.
+    #[must_use]
+    pub const fn migrate(self, migrate: fn(OldState<'_>) -> Result<V, ChildError>) -> Self {
+        Self { migrate: Some(migrate), ..self }
+    }
+}
+
+impl<K, V> Clone for Map<K, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K, V> Copy for Map<K, V> {}
+
+impl<K, V> fmt::Debug for Map<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Map").field(&self.name).finish()
+    }
+}
+
+/// One map of one child. `R` is `&mut Rows` in a turn, which can also change the map, and `&Rows` in a query.
+#[derive(Debug)]
+pub struct MapRef<R, K, V> {
+    pub(crate) rows: R,
+    pub(crate) map: Map<K, V>,
+}
+
+impl<R: Deref<Target = Rows>, K: MapKey, V: DeserializeOwned> MapRef<R, K, V> {
+    /// The value of a key. Unless the child has it in memory, this takes a read of the store.
+    pub async fn get<Q: MapKey + ?Sized>(&self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        self.get_many([key]).await.pop().flatten()
+    }
+
+    /// The values of several keys, in their order. They share one read of the store.
+    pub fn get_many<'k, Q: MapKey + ?Sized + 'k>(
+        &self,
+        keys: impl IntoIterator<Item = &'k Q>,
+    ) -> impl Future<Output = Vec<Option<V>>>
+    where
+        K: Borrow<Q>,
+    {
+        let (rows, map) = (&*self.rows, self.map);
+        let names: Vec<_> = keys.into_iter().map(|key| self.name(key).ok()).collect();
+        async move {
+            let values = rows.get(&names).await;
+            let decoded =
+                values.into_iter().map(|value| value.map(|value| rows.decode(&value, map.migrate)).transpose());
+            rows.or_refuse(map.name, decoded.collect()).await
+        }
+    }
+
+    /// The first entries whose keys are in `range`, in ascending order: at most `limit`, and about 200 KiB. Only an
+    /// empty result means that the range has no more.
+    pub async fn range(&self, range: impl RangeBounds<K>, limit: usize) -> Vec<(K, V)> {
+        let (from, to) = self.bounds(&range);
+        self.entries(Select::Ascending(from, to), limit).await
+    }
+
+    /// Like [`MapRef::range`], but the last entries, in descending order.
+    pub async fn range_rev(&self, range: impl RangeBounds<K>, limit: usize) -> Vec<(K, V)> {
+        let (from, to) = self.bounds(&range);
+        self.entries(Select::Descending(from, to), limit).await
+    }
+
+    async fn entries(&self, range: Select, limit: usize) -> Vec<(K, V)> {
+        let (entries, prefix) = (self.rows.range(range, limit).await, map_key(self.map.name, &[]).len());
+        let decode = |entry: Entry| {
+            let misfit = || Refusal::new(Why::Unreadable, "has a key of another type: give the new map another name");
+            Ok((
+                K::from_bytes(&entry.key[prefix..]).ok_or_else(misfit)?,
+                self.rows.decode(&entry.value, self.map.migrate)?,
+            ))
+        };
+        self.rows.or_refuse(self.map.name, entries.into_iter().map(decode).collect()).await
+    }
+
+    fn bounds(&self, range: &impl RangeBounds<K>) -> (Bytes, Bytes) {
+        let name = |key: &K, suffix: &[u8]| map_key(self.map.name, &[&key.to_bytes(), suffix].concat());
+        let from = match range.start_bound() {
+            Bound::Included(key) => name(key, &[]),
+            Bound::Excluded(key) => name(key, &[0]),
+            Bound::Unbounded => map_key(self.map.name, &[]),
+        };
+        let to = match range.end_bound() {
+            Bound::Included(key) => name(key, &[0]),
+            Bound::Excluded(key) => name(key, &[]),
+            Bound::Unbounded => map_end(self.map.name),
+        };
+        (from, to)
+    }
+
+    fn name<Q: MapKey + ?Sized>(&self, key: &Q) -> Result<Bytes, DurableError> {
+        match key.to_bytes() {
+            key if key.len() <= MAX_KEY => Ok(map_key(self.map.name, &key)),
+            key => {
+                Err(invalid(format!("the key has {} bytes, and the limit is {MAX_KEY}: shorten or hash it", key.len())))
+            }
+        }
+    }
+}
+
+impl<K: MapKey, V: Serialize + DeserializeOwned> MapRef<&mut Rows, K, V> {
+    /// Sets the value of a key. This reads nothing.
+    ///
+    /// # Errors
+    /// When the key is over 1 KiB, the value is over 256 KiB or cannot be encoded and read back, or the turn has
+    /// changed 1,000 rows or 1 MiB already. The map is unchanged then.
+    pub fn put<Q: MapKey + ?Sized>(&mut self, key: &Q, value: &V) -> Result<(), DurableError>
+    where
+        K: Borrow<Q>,
+    {
+        self.rows.put(self.name(key)?, Some(value))
+    }
+
+    /// Removes a key, if the map has it. This reads nothing.
+    ///
+    /// # Errors
+    /// As for [`MapRef::put`].
+    pub fn remove<Q: MapKey + ?Sized>(&mut self, key: &Q) -> Result<(), DurableError>
+    where
+        K: Borrow<Q>,
+    {
+        self.rows.put::<V>(self.name(key)?, None)
+    }
+}
