@@ -47,6 +47,14 @@ impl Streams {
         client: Option<Extension<Arc<Client>>>,
         values: impl Stream<Item = Value> + Send + 'static,
     ) -> Result<Response, ApiError> {
+        self.serve_events(client, values.map(|value| Event::default().data(value.to_string()))).await
+    }
+
+    pub(crate) async fn serve_events(
+        self,
+        client: Option<Extension<Arc<Client>>>,
+        values: impl Stream<Item = Event> + Send + 'static,
+    ) -> Result<Response, ApiError> {
         let permit = tokio::time::timeout(WAIT_FOR_ROOM, self.permits.acquire_owned()).await.map_err(|_| {
             let message = format!("this node already serves {STREAMS} event streams");
             ApiError::new(StatusCode::SERVICE_UNAVAILABLE, "overloaded", message, "close one, or ask another node")
@@ -57,7 +65,7 @@ impl Streams {
                 // Poll `values` first, so that the last events of a node that is shutting down are sent before the
                 // stream ends.
                 biased;
-                value = values.next() => Event::default().data(value?.to_string()),
+                event = values.next() => event?,
                 () = stopped(stop.clone()) => return None,
                 // When the client stops sending, write an empty comment, because only a write shows whether the client
                 // has gone.

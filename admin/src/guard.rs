@@ -3,11 +3,13 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use axum::body::Body;
 use axum::extract::{Request, State};
-use axum::http::header::{AUTHORIZATION, CONNECTION, HOST, ORIGIN};
+use axum::http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HOST, ORIGIN};
 use axum::http::{HeaderMap, StatusCode, Version};
 use axum::middleware::Next;
 use axum::response::Response;
+use futures_util::StreamExt;
 use subtle::ConstantTimeEq;
 
 use crate::error::ApiError;
@@ -166,7 +168,14 @@ pub(crate) async fn guard(
     if let Err(refused) = checked.and_then(|()| guard.check_proxy(&request)) {
         probe::admit(&mut request, refused)?;
     }
-    Ok(next.run(request).await)
+    let shown = one(request.headers(), AUTHORIZATION.as_str()).ok().flatten().map(str::to_owned);
+    let response = next.run(request).await;
+    if guard.source.is_none() || response.headers().get(CONTENT_TYPE).is_none_or(|it| it != "text/event-stream") {
+        return Ok(response);
+    }
+    // A stream ends with the token that has opened it, before its next event or keep-alive.
+    let is_allowed = move |_: &_| std::future::ready(guard.check_token(shown.as_deref()).is_ok());
+    Ok(response.map(|body| Body::from_stream(body.into_data_stream().take_while(is_allowed))))
 }
 
 /// Whether `addr` can be reached from this machine only.

@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use axum::Router;
-use axum::extract::rejection::PathRejection;
-use axum::extract::{Extension, Path, State};
+use axum::extract::rejection::{PathRejection, QueryRejection};
+use axum::extract::{Extension, Path, Query, State};
+use axum::http::HeaderMap;
 use axum::response::Response;
+use axum::response::sse::Event;
 use axum::routing::get;
-use futures_util::{Stream, StreamExt, stream};
-use process_hub::{NodeHandle, Subscription, Update};
+use futures_util::{StreamExt, stream};
+use process_hub::{EventId, NodeHandle, Subscription, Update};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::departure::Client;
@@ -35,7 +38,12 @@ async fn of_child(
     // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
-    streams.serve(client, as_json(subscription)).await
+    streams.serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json)).await
+}
+
+#[derive(Deserialize)]
+struct Resume {
+    after: Option<String>,
 }
 
 async fn of_durable(
@@ -43,17 +51,36 @@ async fn of_durable(
     Extension(streams): Extension<Streams>,
     client: Option<Extension<Arc<Client>>>,
     path: Result<Path<(String, String, String)>, PathRejection>,
+    resume: Result<Query<Resume>, QueryRejection>,
+    headers: HeaderMap,
 ) -> Result<Response, ApiError> {
-    let Path((name, kind, id)) = path?;
-    let subscription = durables(&node, &name)?.subscribe(&kind, &id).await.map_err(failed)?;
-    streams.serve(client, as_json(subscription)).await
+    let (Path((name, kind, id)), Query(resume)) = (path?, resume?);
+    // A browser that reconnects repeats its URL, so the header is the more recent.
+    let header = headers.get("last-event-id").filter(|value| !value.is_empty());
+    let after = header.map(|value| value.to_str().unwrap_or_default()).or(resume.after.as_deref());
+    let bad = |error| ApiError::worded(axum::http::StatusCode::BAD_REQUEST, "bad_event_id", &error);
+    let (after, durables) = (after.map(str::parse::<EventId>).transpose().map_err(bad)?, durables(&node, &name)?);
+    let subscription = match after {
+        Some(after) => durables.subscribe_after(&kind, &id, after).await,
+        None => durables.subscribe(&kind, &id).await,
+    };
+    let event = |update, subscription: &Subscription<Value>| {
+        let event = Event::default().data(as_json(update).to_string());
+        subscription.last_event_id().into_iter().fold(event, |event, id| event.id(id.to_string()))
+    };
+    let subscription = subscription.map_err(failed)?;
+    let first = after.is_none().then(|| event(Update::Gap, &subscription));
+    let later = stream::unfold(subscription, move |mut subscription| async move {
+        Some((event(subscription.next().await?, &subscription), subscription))
+    });
+    streams.serve_events(client, stream::iter(first).chain(later)).await
 }
 
-/// Converts a subscription to JSON. The stream begins with `Update::Gap`, which means that events may have been missed.
-/// A browser reconnects automatically, and would otherwise not learn that it has missed events.
-fn as_json(subscription: Subscription<Value>) -> impl Stream<Item = Value> {
-    stream::iter([Update::Gap]).chain(subscription).map(|update| match update {
+/// A stream that does not resume begins with a gap. A browser reconnects automatically, and would otherwise not learn
+/// that it has missed events.
+fn as_json(update: Update<Value>) -> Value {
+    match update {
         Update::Event(number, event) => json!({"number": number, "event": *event}),
         Update::Gap => json!({"gap": true}),
-    })
+    }
 }

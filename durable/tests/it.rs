@@ -5,6 +5,8 @@
 mod any_request;
 mod bad_days;
 mod children;
+mod events;
+mod messages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod rows;

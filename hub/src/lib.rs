@@ -92,7 +92,7 @@ pub use stats::StatsSnapshot;
 #[cfg(all(fuzzing, feature = "streams"))]
 pub use streams::fuzz::fuzz_datagrams;
 #[cfg(feature = "streams")]
-pub use streams::{Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
+pub use streams::{EventId, EventIdError, Publisher, ReplyStream, StreamError, Streamed, Subscription, Update};
 pub use transport::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 pub use view::{ChildList, ChildLookup};
 

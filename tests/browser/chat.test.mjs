@@ -63,7 +63,6 @@ test('two users end with the same history', { timeout: 240_000 }, async (t) => {
   /** @type {string[]} */
   const said = [];
   const talking = (async () => {
-    // The room keeps 200 lines.
     while (isTalking && said.length < 190) {
       const [user, text] = [users[said.length % 2], `<i>line</i> ${said.length}`];
       said.push(`${user.name}: ${text}`);
@@ -99,7 +98,7 @@ test('two users end with the same history', { timeout: 240_000 }, async (t) => {
   }
   const history = await users[0].history();
   assert.deepEqual(await users[1].history(), history);
-  assert.deepEqual(await (await open(3)).history(), history);
+  assert.deepEqual(await (await open(3)).history(), history.slice(-100), 'a new browser gets the last lines');
   assert.deepEqual(history.toSorted(), said.toSorted());
   for (const { name } of users) {
     const own = (/** @type {string} */ line) => line.startsWith(name);

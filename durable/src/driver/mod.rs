@@ -2,6 +2,7 @@
 //!
 //! The [`Host`] has no task of its own. Whichever task has an input takes its lock for one step.
 
+mod checks;
 mod control;
 mod keeper;
 mod kinds;
@@ -25,6 +26,7 @@ pub(crate) use setup::Setup;
 pub(crate) use shard::Shard;
 use tokio::sync::oneshot;
 
+use self::checks::Checks;
 use self::control::Probing;
 use self::report::Reporter;
 use crate::error::DurableError;
@@ -66,6 +68,7 @@ pub(crate) struct State {
     /// Why calls are refused, while the hub's shards belong to another store.
     pub(crate) other_store: Mutex<Option<DurableError>>,
     probing: tokio::sync::Mutex<Probing>,
+    checks: Checks,
     reporter: Reporter,
     machine: Mutex<Machine>,
 }
@@ -286,6 +289,7 @@ impl Node {
         select: Select,
         limit: usize,
     ) -> Result<RowPage, StoreError> {
+        let _permit = self.state.checks.rows.acquire().await;
         let (key, value_bytes) = (self.state.config.key(address), Some(self.state.config.sizes.record));
         Ok(self.fetch(&[RowRead { key, select, limit, value_bytes }]).await?.pop().unwrap_or_default())
     }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use process_hub::layer::{Extension, Layer, Task};
 use process_hub::{Distribution, NotReady, Redundancy, Runtime};
 
+use super::checks::Checks;
 use super::control::Probing;
 use super::report::Reporter;
 use super::{AnyKind, Machine, Node, State, lock};
@@ -124,6 +125,7 @@ impl Setup {
             names,
             rows: store.rows(),
             store,
+            checks: Checks::new(),
             probing: Probing::new(layer.hub())?.into(),
             observer: self.observer.clone(),
             numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),

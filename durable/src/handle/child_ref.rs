@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildId, Publisher, Subscription, layer};
+use process_hub::{ChildId, EventId, Publisher, Subscription, layer};
 use serde::Serialize;
 
 use super::calling::{Ask, TIMEOUT};
@@ -109,7 +109,20 @@ impl<D: Durable> DurableRef<D> {
     where
         D: Publisher,
     {
-        self.node.subscribe(&self.address, self.timeout).await
+        self.node.subscribe(&self.address, None, self.timeout).await
+    }
+
+    /// Like [`DurableRef::subscribe`], but begins after an earlier event: the result of
+    /// [`Subscription::last_event_id`], or a number, where 0 asks for all events. The subscription begins with a gap if
+    /// some of the events since are not stored: see [`Durable::KEEP_EVENTS`].
+    ///
+    /// # Errors
+    /// The same as for [`DurableRef::subscribe`].
+    pub async fn subscribe_after(&self, event: impl Into<EventId>) -> Result<Subscription<D::Event>, DurableError>
+    where
+        D: Publisher,
+    {
+        self.node.subscribe(&self.address, Some(event.into()), self.timeout).await
     }
 
     /// [`DurableRef::call`] for a message with its own reply type.

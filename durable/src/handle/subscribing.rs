@@ -1,11 +1,12 @@
 //! Subscriptions to durable children. The hub carries the events. This module reads from the store how many events a
-//! child has published (its position), so that the hub can detect missed ones.
+//! child has published (its position), so that the hub can detect missed ones, and reads those if they are stored.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use bytes::Bytes;
 use process_hub::layer::{Position, Task};
-use process_hub::{CallError, Subscription};
+use process_hub::{CallError, EventId, Runtime, Subscription};
 use serde::de::DeserializeOwned;
 
 use super::Durables;
@@ -15,7 +16,12 @@ use crate::driver::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::Record;
-use crate::store::{Loaded, Read, StateStore, Version};
+use crate::record::rows::{Name, PREFIX, event_key};
+use crate::store::{Loaded, Read, Select, Version};
+
+/// How many stored events one read returns at most, and the pause after one that has failed.
+const PAGE: usize = 1_000;
+const RETRY: Duration = Duration::from_millis(500);
 
 /// The version and event position of a record when it was last read. Given that version, the store does not send an
 /// unchanged record again.
@@ -32,7 +38,24 @@ impl Durables {
         E: DeserializeOwned + Send + Sync + 'static,
     {
         let (node, address) = self.address(kind, id)?;
-        node.subscribe(&address, TIMEOUT).await
+        node.subscribe(&address, None, TIMEOUT).await
+    }
+
+    /// Like [`DurableRef::subscribe_after`](crate::DurableRef::subscribe_after), but takes the kind's name.
+    ///
+    /// # Errors
+    /// The same as for `DurableRef::subscribe`.
+    pub async fn subscribe_after<E>(
+        &self,
+        kind: &str,
+        id: &str,
+        after: EventId,
+    ) -> Result<Subscription<E>, DurableError>
+    where
+        E: DeserializeOwned + Send + Sync + 'static,
+    {
+        let (node, address) = self.address(kind, id)?;
+        node.subscribe(&address, Some(after), TIMEOUT).await
     }
 }
 
@@ -40,6 +63,7 @@ impl Node {
     pub(super) async fn subscribe<E>(
         &self,
         address: &Address,
+        after: Option<EventId>,
         timeout: Duration,
     ) -> Result<Subscription<E>, DurableError>
     where
@@ -54,19 +78,70 @@ impl Node {
             let (node, child, known) = (node.clone(), child.clone(), known.clone());
             Box::pin(async move { node.stored_position(&child, &known).await.ok() })
         };
+        let replays = after.is_some() || !self.state.config.kinds[address.kind].keep_events.is_zero();
+        let slow = || DurableError::new(ErrorKind::Store, "the store has not answered in time: try again");
+        let deadline = self.layer.now() + timeout;
         let error = match self.layer.subscribe(&shard, (kind, &address.id), check, timeout).await {
-            Ok(subscription) => return Ok(subscription),
+            Ok(subscription) if !replays => return Ok(subscription),
+            Ok(subscription) => {
+                let unknown = Mutex::default();
+                let head = self.persist(|| self.stored_position(address, &unknown));
+                let head = self.layer.within(deadline.since(self.layer.now()), head).await.flatten();
+                let (node, child) = (self.clone(), address.clone());
+                let read = move |after| -> Task<_> {
+                    let (node, child) = (node.clone(), child.clone());
+                    Box::pin(async move { node.persist(|| node.stored_events(&child, after)).await })
+                };
+                return head.map(|head| subscription.replaying(head, after, read)).ok_or_else(|| about(slow()));
+            }
             Err(CallError::Closed(_)) => {
                 DurableError::new(ErrorKind::Closed, "this node has left the hub: ask another node")
             }
             // Read the store once more, to find out why subscribing failed.
             Err(_) => {
                 let read = self.layer.within(timeout / 4, self.stored_position(address, &Mutex::default())).await;
-                let slow = || DurableError::new(ErrorKind::Store, "the store has not answered in time: try again");
                 read.and_then(Result::err).unwrap_or_else(slow)
             }
         };
         Err(about(error))
+    }
+
+    /// Repeats a read until it succeeds. `None` once the hub has ended.
+    async fn persist<T, F: Future<Output = Result<T, DurableError>>>(&self, read: impl Fn() -> F) -> Option<T> {
+        while self.layer.hub().is_alive() {
+            if let Ok(value) = read().await {
+                return Some(value);
+            }
+            self.sleep(RETRY).await;
+        }
+        None
+    }
+
+    /// The first stored events after a position that have no hole between them, and the position before them. If there
+    /// are none, the child's latest position.
+    async fn stored_events(&self, address: &Address, after: Position) -> Result<(Position, Vec<Bytes>), DurableError> {
+        require_own_store(self)?;
+        let record = match self.check(Read { key: self.state.config.key(address), known: None }).await? {
+            Loaded::Found(_, body) => Record::decode(&body).map_err(unreadable)?,
+            _ => Record::default(),
+        };
+        let head = record.position();
+        let key = |number| record.rows.key(&event_key(Position { number, ..head }));
+        let is_behind = (after.epoch == head.epoch || after == Position::default()) && after.number < head.number;
+        let Some((from, to)) = key(after.number.saturating_add(1)).zip(key(u64::MAX)).filter(|_| is_behind) else {
+            return Ok((head, Vec::new()));
+        };
+        let (mut before, mut events) = (head, Vec::new());
+        for entry in self.read_rows(address, Select::Ascending(from, to), PAGE).await?.entries {
+            let Some(Name::Event(at)) = Name::of(&entry.key[PREFIX..]) else { break };
+            if events.is_empty() {
+                before = Position { number: at.number.saturating_sub(1), ..at };
+            } else if at != before.plus(events.len() + 1) {
+                break;
+            }
+            events.push(entry.value);
+        }
+        Ok((before, events))
     }
 
     /// Reads from the store how many events the child has published. Rule 22: subscribers compare that with their own
@@ -75,15 +150,13 @@ impl Node {
         require_own_store(self)?;
         let before = *lock(known);
         let read = Read { key: self.state.config.key(address), known: before.map(|(version, _)| version) };
-        let after = match self.ask_store(self.state.store.load(&[read])).await?.pop() {
-            Some(Loaded::Found(..)) if before.is_some() && sabotaged!(self.state.config, CheckPositionOnce) => {
+        let after = match self.check(read).await? {
+            Loaded::Found(..) if before.is_some() && sabotaged!(self.state.config, CheckPositionOnce) => {
                 return Err(DurableError::new(ErrorKind::Store, "the rule is broken"));
             }
-            Some(Loaded::Found(version, body)) => {
-                Some((version, Record::decode(&body).map_err(unreadable)?.position()))
-            }
-            Some(Loaded::Absent) => None,
-            Some(Loaded::Unchanged) | None => before,
+            Loaded::Found(version, body) => Some((version, Record::decode(&body).map_err(unreadable)?.position())),
+            Loaded::Absent => None,
+            Loaded::Unchanged => before,
         };
         *lock(known) = after;
         Ok(after.map_or_else(Position::default, |(_, position)| position))

@@ -1,7 +1,8 @@
-// Shows the room that `?room=` names. When its node goes away, the page connects to the next one.
+// Shows the room that `?room=` names. When its node goes away, the page connects to the next one, which sends
+// the lines that it has missed.
 
 /** @typedef {{name: string, text: string}} Line */
-/** @typedef {{room?: {lines: Line[], closed: boolean}, event?: {line: Line} | 'closed', stored?: string}} Update */
+/** @typedef {{lines?: [number, Line][], closed?: boolean, stored?: string}} Update */
 
 const element = (/** @type {string} */ id) => /** @type {HTMLInputElement} */ (document.getElementById(id));
 const room = new URLSearchParams(location.search).get('room') || 'lobby';
@@ -11,9 +12,13 @@ const ports = JSON.parse(document.documentElement.dataset.ports ?? '[]');
 const unsent = new Map();
 /** @type {WebSocket} */
 let socket;
+/** The number of the last line on the page. @type {number | undefined} */
+let shown;
 
-/** @param {Line} line */
-function show({ name, text }) {
+/** @param {[number, Line]} line */
+function show([number, { name, text }]) {
+  if (number <= (shown ?? 0)) return;
+  shown = number;
   const item = element('lines').appendChild(document.createElement('li'));
   item.appendChild(document.createElement('b')).textContent = `${name}: `;
   item.append(text);
@@ -22,18 +27,19 @@ function show({ name, text }) {
 
 /** @param {number} node */
 function connect(node) {
-  socket = new WebSocket(`ws://${location.hostname}:${ports[node]}/rooms/${encodeURIComponent(room)}`);
+  const after = shown === undefined ? '' : `?after=${shown}`;
+  socket = new WebSocket(`ws://${location.hostname}:${ports[node]}/rooms/${encodeURIComponent(room)}${after}`);
   socket.onopen = () => unsent.forEach((line, key) => socket.send(JSON.stringify([key, line])));
   socket.onclose = () => {
     element('status').textContent = 'connecting';
     setTimeout(connect, 200, (node + 1) % ports.length);
   };
   socket.onmessage = ({ data }) => {
-    const { room, event, stored } = /** @type {Update} */ (JSON.parse(data));
+    const { lines, closed, stored } = /** @type {Update} */ (JSON.parse(data));
     if (stored) unsent.delete(stored);
-    if (room) element('lines').replaceChildren();
-    (room?.lines ?? (typeof event === 'object' ? [event.line] : [])).forEach(show);
-    element('text').disabled ||= room?.closed || event === 'closed';
+    lines?.forEach(show);
+    if (lines) shown ??= 0;
+    element('text').disabled ||= closed ?? false;
     element('status').textContent = element('text').disabled ? 'closed' : `on n${node + 1}`;
   };
 }

@@ -8,7 +8,7 @@ mod room;
 use anyhow::{Context as _, Result};
 use axum::Router;
 use axum::extract::ws::{Message, WebSocket, WebSocketUpgrade};
-use axum::extract::{Path, State};
+use axum::extract::{Path, Query, State};
 use axum::http::header::CONTENT_TYPE;
 use axum::response::{Html, Response};
 use axum::routing::get;
@@ -16,6 +16,7 @@ use process_hub::prelude::*;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::{Node, leave_on_signal};
+use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
@@ -54,23 +55,37 @@ async fn run(base: u16, number: u16) -> Result<()> {
     }
 }
 
-async fn connect(State(hub): State<Hub>, Path(room): Path<ChildId>, upgrade: WebSocketUpgrade) -> Response {
-    // After an error the socket closes, and the page connects to the next node.
-    upgrade.max_message_size(MAX_MESSAGE).on_upgrade(async move |socket| drop(talk(hub, room, socket).await))
+/// The number of the last line that a returning browser has.
+#[derive(Deserialize)]
+struct Shown {
+    after: Option<u64>,
 }
 
-/// Sends the room's current state and then its events to the browser, and forwards the browser's chat lines to the
-/// room.
-async fn talk(hub: Hub, room: ChildId, mut socket: WebSocket) -> Result<()> {
+async fn connect(
+    State(hub): State<Hub>,
+    Path(room): Path<ChildId>,
+    shown: Query<Shown>,
+    upgrade: WebSocketUpgrade,
+) -> Response {
+    // After an error the socket closes, and the page connects to the next node.
+    upgrade
+        .max_message_size(MAX_MESSAGE)
+        .on_upgrade(async move |socket| drop(talk(hub, room, shown.after, socket).await))
+}
+
+/// Sends the browser the lines that it lacks and then the room's events, and forwards its lines to the room.
+async fn talk(hub: Hub, room: ChildId, after: Option<u64>, mut socket: WebSocket) -> Result<()> {
     let room = hub.durable_ref::<Room>(room)?;
     let mut updates = room.subscribe().await?;
-    let mut shown = show(&room, &mut socket).await?;
+    let mut shown = catch_up(&room, after, &mut socket).await?;
     loop {
         tokio::select! {
             update = updates.next() => match update.context("the node has left")? {
-                Update::Event(number, event) if number > shown => send(&mut socket, json!({"event": *event})).await?,
-                Update::Event(..) => {}
-                Update::Gap => shown = show(&room, &mut socket).await?,
+                Update::Event(_, news) => {
+                    shown = news.lines.last().map_or(shown, |(number, _)| shown.max(*number));
+                    send(&mut socket, json!(*news)).await?;
+                }
+                Update::Gap => shown = catch_up(&room, Some(shown), &mut socket).await?,
             },
             message = socket.recv() => if let Message::Text(text) = message.context("the browser has left")?? {
                 // The page resends a line until it is acknowledged. `call_once` uses the line's key to add the line
@@ -83,11 +98,14 @@ async fn talk(hub: Hub, room: ChildId, mut socket: WebSocket) -> Result<()> {
     }
 }
 
-/// Sends the whole room. Returns the number of the last event that it includes.
-async fn show(room: &DurableRef<Room>, socket: &mut WebSocket) -> Result<u64> {
-    let room = room.query(()).await?.unwrap_or_default();
-    send(socket, json!({"room": room})).await?;
-    Ok(room.last_event)
+/// Sends the lines after a number, or else the last ones. Returns the number of the last line.
+async fn catch_up(room: &DurableRef<Room>, mut after: Option<u64>, socket: &mut WebSocket) -> Result<u64> {
+    loop {
+        let news = room.query(after).await?.unwrap_or_default();
+        send(socket, json!(news)).await?;
+        let Some((last, _)) = news.lines.last() else { return Ok(after.unwrap_or(0)) };
+        after = Some(*last);
+    }
 }
 
 async fn send(socket: &mut WebSocket, json: Value) -> Result<()> {

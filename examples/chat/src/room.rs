@@ -1,22 +1,22 @@
-//! A chat room: a durable child that publishes its lines.
+//! A chat room: a durable child that keeps its lines in a log, and publishes them.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use process_hub::prelude::*;
 use process_hub_durable::prelude::*;
+use process_hub_durable::{Log, Rows};
 use serde::{Deserialize, Serialize};
 
-const HISTORY: usize = 200;
+const LINES: Log<Line> = Log::new("lines");
+/// How many lines a query returns.
+const PAGE: usize = 100;
 const QUIET_LIMIT: Duration = Duration::from_secs(3_600);
 const LAST_ORDERS: Duration = Duration::from_secs(5);
 
-#[derive(Clone, Default, Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Room {
-    lines: VecDeque<Line>,
-    /// The number of the last published event. A subscriber uses it to skip the events that its copy of the room
-    /// already includes.
-    pub(crate) last_event: u64,
+    /// The lines of a room that was stored without a log. They move there with its next line.
+    lines: Vec<Line>,
     closed: bool,
 }
 
@@ -26,42 +26,53 @@ pub(crate) struct Line {
     text: String,
 }
 
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Event {
-    Line(Line),
-    Closed,
+/// Lines with their numbers, and whether the room is closed. It is both an event and the answer to a query.
+#[derive(Default, Serialize, Deserialize)]
+pub(crate) struct News {
+    pub(crate) lines: Vec<(u64, Line)>,
+    closed: bool,
 }
 
 impl Publisher for Room {
-    type Event = Event;
+    type Event = News;
 }
 
 impl Durable for Room {
     const KIND: &'static str = "room";
+    const ROWS: bool = true;
     type Message = Line;
-    type Query = ();
-    /// A query returns the room. A call that posts a line returns `None`, because the replies to calls are stored and
-    /// should be small.
-    type Reply = Option<Room>;
-    const KEEP_KEYS: Duration = Duration::from_secs(600);
+    /// Asks for the lines after this number, or for the last ones.
+    type Query = Option<u64>;
+    /// A call that posts a line returns `None`, because the replies to calls are stored and should be small.
+    type Reply = Option<News>;
 
-    async fn handle(&mut self, line: Line, ctx: &mut Turn<Self>) -> Option<Room> {
+    async fn handle(&mut self, line: Line, ctx: &mut Turn<Self>) -> Option<News> {
         if !self.closed {
-            self.last_event = ctx.publish(&Event::Line(line.clone())).ok()?;
+            self.lines.retain(|old| ctx.log(LINES).append(old).is_err());
+            let number = ctx.log(LINES).append(&line).ok()?;
             ctx.set_alarm("close", if line.text == "/close" { LAST_ORDERS } else { QUIET_LIMIT });
-            self.lines.push_back(line);
-            self.lines.drain(..self.lines.len().saturating_sub(HISTORY));
+            ctx.publish(&News { lines: vec![(number, line)], closed: false }).ok()?;
         }
         None
     }
 
-    fn query(&self, (): ()) -> Option<Room> {
-        Some(self.clone())
+    fn query(&self, after: Option<u64>) -> Option<News> {
+        let lines = (1..).zip(self.lines.clone()).filter(|(number, _)| Some(*number) > after);
+        Some(News { lines: lines.collect(), closed: self.closed })
+    }
+
+    async fn query_rows(self, after: Option<u64>, rows: &Rows) -> Option<News> {
+        let (mut news, log) = (self.query(after)?, rows.log(LINES));
+        news.lines.extend(match after {
+            Some(after) => log.range(after.saturating_add(1).., PAGE).await,
+            None => log.last(PAGE).await,
+        });
+        Some(news)
     }
 
     async fn alarm(&mut self, _: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
-        (self.closed, self.last_event) = (true, ctx.publish(&Event::Closed)?);
+        self.closed = true;
+        ctx.publish(&News { lines: Vec::new(), closed: true })?;
         Ok(())
     }
 }

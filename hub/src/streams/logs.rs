@@ -17,7 +17,7 @@ pub(super) const RETENTION: Duration = Duration::from_secs(10);
 /// limits their total size.
 pub(super) const CAPACITY: usize = 4_096;
 pub(super) const CAPACITY_BYTES: usize = 4 << 20;
-/// Once all logs together exceed this many bytes, a log keeps only the events that were just added to it.
+/// Once all logs together exceed this many bytes, the large ones are cut down to an equal share.
 const ALL_BYTES: usize = 64 << 20;
 /// The bytes of memory counted for each event in addition to its payload.
 const OVERHEAD: usize = 64;
@@ -89,14 +89,26 @@ impl Logs {
         }
         let added = log.events.len() - old;
         log.head = Some((before.plus(added), now));
-        let room = CAPACITY_BYTES.min(ALL_BYTES.saturating_sub(self.bytes));
-        log.drop_while(|log| log.events.len() > added && (log.events.len() > CAPACITY || log.bytes > room));
+        log.drop_while(|log| log.events.len() > added && (log.events.len() > CAPACITY || log.bytes > CAPACITY_BYTES));
         self.bytes += log.bytes;
         for (to, (after, at)) in std::mem::take(&mut log.fetches) {
             match log.batch(before.plus(added), after) {
                 Some(batch) => answers.push((to, batch)),
                 None => drop(log.fetches.insert(to, (after, at))),
             }
+        }
+        if self.bytes > ALL_BYTES {
+            self.make_room();
+        }
+    }
+
+    /// Frees at least a quarter of the room, so that this pass over all logs is rare.
+    fn make_room(&mut self) {
+        let share = ALL_BYTES / 4 * 3 / self.logs.values().filter(|log| log.bytes > 0).count().max(1);
+        for log in self.logs.values_mut() {
+            self.bytes -= log.bytes;
+            log.drop_while(|log| log.bytes > share);
+            self.bytes += log.bytes;
         }
     }
 

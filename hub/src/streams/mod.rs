@@ -8,8 +8,9 @@
 //! | the child's node | `publish`, `logs` | numbers the event, and keeps it for a while |
 //! | each node with subscribers | `feed`, `follow` | fetches it once, and finds gaps |
 //! | | `ring`, `subscription` | decodes it once, and hands it to each subscriber |
+//! | | `replay` | fills a subscriber's gaps from the store |
 //!
-//! `logs` and `follow` are state machines without clock or task.
+//! `logs`, `follow` and `replay` are state machines without clock or task.
 
 mod feed;
 mod follow;
@@ -19,6 +20,7 @@ mod logs;
 pub(crate) mod observer;
 mod port;
 mod publish;
+mod replay;
 mod reply;
 mod ring;
 mod subscription;
@@ -38,6 +40,7 @@ pub(crate) use self::port::receive;
 use self::port::{Mail, Ports};
 pub use self::publish::Publisher;
 pub(crate) use self::publish::Publishing;
+pub use self::replay::{EventId, EventIdError};
 pub use self::reply::{ReplyStream, StreamError, Streamed};
 pub use self::subscription::{Subscription, Update};
 use self::wire::{Body, LOGS};

@@ -5,17 +5,20 @@ use std::fmt;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures_util::Stream;
 use process_hub_core::id::ChildId;
 use process_hub_core::request::CallError as Refusal;
 use serde::de::DeserializeOwned;
 
 use super::feed::{self, Check};
+use super::lock;
 use super::observer::{Observer, Seen};
+use super::replay::{EventId, Replay, Verdict};
 use super::ring::{Chunk, Event, Reader};
 use super::wire::{Position, Topic};
 use crate::codec::{self, CodecError};
@@ -46,16 +49,45 @@ impl<E> Clone for Update<E> {
 /// restarts and sleep, and ends when this node leaves the hub.
 ///
 /// A subscriber that falls behind by more than 4,096 events or 4 MiB gets an `Update::Gap`, and delays no one else. An
-/// event that cannot be decoded as `E` also causes a gap, and a warning in the log.
+/// event that cannot be decoded as `E` also causes a gap, and a warning in the log. If a durable child stores its
+/// events, a subscriber reads the ones that it has missed from the store instead.
 #[must_use = "dropping a subscription ends it"]
 pub struct Subscription<E> {
     child: ChildId,
     reader: Reader,
     /// The chunk that is being read, and the index of its next event.
     current: Option<(Arc<Chunk>, usize)>,
+    /// The position after the last update, if that is known.
+    position: Option<Position>,
+    /// The mutex only makes the subscription `Sync`.
+    replaying: Option<Box<Mutex<Replaying>>>,
     has_warned: bool,
     observed: Option<(Arc<dyn Observer>, u64)>,
     event: PhantomData<fn() -> E>,
+}
+
+/// The first stored events after a position, and the position that they follow. `None` once the hub has ended.
+type Stored = Task<Option<(Position, Vec<Bytes>)>>;
+
+struct Replaying {
+    replay: Replay,
+    read: Box<dyn Fn(Position) -> Stored + Send>,
+    reading: Option<Stored>,
+}
+
+impl Replaying {
+    fn poll_next(&mut self, reader: &mut Reader, cx: &mut Context<'_>) -> Poll<Option<(Arc<Chunk>, Verdict)>> {
+        let Some(after) = self.replay.wanted() else {
+            let judged = |chunk: Arc<Chunk>| (chunk.clone(), self.replay.live(chunk.before, chunk.events.len()));
+            return reader.poll_next(cx).map(|chunk| chunk.map(judged));
+        };
+        let stored = ready!(self.reading.get_or_insert_with(|| (self.read)(after)).as_mut().poll(cx));
+        self.reading = None;
+        Poll::Ready(stored.map(|(before, events)| {
+            let verdict = self.replay.stored(before, events.len());
+            (Arc::new(Chunk::new(before, events)), verdict)
+        }))
+    }
 }
 
 impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
@@ -75,7 +107,16 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
             return Err(Closed.into());
         }
         let observed = hub.0.streams.observer.as_ref().map(|it| (it.clone(), it.subscribed(kind, child)));
-        Ok(Self { child: child.clone(), reader, current: None, has_warned: false, observed, event: PhantomData })
+        Ok(Self {
+            child: child.clone(),
+            reader,
+            current: None,
+            position: None,
+            replaying: None,
+            has_warned: false,
+            observed,
+            event: PhantomData,
+        })
     }
 
     /// The next update; `None` once this node has left the hub. Dropping the future loses nothing.
@@ -83,20 +124,57 @@ impl<E: DeserializeOwned + Send + Sync + 'static> Subscription<E> {
         poll_fn(|cx| self.poll_update(cx)).await
     }
 
-    fn poll_update(&mut self, cx: &Context<'_>) -> Poll<Option<Update<E>>> {
-        let (chunk, index) = match self.current.take() {
-            Some(current) => current,
-            None => {
-                let polled = self.reader.poll_next(cx);
-                if !matches!(polled, Poll::Ready(Some(_))) {
-                    self.observe(if polled.is_ready() { Seen::Ended } else { Seen::Waiting });
-                }
-                let Some(chunk) = ready!(polled) else { return Poll::Ready(None) };
-                (chunk, 0)
+    /// The id of the last event that has arrived, or of the place that the subscription has skipped to. `None` if that
+    /// is unknown, as after most gaps. A later subscription to a durable child can resume from it.
+    #[must_use]
+    pub fn last_event_id(&self) -> Option<EventId> {
+        self.position.map(EventId::at)
+    }
+
+    /// Makes the subscription continue after the event `after`, or else after `head`, the child's latest position.
+    /// `read` gets a position. It returns the first stored events that follow it without a hole, with the position
+    /// before them, or no events and the latest position. It returns `None` only once the hub has ended.
+    #[doc(hidden)]
+    pub fn replaying(
+        mut self,
+        head: Position,
+        after: Option<EventId>,
+        read: impl Fn(Position) -> Stored + Send + 'static,
+    ) -> Self {
+        let position = after.map_or(head, |after| after.position(head));
+        let replaying = Replaying { replay: Replay::new(position, head), read: Box::new(read), reading: None };
+        (self.position, self.replaying) = (Some(position), Some(Box::new(Mutex::new(replaying))));
+        self
+    }
+
+    fn poll_update(&mut self, cx: &mut Context<'_>) -> Poll<Option<Update<E>>> {
+        let (chunk, index) = loop {
+            if let Some(current) = self.current.take() {
+                break current;
+            }
+            let polled = match &self.replaying {
+                Some(replaying) => lock(replaying).poll_next(&mut self.reader, cx),
+                None => self.reader.poll_next(cx).map(|chunk| {
+                    chunk.map(|chunk| (chunk.clone(), Verdict { has_gap: chunk.events.is_empty(), skip: 0 }))
+                }),
+            };
+            if !matches!(polled, Poll::Ready(Some(_))) {
+                self.observe(if polled.is_ready() { Seen::Ended } else { Seen::Waiting });
+            }
+            let Some((chunk, Verdict { has_gap, skip })) = ready!(polled) else { return Poll::Ready(None) };
+            let before = Some(chunk.before).filter(|before| before.epoch != 0);
+            self.current = (skip < chunk.events.len()).then_some((chunk, skip));
+            if has_gap {
+                self.position = before;
+                self.observe(Seen::Gap);
+                return Poll::Ready(Some(Update::Gap));
             }
         };
         let position = chunk.before.plus(index + 1);
-        let read = chunk.events.get(index).and_then(|event| Some((self.read(event)?, &event.bytes)));
+        self.position = Some(position);
+        // An empty event stands for a gap.
+        let event = chunk.events.get(index).filter(|event| !event.bytes.is_empty());
+        let read = event.and_then(|event| Some((self.read(event)?, &event.bytes)));
         self.observe(read.as_ref().map_or(Seen::Gap, |(_, bytes)| Seen::Event(position, bytes)));
         let update = read.map_or(Update::Gap, |(event, _)| Update::Event(position.number, event));
         self.current = (index + 1 < chunk.events.len()).then_some((chunk, index + 1));

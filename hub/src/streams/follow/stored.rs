@@ -40,6 +40,12 @@ pub(in crate::streams) struct StoredFollower {
     owed: Option<(Position, Time)>,
 }
 
+/// Rounds a time down, so that the checks of many followers fall together and share a request to the store.
+fn aligned(at: Time) -> Time {
+    let millis = at.since(Time::ZERO).as_millis() as u64;
+    Time::from_millis(millis - millis % 250)
+}
+
 impl StoredFollower {
     pub(in crate::streams) fn new(topic: Topic) -> Self {
         let (fetch_at, check_at, checked_at) = (Time::ZERO, Time::ZERO, Time::ZERO);
@@ -86,7 +92,7 @@ impl Follower for StoredFollower {
                     self.checked(now, stored, then, outputs);
                     self.checked_at = began;
                 }
-                _ => self.check_at = now + RETRY,
+                _ => self.check_at = aligned(now + RETRY),
             },
             _ => {}
         }
@@ -96,7 +102,7 @@ impl Follower for StoredFollower {
             self.skip_to(now, stored, outputs);
         }
         if self.checking.is_none() && self.check_at <= now {
-            (self.checking, self.check_at) = (Some((now, self.position)), now + CHECK_EVERY);
+            (self.checking, self.check_at) = (Some((now, self.position)), aligned(now + CHECK_EVERY));
             outputs.push(Output::Check);
         }
         if self.fetch_at <= now {

@@ -1,0 +1,111 @@
+//! Stored events, on a real node and SQLite.
+
+use std::time::Duration;
+
+use process_hub::{EventId, NodeHandle, Publisher, Subscription, Update};
+use process_hub_durable::prelude::*;
+use serde::{Deserialize, Serialize};
+use tempfile::{TempDir, tempdir};
+
+use crate::support::{file, node, shop};
+
+/// Publishes as many numbers as it is asked to, and stores them for this many seconds.
+#[derive(Default, Serialize, Deserialize)]
+struct Ticker<const KEEP: u64>(u64);
+
+impl<const KEEP: u64> Publisher for Ticker<KEEP> {
+    type Event = u64;
+}
+
+impl<const KEEP: u64> Durable for Ticker<KEEP> {
+    const KIND: &'static str = "ticker";
+    const KEEP_EVENTS: Duration = Duration::from_secs(KEEP);
+    type Message = u64;
+    type Query = ();
+    type Reply = ();
+
+    async fn handle(&mut self, count: u64, ctx: &mut Turn<Self>) {
+        for _ in 0..count {
+            self.0 += 1;
+            ctx.publish(&self.0).unwrap();
+        }
+    }
+
+    fn query(&self, (): ()) {}
+}
+
+async fn ticker<const KEEP: u64>(dir: &TempDir) -> (NodeHandle, DurableRef<Ticker<KEEP>>) {
+    let node = node("n1", None).await;
+    let hub = shop(&node, file(dir)).durable::<Ticker<KEEP>>().start().await.unwrap();
+    (node, hub.durable_ref("t").unwrap().with_timeout(Duration::from_secs(120)))
+}
+
+/// The next updates, with 0 for a gap.
+async fn next(updates: &mut Subscription<u64>, count: usize) -> Vec<u64> {
+    let mut values = Vec::new();
+    while values.len() < count {
+        values.push(match tokio::time::timeout(Duration::from_secs(120), updates.next()).await.unwrap().unwrap() {
+            Update::Event(_, value) => *value,
+            Update::Gap => 0,
+        });
+    }
+    values
+}
+
+#[tokio::test]
+async fn a_subscriber_resumes_after_a_restart() {
+    let dir = tempdir().unwrap();
+    let (node, first) = ticker::<3_600>(&dir).await;
+    let mut updates = first.subscribe().await.unwrap();
+    first.call(5).await.unwrap();
+    assert_eq!(next(&mut updates, 2).await, [1, 2]);
+    let last: EventId = updates.last_event_id().unwrap().to_string().parse().unwrap();
+    node.shutdown().await;
+
+    let (_node, ticker) = ticker::<3_600>(&dir).await;
+    let mut updates = ticker.subscribe_after(last).await.unwrap();
+    ticker.call(1).await.unwrap();
+    assert_eq!(next(&mut updates, 4).await, [3, 4, 5, 6]);
+    assert_eq!(next(&mut ticker.subscribe_after(0).await.unwrap(), 2).await, [1, 2]);
+    let mut other_epoch = ticker.subscribe_after("1-2".parse::<EventId>().unwrap()).await.unwrap();
+    assert_eq!(next(&mut other_epoch, 1).await, [0]);
+    assert_eq!(other_epoch.last_event_id().map(EventId::number), Some(6));
+}
+
+#[tokio::test]
+async fn a_slow_subscriber_catches_up_from_the_store() {
+    let dir = tempdir().unwrap();
+    let (_node, ticker) = ticker::<3_600>(&dir).await;
+    ticker.call(1).await.unwrap();
+    let (mut slow, mut prompt) = (ticker.subscribe().await.unwrap(), ticker.subscribe().await.unwrap());
+    for _ in 0..6 {
+        ticker.call(1_000).await.unwrap();
+        next(&mut prompt, 1_000).await;
+    }
+    assert_eq!(next(&mut slow, 6_000).await, Vec::from_iter(2..=6_001));
+}
+
+#[tokio::test]
+async fn events_that_were_not_stored_are_a_gap() {
+    let dir = tempdir().unwrap();
+    let (node, unstored) = ticker::<0>(&dir).await;
+    unstored.call(3).await.unwrap();
+    assert_eq!(next(&mut unstored.subscribe_after(1).await.unwrap(), 1).await, [0]);
+    node.shutdown().await;
+    let (_node, ticker) = ticker::<3_600>(&dir).await;
+    ticker.call(2).await.unwrap();
+    assert_eq!(next(&mut ticker.subscribe_after(1).await.unwrap(), 3).await, [0, 4, 5]);
+}
+
+#[tokio::test]
+async fn a_deletion_is_a_gap() {
+    let dir = tempdir().unwrap();
+    let (_node, ticker) = ticker::<0>(&dir).await;
+    let mut updates = ticker.subscribe().await.unwrap();
+    ticker.call(2).await.unwrap();
+    assert_eq!(next(&mut updates, 2).await, [1, 2]);
+    ticker.delete().await.unwrap();
+    assert_eq!(next(&mut updates, 1).await, [0]);
+    ticker.call(1).await.unwrap();
+    assert_eq!(next(&mut updates, 1).await, [1]);
+}
