@@ -41,7 +41,10 @@ impl Durable for Account {
                 amounts.into_iter().for_each(|it| ctx.send::<Self>("bank", Change::Book(it)).unwrap())
             }
             Change::Book(amount) => {
-                assert!(amount >= 0 || ctx.resource::<Arc<AtomicBool>>().unwrap().load(Ordering::Relaxed), "on purpose");
+                assert!(
+                    amount >= 0 || ctx.resource::<Arc<AtomicBool>>().unwrap().load(Ordering::Relaxed),
+                    "on purpose"
+                );
                 self.booked.push(amount);
             }
             Change::Job(0, _) => ctx.send::<Self>("bank", Change::Book(1)).unwrap(),

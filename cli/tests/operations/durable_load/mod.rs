@@ -2,8 +2,10 @@
 //! Porcupine, a linearizability checker, judges the callers' history. `DURABLE_SEED` draws the faults and the
 //! operations, and `DURABLE_FAULTS` is the number of faults.
 
+mod books;
+
 use std::process::Command;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Mutex, RwLock};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -16,10 +18,11 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use crate::support::network::Network;
-use crate::support::process::Node;
+use crate::support::process::{Node, PROGRAM};
 use crate::support::{http, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
+const BANK: &str = env!("CARGO_BIN_EXE_bank");
 const CALLERS: u32 = 8;
 const TALLIES: usize = 12;
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
@@ -33,6 +36,8 @@ enum Fault {
     CrashStore,
     KillAll,
     Stall,
+    /// The node leaves, and returns as the new program.
+    Upgrade,
 }
 
 /// The linearizability checker's model of a tally (a durable counter). It describes how a single copy would behave.
@@ -149,6 +154,8 @@ impl Drop for Ending<'_> {
 struct Cluster<'a> {
     run: &'a Run,
     store: &'a str,
+    /// The program of each node, and the one that an upgrade gives it.
+    programs: ([&'a str; 3], &'a str),
     network: Network,
     doors: Vec<String>,
     nodes: Vec<Option<Node>>,
@@ -160,7 +167,9 @@ impl Cluster<'_> {
         self.doors[at].clone_from(&door.addr);
         let mut args = vec!["--advertise", &door.addr, "--awake-children", "200"];
         args.extend(self.doors.iter().filter(|other| !other.is_empty()).flat_map(|other| ["--join", other]));
-        let node = Node::start_in(NAMES[at], &args, &[("PROCESS_HUB_STORE", self.store)]);
+        let mut command = Command::new(self.programs.0[at]);
+        command.env("PROCESS_HUB_STORE", self.store);
+        let node = Node::start_by(command, NAMES[at], &args);
         self.network.open(door, &node.listen);
         self.run.admins.write().unwrap()[at].clone_from(&node.admin);
         self.nodes[at] = Some(node);
@@ -197,13 +206,51 @@ impl Cluster<'_> {
                 thread::sleep(span + Duration::from_secs(1));
                 node.signal(Signal::CONT);
             }
+            Fault::Upgrade => {
+                let node = self.nodes[at].take().unwrap();
+                node.signal(Signal::TERM);
+                assert!(node.ended().0.success());
+                self.programs.0[at] = self.programs.1;
+                self.start(at);
+            }
         }
+    }
+
+    /// The resident memory of the first node, in KiB.
+    fn memory(&self) -> u64 {
+        let pid = self.nodes[0].as_ref().unwrap().os_pid().to_string();
+        let output = Command::new("ps").args(["-o", "rss=", "-p", &pid]).output().unwrap();
+        String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
     }
 }
 
-fn under_load(store: &str, crash_store: Option<&str>) {
+/// Whether a history is linearizable. It is checked in pieces that no operation spans, since the checker's memory grows
+/// with the square of a piece's length.
+fn is_linearizable(history: &[Operation<Tally>]) -> bool {
+    let (mut sorted, mut piece) = (history.to_vec(), Vec::<Operation<Tally>>::new());
+    sorted.sort_by_key(|operation| operation.call_time);
+    let (mut before, mut sum, mut last_return) = (0, 0, 0);
+    let holds = |piece: &[_]| check_operations_timeout(piece, Duration::from_secs(120)) == CheckResult::Ok;
+    for mut operation in sorted {
+        if operation.call_time > last_return && piece.len() > 1_000 {
+            if !holds(&std::mem::take(&mut piece)) {
+                return false;
+            }
+            before = sum;
+        }
+        (sum, last_return) = (sum + operation.op.add, last_return.max(operation.return_time));
+        operation.op.value -= before;
+        piece.push(operation);
+    }
+    holds(&piece)
+}
+
+/// The nodes begin as the program `old`. If `new` is another, they are upgraded one by one between the faults. With
+/// `DURABLE_MINUTES` the faults go on for that long, and never end the first node, whose memory must stay flat.
+fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) {
     let number = |name, usual: u64| std::env::var(name).map_or(usual, |text| text.parse().unwrap());
     let (seed, faults) = (number("DURABLE_SEED", 1), number("DURABLE_FAULTS", 5));
+    let lasts = Duration::from_secs(60 * number("DURABLE_MINUTES", 0));
     println!("to repeat these faults: DURABLE_SEED={seed} DURABLE_FAULTS={faults}");
     let (admins, histories) = (RwLock::new(vec![String::new(); 3]), Mutex::new(vec![Vec::new(); TALLIES]));
     let run =
@@ -211,36 +258,61 @@ fn under_load(store: &str, crash_store: Option<&str>) {
     let mut cluster = Cluster {
         run: &run,
         store,
+        programs: ([old; 3], new),
         network: Network::default(),
         doors: vec![String::new(); 3],
         nodes: vec![None, None, None],
     };
     (0..3).for_each(|at| cluster.start(at));
     let (mut random, mut round) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
+    let (seen, mut memory) = (AtomicI64::new(0), Vec::new());
     thread::scope(|scope| {
         let ending = Ending(&run);
-        (0..CALLERS).for_each(|caller| drop(scope.spawn(move || ending.0.call(seed, caller))));
-        for _ in 0..faults {
+        let callers: Vec<_> = (0..CALLERS).map(|caller| scope.spawn(move || ending.0.call(seed, caller))).collect();
+        // The subscriber goes on until the audit has ended, or failed.
+        let (_auditing, audit) = std::sync::mpsc::channel::<()>();
+        if old == BANK {
+            let is_over = move || audit.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected);
+            scope.spawn(|| run.follow(&seen, is_over));
+        }
+        for number in (0..).take_while(|number| *number < faults || run.began.elapsed() < lasts) {
+            if old != new && (1..=3).contains(&number) {
+                run.await_work();
+                cluster.disturb(Fault::Upgrade, number as usize - 1, Duration::ZERO, None);
+            }
             // Each kind of fault happens once before any happens again.
             if round.is_empty() {
-                round = vec![Fault::Cut, Fault::Kill, Fault::KillAll, Fault::Stall];
+                round = vec![Fault::Cut, Fault::Kill, Fault::Stall];
+                round.extend(lasts.is_zero().then_some(Fault::KillAll));
                 round.extend(crash_store.map(|_| Fault::CrashStore));
                 round.shuffle(&mut random);
             }
             let (fault, at) = (round.pop().unwrap(), random.random_range(0..3));
+            let at = if matches!(fault, Fault::Kill) && !lasts.is_zero() { at.max(1) } else { at };
             let [pause, span] = [500..2_500, 500..5_000].map(|ms| Duration::from_millis(random.random_range(ms)));
             thread::sleep(pause);
             run.await_work();
             println!("{fault:?}, {}, {span:?}", NAMES[at]);
             cluster.disturb(fault, at, span, crash_store);
+            memory.push(cluster.memory());
         }
         run.await_work();
+        drop(ending);
+        callers.into_iter().for_each(|caller| caller.join().unwrap());
+        if old == BANK {
+            run.audit(&mut random, &seen);
+        }
     });
+    if !lasts.is_zero() {
+        let thirds: Vec<_> = memory.chunks(memory.len().div_ceil(3)).map(|third| third.iter().max().unwrap()).collect();
+        println!("the most memory of the first node in each third of the run, in KiB: {thirds:?}");
+        assert!(*thirds[2] < thirds[1] + thirds[1] / 10);
+    }
     // Query each tally once more. Its final value shows whether every addition took effect exactly once.
     (0..TALLIES).for_each(|tally| run.operate(&mut random, CALLERS, "last", tally, 0));
     let mut histories = run.histories.lock().unwrap();
     for (tally, history) in histories.iter().enumerate() {
-        assert_eq!(check_operations_timeout(history, Duration::from_secs(120)), CheckResult::Ok, "t{tally}");
+        assert!(is_linearizable(history), "t{tally}");
         assert_eq!(
             history.iter().map(|operation| operation.op.add).sum::<i64>(),
             history.last().unwrap().op.value,
@@ -248,11 +320,7 @@ fn under_load(store: &str, crash_store: Option<&str>) {
         );
     }
     histories[0].last_mut().unwrap().op.value += 1;
-    assert_eq!(
-        check_operations_timeout(&histories[0], Duration::from_secs(120)),
-        CheckResult::Illegal,
-        "the checker finds a wrong value"
-    );
+    assert!(!is_linearizable(&histories[0]), "the checker finds a wrong value");
     let (node, alarms) = (cluster.nodes[0].as_ref().unwrap(), run.alarms.lock().unwrap());
     for id in alarms.iter() {
         // Poll the child's stored record, which does not wake the child. So the alarm has to fire without help from the
@@ -264,13 +332,15 @@ fn under_load(store: &str, crash_store: Option<&str>) {
         assert_eq!(stored["state"], json!({"value": 1}), "{id}");
     }
     let operations: usize = histories.iter().map(Vec::len).sum();
-    println!("{faults} faults, {operations} calls and queries, {} alarms", alarms.len());
+    println!("{} faults, {operations} calls and queries, {} alarms", memory.len(), alarms.len());
 }
 
 #[test]
 fn histories_on_sqlite_are_linearizable() {
     let dir = tempfile::tempdir().unwrap();
-    under_load(&format!("sqlite:{}", dir.path().join("store.db").display()), None);
+    // `.ci/run upgrades` builds the program of the previous protocol.
+    let old = std::env::var("PROGRAM_WITH_PROTOCOL_4").unwrap_or_else(|_| PROGRAM.to_owned());
+    under_load(&format!("sqlite:{}", dir.path().join("store.db").display()), None, (&old, PROGRAM));
 }
 
 #[test]
@@ -290,5 +360,5 @@ fn histories_on_postgres_are_linearizable() {
             .unwrap()
             .success()
     );
-    under_load(&format!("{server}/load"), Some(&crash));
+    under_load(&format!("{server}/load"), Some(&crash), (BANK, BANK));
 }

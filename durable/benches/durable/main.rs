@@ -1,6 +1,8 @@
 //! Benchmarks durable children against plain code on the same PostgreSQL server, and at scale.
 //!
 //!     .ci/servers cargo bench -p process-hub-durable --features postgres -- [calls] [alarms] [scale]
+//!
+//! `life`, `hot` and `overload` run only if they are named, on PostgreSQL or, with the argument `sqlite`, on SQLite.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark")]
 
@@ -208,6 +210,8 @@ macro_rules! with {
     }};
 }
 
+mod life;
+
 async fn calls() {
     let (url, pool) = database("calls", 32).await;
     let client = pool.get().await.unwrap();
@@ -352,5 +356,14 @@ async fn main() {
     }
     if is_wanted("alarms") {
         alarms().await;
+    }
+    let store = if named.iter().any(|name| name == "sqlite") { "sqlite" } else { "postgres" };
+    for name in &named {
+        match name.as_str() {
+            "life" => life::life(life::Store::new(store, name).await).await,
+            "hot" => life::hot(life::Store::new(store, name).await).await,
+            "overload" => life::overload(life::Store::new(store, name).await).await,
+            _ => {}
+        }
     }
 }

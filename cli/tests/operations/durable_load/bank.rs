@@ -1,0 +1,145 @@
+//! A node for the load test. Its kind answers like the program's `tally`, and also sends each addition to another child,
+//! keeps a log and a map, and stores its events.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use clap::Parser;
+use process_hub::prelude::*;
+use process_hub_durable::prelude::*;
+use process_hub_durable::store::AnyStore;
+use process_hub_durable::{Budget, Log, Map, Rows};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+const ADDED: Log<i64> = Log::new("added");
+const CREDITS: Map<String, i64> = Map::new("credits");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Account {
+    value: i64,
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    later: BTreeMap<String, i64>,
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Change {
+    Add(i64),
+    Later { add: i64, after_ms: u64 },
+    Credit { from: String, amount: i64 },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+enum Question {
+    Get,
+    /// The sum of the log.
+    Added,
+    /// The sum of the credits from this child.
+    Credits(String),
+}
+
+impl Publisher for Account {
+    type Event = Value;
+}
+
+impl Account {
+    async fn change(&mut self, change: Change, ctx: &mut Turn<Self>) -> Result<(), DurableError> {
+        match change {
+            Change::Add(amount) => {
+                self.value += amount;
+                ctx.publish(&json!({"value": self.value}))?;
+                ctx.log(ADDED).append(&amount)?;
+                ctx.send::<Self>(format!("t{}", amount % 3), Change::Credit { from: ctx.id().to_string(), amount })
+            }
+            Change::Later { add, after_ms } => {
+                self.later.insert("later".to_owned(), add);
+                ctx.set_alarm("later", Duration::from_millis(after_ms));
+                Ok(())
+            }
+            Change::Credit { from, amount } => {
+                let before = ctx.map(CREDITS).get(&from).await.unwrap_or(0);
+                ctx.map(CREDITS).put(&from, &(before + amount))
+            }
+        }
+    }
+}
+
+impl Durable for Account {
+    const KIND: &'static str = "tally";
+    const ROWS: bool = true;
+    const KEEP_EVENTS: Duration = Duration::from_secs(24 * 3_600);
+    type Message = Change;
+    type Query = Question;
+    type Reply = Value;
+
+    async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Value {
+        self.change(change, ctx).await.map_or_else(|error| error.to_string().into(), |()| self.query(Question::Get))
+    }
+
+    fn query(&self, _: Question) -> Value {
+        json!({"value": self.value})
+    }
+
+    async fn query_rows(self, question: Question, rows: &Rows) -> Value {
+        let (mut sum, mut next) = (0, 0);
+        match question {
+            Question::Get => sum = self.value,
+            Question::Credits(from) => sum = rows.map(CREDITS).get(&from).await.unwrap_or(0),
+            Question::Added => {
+                while let page @ [.., (last, _)] = &rows.log(ADDED).range(next.., 1_000).await[..] {
+                    (sum, next) = (sum + page.iter().map(|(_, amount)| amount).sum::<i64>(), last + 1);
+                }
+            }
+        }
+        json!({"value": sum})
+    }
+
+    async fn alarm(&mut self, name: &str, _: &mut Turn<Self>) -> Result<(), ChildError> {
+        self.value += self.later.remove(name).unwrap_or(0);
+        Ok(())
+    }
+}
+
+/// The arguments that the tests give to `process-hub node`.
+#[derive(Parser)]
+struct Args {
+    _command: String,
+    #[arg(long)]
+    name: String,
+    #[arg(long)]
+    log: String,
+    #[arg(long)]
+    listen: String,
+    #[arg(long)]
+    admin: String,
+    #[arg(long)]
+    advertise: String,
+    #[arg(long)]
+    join: Vec<String>,
+    #[arg(long)]
+    awake_children: usize,
+    #[arg(long = "leave-timeout")]
+    _leave_timeout: String,
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (args, mut budget) = (Args::parse(), Budget::default());
+    budget.children = args.awake_children;
+    tracing_subscriber::fmt().with_env_filter(args.log).with_ansi(false).with_writer(std::io::stderr).init();
+    let node = process_hub_tcp::Node::builder(args.name).listen(args.listen).advertise(args.advertise);
+    let (node, store) =
+        (node.join(args.join).start().await?, AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?);
+    node.hub(HubConfig::new("demo".parse()?))
+        .state_store(store)
+        .durable_budget(budget)
+        .durable::<Account>()
+        .start()
+        .await?;
+    let listener = tokio::net::TcpListener::bind(args.admin).await?;
+    tracing::info!(listen = %node.listens_at(), admin = %format_args!("http://{}", listener.local_addr()?), "the node runs");
+    let _server = process_hub_admin::Admin::new(node.clone()).serve(listener)?;
+    Ok(process_hub_admin::leave_on_signal(&node).await?)
+}

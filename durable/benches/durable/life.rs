@@ -1,0 +1,225 @@
+//! One child with a long history, a hot child, and an overloaded one, on SQLite or PostgreSQL.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use deadpool_postgres::Pool;
+use futures_util::future::join_all;
+use process_hub::{Hub, HubConfig, HubId, NodeHandle};
+use process_hub_durable::prelude::*;
+use process_hub_durable::store::{AnyStore, Postgres, Sqlite};
+use process_hub_durable::{Budget, Log};
+use process_hub_tcp::Node;
+use serde::{Deserialize, Serialize};
+use tempfile::TempDir;
+
+use super::{ROUNDS, database, latency, noise, rate, report, run, scatter};
+
+const KEYS: u64 = 1_000_000;
+const SENDERS: u64 = 100_000;
+/// A gigabyte: this many calls each append 16 entries of 16 KiB.
+const APPENDS: u64 = 4_096;
+const ENTRIES: Log<Bytes> = Log::new("entries");
+
+#[derive(Default, Serialize, Deserialize)]
+struct Counter(u64);
+
+#[derive(Serialize, Deserialize)]
+enum Change {
+    Add,
+    AddSlowly,
+    Notify,
+    Append(Bytes),
+}
+
+impl Durable for Counter {
+    const KIND: &'static str = "counter";
+    const ROWS: bool = true;
+    /// Long enough to hold all keys at once, and short enough to see them expire.
+    const KEEP_KEYS: Duration = Duration::from_secs(600);
+    type Message = Change;
+    type Query = ();
+    type Reply = u64;
+
+    async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> u64 {
+        match change {
+            Change::Add => {}
+            Change::AddSlowly => ctx.sleep(Duration::from_millis(100)).await,
+            Change::Notify => ctx.send::<Self>("old", Change::Add).unwrap(),
+            Change::Append(entry) => (0..16).for_each(|_| _ = ctx.log(ENTRIES).append(&entry).unwrap()),
+        }
+        self.0 += 1;
+        self.0
+    }
+
+    fn query(&self, (): ()) -> u64 {
+        self.0
+    }
+}
+
+pub(super) enum Store {
+    Sqlite(TempDir),
+    Postgres(String, Pool),
+}
+
+impl Store {
+    pub(super) async fn new(store: &str, name: &str) -> Self {
+        if store == "sqlite" {
+            return Self::Sqlite(tempfile::tempdir().unwrap());
+        }
+        let (url, pool) = database(name, 1).await;
+        Self::Postgres(url, pool)
+    }
+
+    /// A node with a budget of 64 MiB, on which all shards run.
+    async fn start(&self) -> (NodeHandle, Hub) {
+        let store = match self {
+            Self::Sqlite(dir) => AnyStore::new(Sqlite::open(dir.path().join("store.db"))),
+            Self::Postgres(url, _) => AnyStore::new(Postgres::new(url).unwrap()),
+        };
+        let (mut config, mut budget) = (HubConfig::new(HubId::new("bench").unwrap()), Budget::default());
+        (config.first_start, budget.bytes) = (true, 64 << 20);
+        let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
+        let hub =
+            node.hub(config).state_store(store).durable_budget(budget).durable::<Counter>().start().await.unwrap();
+        while hub.children().running().len() < 256 {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        (node, hub)
+    }
+
+    async fn number(&self, query: &str) -> i64 {
+        match self {
+            Self::Sqlite(dir) => {
+                let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
+                database.query_row(query, [], |row| row.get(0)).unwrap()
+            }
+            Self::Postgres(_, pool) => pool.get().await.unwrap().query_one(query, &[]).await.unwrap().get(0),
+        }
+    }
+
+    /// PostgreSQL's position in its WAL. For SQLite, all bytes that this process has written, which only Linux tells.
+    async fn written(&self) -> i64 {
+        if let Self::Postgres(..) = self {
+            return self.number("SELECT (pg_current_wal_lsn() - '0/0')::bigint").await;
+        }
+        let io = std::fs::read_to_string("/proc/self/io").unwrap_or_default();
+        io.lines().find_map(|line| line.strip_prefix("wchar: ")?.parse().ok()).unwrap_or(0)
+    }
+}
+
+fn counter(hub: &Hub, id: &str) -> DurableRef<Counter> {
+    hub.durable_ref(id).unwrap().with_timeout(Duration::from_secs(120))
+}
+
+/// Keys that look like UUIDs, and so spread over the whole index.
+async fn keyed(child: &DurableRef<Counter>, number: u64) -> u64 {
+    let key = format!("{:018x}{:018x}", scatter(number, u64::MAX), scatter(!number, u64::MAX));
+    child.call_once(&key, Change::Add).await.unwrap()
+}
+
+/// Gives the child `old` a long history, and compares it with young children in the same store.
+pub(super) async fn life(store: Store) {
+    let ((node, hub), began) = (store.start().await, Instant::now());
+    let old = Arc::new(counter(&hub, "old"));
+    let stage = |name: &str| {
+        let megabytes = memory_stats::memory_stats().unwrap().physical_mem >> 20;
+        println!("{name}: after {:.0?}, the process has {megabytes} MiB", began.elapsed());
+    };
+    let entry = Bytes::from(noise(1, 16 << 10));
+    let append = Arc::new((old.clone(), entry));
+    run(
+        4,
+        |number| number < APPENDS,
+        with!(append, |_number| append.0.call(Change::Append(append.1.clone())).await.unwrap()),
+    )
+    .await;
+    stage("a log of 1 GiB");
+    run(256, |id| id < SENDERS, with!(hub, |id| counter(&hub, &id.to_string()).call(Change::Notify).await.unwrap()))
+        .await;
+    while old.query(()).await.unwrap() < APPENDS + SENDERS {
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+    stage("messages from 100,000 senders");
+    let before = store.written().await;
+    run(256, |number| number < KEYS, with!(old, |number| keyed(&old, number).await)).await;
+    stage(&format!("a million keyed calls, each writing {} bytes", (store.written().await - before) / KEYS as i64));
+    assert!(keyed(&old, 0).await <= APPENDS + SENDERS + 1_000, "the first key is remembered");
+    assert_eq!(old.query(()).await, Ok(APPENDS + SENDERS + KEYS));
+
+    let (mut calls, mut bytes, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+    for round in 0..ROUNDS as u64 {
+        let mut both = Vec::new();
+        for child in [old.clone(), Arc::new(counter(&hub, &format!("young {round}")))] {
+            let before = store.written().await;
+            let took = latency(1_000, with!(child, |number| keyed(&child, KEYS + round * 1_000 + number).await)).await;
+            both.push((took, (store.written().await - before) as f64 / 1e3));
+        }
+        calls.push((both[0].0, both[1].0));
+        bytes.push((both[0].1, both[1].1));
+    }
+    node.shutdown().await;
+    for _ in 0..5 * ROUNDS {
+        let (node, hub) = store.start().await;
+        let wake = async |id: &str| {
+            let began = Instant::now();
+            counter(&hub, id).query(()).await.unwrap();
+            began.elapsed().as_secs_f64() * 1e6
+        };
+        wake("young 0").await;
+        wakes.push((wake("old").await, wake("young 1").await));
+        node.shutdown().await;
+    }
+    report("the last thousand keyed calls beside a child's first, µs for one", &mut calls);
+    report("the same, bytes written for one", &mut bytes);
+    report("its wake beside a young child's, µs", &mut wakes);
+
+    let (_node, hub) = store.start().await;
+    counter(&hub, "old").delete().await.unwrap();
+    let rows = || store.number("SELECT count(*) FROM process_hub_rows WHERE id = 'old'");
+    for (name, most) in [("the deleted log is gone", SENDERS + KEYS + 5_000), ("the expired keys are gone", SENDERS)] {
+        while rows().await > most as i64 {
+            tokio::time::sleep(Duration::from_secs(10)).await;
+        }
+        stage(&format!("{name}, and {} rows remain", rows().await));
+    }
+}
+
+pub(super) async fn hot(store: Store) {
+    let (_node, hub) = store.start().await;
+    let (child, mut rates) = (Arc::new(counter(&hub, "hot")), Vec::new());
+    for round in 0..ROUNDS as u64 {
+        let with_keys = rate(with!(child, |number| keyed(&child, round << 32 | number).await)).await;
+        rates.push((with_keys, rate(with!(child, |_number| child.call(Change::Add).await.unwrap())).await));
+    }
+    report("one child, keyed calls a second beside calls without keys", &mut rates);
+}
+
+/// A child that can take ten calls a second gets twenty, for a minute.
+pub(super) async fn overload(store: Store) {
+    let (_node, hub) = store.start().await;
+    let others = async |count| {
+        let mut latencies = Vec::new();
+        for number in 0..count {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+            let began = Instant::now();
+            counter(&hub, &(number % 10).to_string()).call(Change::Add).await.unwrap();
+            latencies.push(began.elapsed());
+        }
+        latencies.sort();
+        latencies[count / 2]
+    };
+    let (slow, before, began) = (hub.durable_ref::<Counter>("slow").unwrap(), others(1_000).await, Instant::now());
+    let call = async |number: u64| {
+        tokio::time::sleep(Duration::from_millis(50 * number)).await;
+        slow.call(Change::AddSlowly).await.ok().map(|_| began.elapsed())
+    };
+    let (calls, during) = tokio::join!(join_all((0..1_200).map(call)), others(2_000));
+    let (acknowledged, applied) = (calls.iter().flatten().count(), slow.query(()).await.unwrap());
+    let in_time = calls.iter().flatten().filter(|at| at.as_secs() < 60).count();
+    println!("at twice its capacity: {in_time} of a possible 600 acknowledged in a minute");
+    println!(
+        "in all {acknowledged} acknowledged and {applied} applied; other children took {during:.1?}, before {before:.1?}"
+    );
+}
