@@ -87,3 +87,11 @@ mod guide {}
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/subscriptions.md")]
 mod subscriptions {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/durable-rows.md")]
+mod rows_guide {}
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/durable-messages.md")]
+mod messages_guide {}
