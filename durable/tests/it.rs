@@ -14,3 +14,4 @@ mod rows;
 mod s3;
 mod support;
 mod traces;
+mod without_rows;

@@ -9,7 +9,7 @@ use tempfile::TempDir;
 
 use crate::support::cluster::{CHILDREN, add, agreed, meet, start_counters};
 use crate::support::process::{Node, PROGRAM, client, run, run_with, says};
-use crate::support::{http, until, when};
+use crate::support::{PATIENCE, http, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 30;
@@ -166,9 +166,15 @@ fn a_replaced_token_file_takes_effect() {
             .0
     };
     assert_eq!([status(&old), status(&new)], [200, 401]);
+    let agent = ureq::Agent::config_builder().timeout_global(Some(PATIENCE)).proxy(None).build().new_agent();
+    let events =
+        agent.get(format!("{}/v1/hubs/demo/events", node.admin)).header("authorization", format!("Bearer {old}"));
+    node.ready();
+    let mut stream = events.call().unwrap();
     fs::write(&path, &new).unwrap();
     until("the new token is accepted", || when(status(&new) == 200, ()));
     assert_eq!(status(&old), 401);
+    assert!(stream.body_mut().read_to_string().expect("the old token's stream ends").contains("view"));
 
     fs::write(&path, "").unwrap();
     node.logs(&["ERROR", "keeps its previous token", "one line of visible ASCII"]);
@@ -283,4 +289,12 @@ fn a_node_listens_at_an_ipv6_address_without_brackets() {
         return;
     }
     assert!(Node::start("n1", &["--listen", "::1:0"]).listen.starts_with("[::1]:"));
+}
+
+#[test]
+fn two_clusters_on_one_store_warn_of_each_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = format!("sqlite:{}", dir.path().join("store.db").display());
+    let nodes = [(); 2].map(|()| Node::start("n1", &["--store", &store]));
+    nodes.iter().for_each(|node| _ = node.logs(&["WARN", "a node outside this hub uses its store"]));
 }

@@ -112,6 +112,18 @@ fn logs_are_bounded_and_forget_idle_children() {
 }
 
 #[test]
+fn large_logs_make_room_for_a_small_one() {
+    let (mut logs, answers, from) = (Logs::default(), &mut Answers::new(), Address { node: node(), port: 9 });
+    let large = Bytes::from(vec![0; 240_000]);
+    for round in 0..50 {
+        (100..400).for_each(|epoch| _ = logs.publish(Time::ZERO, epoch, Some(large.clone()), answers));
+        assert_eq!(logs.publish(Time::ZERO, 7, Some("e".into()), answers), round + 1);
+    }
+    let batch = logs.fetch(Time::ZERO, from, Topic::Instance(7), Some(at(7, 0))).unwrap();
+    assert_eq!((batch.before, batch.events.len()), (at(7, 0), 50));
+}
+
+#[test]
 fn the_ring_frees_a_chunk_when_its_last_reader_has_read_it_or_gone() {
     let (ring, cx) = (Arc::<Ring>::default(), Context::from_waker(Waker::noop()));
     let (mut first, second) = (ring.reader(), ring.reader());
