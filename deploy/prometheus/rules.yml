@@ -156,6 +156,29 @@ groups:
           summary: "Alarm handlers of kind {{ $labels.kind }} fail"
           description: "They are retried at growing intervals. The log line `an alarm has failed` has the error."
 
+      - alert: ProcessHubMessagesStuck
+        expr: max by (job, namespace, hub, kind) (process_hub_durable_oldest_unsent_seconds) > 120
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "A message from kind {{ $labels.kind }} has not arrived after {{ $value | humanizeDuration }}"
+          description: "`process-hub durable messages {{ $labels.kind }}` shows its sender and the error."
+
+      - alert: ProcessHubMessagesParked
+        expr: sum by (job, namespace, hub, kind) (process_hub_durable_parked_messages) > 0
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $value }} messages from kind {{ $labels.kind }} are parked"
+          description: "`process-hub durable messages {{ $labels.kind }}` shows why. Mend that, then redeliver or drop them."
+
+      - alert: ProcessHubRecordNearlyFull
+        expr: sum by (job, namespace, hub, kind) (increase(process_hub_durable_nearly_full_writes_total[2m])) > 0
+        labels: { severity: warning }
+        annotations:
+          summary: "A child of kind {{ $labels.kind }} has used over half of its record"
+          description: "A full child refuses calls. The log line `more than half full` names the child, and a remedy."
+
   - name: process-hub-node
     rules:
       - alert: ProcessHubCertificateExpiring

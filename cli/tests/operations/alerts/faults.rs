@@ -171,6 +171,26 @@ impl Durable for Buggy {
     }
 }
 
+/// A durable kind with a large state, whose messages always fail. They are parked unless it `BLOCKS`.
+#[derive(Default, Serialize, Deserialize)]
+struct Hoarder<const BLOCKS: bool>(String);
+
+impl<const BLOCKS: bool> Durable for Hoarder<BLOCKS> {
+    const KIND: &'static str = if BLOCKS { "blocker" } else { "parker" };
+    const MESSAGE_ATTEMPTS: Option<u32> = if BLOCKS { None } else { Some(1) };
+    /// How many bytes to keep, or `None` to fail.
+    type Message = Option<usize>;
+    type Query = ();
+    type Reply = ();
+
+    async fn handle(&mut self, bytes: Option<usize>, ctx: &mut Turn<Self>) {
+        self.0 = "x".repeat(bytes.unwrap_or_else(|| std::panic::resume_unwind(Box::new("a bug"))));
+        ctx.send::<Self>("other", None).unwrap();
+    }
+
+    fn query(&self, (): ()) {}
+}
+
 /// Provokes alerts with failing handlers. The node runs inside the test process, as it would in a user's program.
 pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     let (runtime, recorder) =
@@ -178,7 +198,8 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     let hub = runtime.block_on(async {
         let node = process_hub_tcp::Node::builder("n1").listen(job.listen(1)).start().await.unwrap();
         let hub = node.hub(HubConfig::new("shop".parse().unwrap())).child::<Buggy>();
-        let hub = hub.state_store(Sqlite::open(job.path("store.db"))).durable::<Buggy>().start().await.unwrap();
+        let hub = hub.state_store(Sqlite::open(job.path("store.db"))).durable::<Buggy>();
+        let hub = hub.durable::<Hoarder<true>>().durable::<Hoarder<false>>().start().await.unwrap();
         let listener = tokio::net::TcpListener::bind(job.admin(1)).await.unwrap();
         Admin::new(node).metrics(move || recorder.render()).serve(listener).unwrap();
         hub.start_child(ChildSpec::of::<Buggy>("b", ()).unwrap()).await.unwrap().unwrap();
@@ -187,12 +208,21 @@ pub(super) fn a_program_has_bugs(job: &Job<'_>) {
     job.scrape(1);
     let (id, reminder) = (ChildId::new("b").unwrap(), hub.durable_ref::<Buggy>("r").unwrap());
     runtime.block_on(async { reminder.call(()).await }).unwrap();
+    runtime.block_on(async {
+        hub.durable_ref::<Hoarder<true>>("h").unwrap().call(Some(600_000)).await.unwrap();
+        hub.durable_ref::<Hoarder<false>>("h").unwrap().call(Some(0)).await.unwrap();
+    });
     let call = || {
         let _ = runtime.block_on(async { hub.child(&id).typed::<Buggy>().call(()).await });
         sleep(Duration::from_secs(2));
     };
     meanwhile(call, || {
+        job.fires(&["RecordNearlyFull"]);
         job.fires(&["AlarmsFailing"]);
+        job.fires(&["MessagesStuck", "MessagesParked"]);
+        for kind in ["blocker", "parker"] {
+            assert_eq!(runtime.block_on(hub.durables().drop_message(kind, "h", 0)), Ok(true));
+        }
         job.fires(&["ChildrenFailing", "CallsFailing"]);
         HAS_BUGS.store(false, Relaxed);
         job.clears();
@@ -209,14 +239,15 @@ pub(super) fn the_store_is_gone(job: &Job<'_>) {
     job.clears();
 }
 
-/// Makes writes to the store fail while its health checks still pass: another client holds SQLite's write lock when a
+/// Makes writes to the store fail while reads still pass: another client holds SQLite's write lock when a
 /// durable child's alarm is due.
 pub(super) fn the_store_refuses_writes(job: &Job<'_>) {
     let node = lone(job, &["--store", &format!("sqlite:{}", job.path("store.db"))]);
     says(&node, &["durable", "call", "tally", "t", r#"{"later":{"add":3,"after_ms":10000}}"#], "");
     let other = rusqlite::Connection::open(job.path("store.db")).unwrap();
     other.execute_batch("BEGIN IMMEDIATE").unwrap();
-    job.fires(&["StoreWritesFailing", "AlarmsOverdue"]);
+    job.fires(&["StoreDown", "StoreWritesFailing", "AlarmsOverdue"]);
+    job.doctor_finds(1, "store_down");
     job.doctor_finds(1, "alarms_overdue");
     drop(other);
     job.clears();
