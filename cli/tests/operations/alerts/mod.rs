@@ -88,7 +88,7 @@ fn dashboard_has_data(prometheus: &Prometheus, job: &str, wanted: fn(&String) ->
     });
     let queries: Vec<String> = panels.chain(variables).filter(wanted).collect();
     let is_empty = |query: &&String| {
-        let values = [("$job", job), ("$hub", ".*"), ("$node", ".*"), ("$__rate_interval", "1m")];
+        let values = [("$job", job), ("$namespace", ""), ("$hub", ".*"), ("$node", ".*"), ("$__rate_interval", "1m")];
         let query = values.iter().fold((*query).clone(), |query, (name, value)| query.replace(name, value));
         let series = prometheus.history(&query);
         let mut samples = series.iter().flat_map(|series| items(&series["values"]));
