@@ -71,7 +71,7 @@ class Unit(sandbox.Case):
             run(os.environ["PROCESS_HUB"], "certificate", "--name", name, "--out", etc / name, *authority)
             (etc / name / "flags").write_text(
                 f"FLAGS=--listen {host.address}:7401 --join {join} --partition majority:3 --handover "
-                f"--admin {host.address}:7501 --admin-token-file /etc/process-hub/token\n"
+                f"--admin {host.address}:7501\n"
             )
         run("chown", "-R", f"{USER}:{USER}", etc)
 
