@@ -83,10 +83,15 @@ impl Guard {
             ));
         }
         if let Some(origin) = one(headers, ORIGIN.as_str())? {
-            let own = origin.split_once("://").is_some_and(|(_, authority)| authority.eq_ignore_ascii_case(host));
-            if !own {
-                let hint = "pages of other sites may not use the admin API";
-                return Err(forbidden("foreign_origin", &format!("the origin `{origin}` is another site"), hint));
+            let site = origin.split_once("://").map_or("", |(_, authority)| authority);
+            // A plain proxy replaces `Host`. Another port of its name may be another site, but that lacks the token.
+            let has_token = self.token.is_some() || self.source.is_some();
+            let is_proxy = has_token && self.hosts.contains(&host_of(site).to_ascii_lowercase());
+            if !site.eq_ignore_ascii_case(host) && !is_proxy {
+                let hint = "pages of other sites may not use the admin API; behind a proxy, set a token and name the \
+                            proxy with --admin-host";
+                let message = format!("the header `Origin: {origin}` names another site than `Host: {host}`");
+                return Err(forbidden("foreign_origin", &message, hint));
             }
         }
         Ok(())
@@ -116,8 +121,8 @@ impl Guard {
 /// Returns the part of a request which shows that it came through a proxy, if any. Some proxies leave no sign.
 fn sign_of_a_proxy(request: &Request) -> Option<&str> {
     let is_added = |name: &&str| name.starts_with("x-forwarded-") || ["forwarded", "via", "x-real-ip"].contains(name);
-    // By default nginx adds no forwarding header, but it can be recognized by HTTP/1.0 with `connection: close`. Other
-    // HTTP/1.0 clients do not need `connection: close`, since closing is their default.
+    // By default nginx adds no forwarding header. Before 1.29.7 it can be recognized by HTTP/1.0 with `connection:
+    // close`, which other HTTP/1.0 clients do not need, since closing is their default.
     let closes = request.headers().get(CONNECTION).is_some_and(|value| value == "close");
     let is_nginx = request.version() == Version::HTTP_10 && closes;
     let added = request.headers().keys().map(|name| name.as_str()).find(is_added);
@@ -224,6 +229,16 @@ mod tests {
         for origin in ["http://evil.example", "http://127.0.0.1:7502", "null", "http://127.0.0.1:7501.evil.example"] {
             assert_eq!(verdict(&guard, &[host, ("origin", origin)]), "foreign_origin", "{origin}");
         }
+    }
+
+    #[test]
+    fn a_named_proxy_may_replace_the_host_if_there_is_a_token() {
+        let from = |origin, token: Option<&str>| {
+            let guard = Guard::new(&["ops".to_owned()], token.map(str::to_owned));
+            verdict(&guard, &[("host", "127.0.0.1:7501"), ("origin", origin), ("authorization", "Bearer t")])
+        };
+        assert_eq!(from("http://ops:8080", Some("t")), "ok");
+        assert_eq!([from("http://ops:8080", None), from("http://ops.example", Some("t"))], ["foreign_origin"; 2]);
     }
 
     #[test]
