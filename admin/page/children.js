@@ -43,6 +43,7 @@ function noRows() {
   if (state.search || (state.place && !durableKind())) {
     return [h('p', {}, 'No child matches.'), h('button', { 'data-action': 'clear' }, 'Clear the filters')];
   }
+  if (state.tab === 'children' && state.kinds.length) return h('p', {}, 'There are only durable children: choose their kind above.');
   const advice = durableKind() ? 'A durable child is stored with its first call.' : 'Start one with `process-hub start`.';
   return h('p', {}, prose(`There are no children yet. ${advice}`));
 }

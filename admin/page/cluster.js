@@ -39,6 +39,7 @@ export function nodesOf({ members, hub, steering, self }) {
 function condition({ hub }, nodes) {
   if (state.problem) return ['idle', 'Unknown', 'The figures are out of date'];
   if (hub.locked) return ['bad', 'Locked', 'No children run on this side'];
+  if (state.storeFailure) return ['bad', 'Store failing', 'Calls to durable children wait'];
   const lost = nodes.filter((node) => !['up', 'left'].includes(node.state));
   if (lost.length === 1) return ['warn', 'Degraded', `${lost[0].name} is ${lost[0].state}`];
   if (lost.length) return ['warn', 'Degraded', `${lost.length} nodes do not answer`];
@@ -129,6 +130,7 @@ function banners(overview) {
   const { lock, other_settings: others = {} } = overview.hub;
   return [
     lock && banner('bad', 'The hub is locked.', sentence(lock.message), ' ', sentence(lock.hint)),
+    state.storeFailure !== '' && banner('bad', 'This node cannot use its store.', sentence(state.storeFailure)),
     ...Object.entries(others).map(([node, fields]) =>
       banner('warn', 'Settings differ.', nodeName(node), ' does not share this hub: ', differences(fields), '.'),
     ),

@@ -34,7 +34,7 @@ function specFacts({ spec, metadata, placements }) {
 }
 
 /** @param {import('./state.js').Stored} stored */
-function recordFacts({ deleted, state, state_version: version, alarms, keys, unsent, bytes }) {
+function recordFacts({ deleted, state, state_version: version, alarms, keys, unsent, parked, bytes }) {
   const alarm = (/** @type {typeof alarms[number]} */ { name, at_ms: at, attempts }) =>
     h('p', {}, childName(name), ` at ${new Date(at).toLocaleString()}`, attempts > 0 && `, after ${counted(attempts, 'attempt')}`);
   return [
@@ -42,6 +42,7 @@ function recordFacts({ deleted, state, state_version: version, alarms, keys, uns
     ...(alarms.length ? fact('Alarms', alarms.slice(0, 20).map(alarm), alarms.length > 20 && `and ${alarms.length - 20} more`) : []),
     ...fact('Record', [counted(bytes, 'byte'), !deleted && `, version ${version}`, `, ${counted(keys, 'key')}`]),
     ...(unsent ? fact('Unsent', counted(unsent, 'message')) : []),
+    ...(parked ? fact('Parked', counted(parked, 'message')) : []),
   ];
 }
 

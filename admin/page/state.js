@@ -22,7 +22,7 @@ import { Activity } from './activity.js';
  * @typedef {{what: string, node?: string, nodes?: string[], reason?: string, differs?: Difference[]}} Obstacle
  * @typedef {{rule: Rule, owners: string[], obstacles: Obstacle[]}} Explanation
  * @typedef {{deleted: boolean, state: unknown, state_version: number | null, keys: number, unsent: number,
- *   bytes: number, alarms: {name: string, at_ms: number, attempts: number}[]}} Stored
+ *   parked?: number, bytes: number, alarms: {name: string, at_ms: number, attempts: number}[]}} Stored
  * @typedef {{id: string, durable?: string}} Selection A child, and its kind if it is durable.
  * @typedef {{placed?: string, child?: Child, why?: Explanation, stored?: Stored, problem?: string}} Detail
  *   `placed` is the id of the ordinary child that `child` and `why` describe: for a durable child, its shard.
@@ -40,6 +40,8 @@ export const ofHub = () => ({
   settings: {},
   /** @type {string[]} The durable kinds. */
   kinds: [],
+  /** Why this node cannot use its store, if it cannot. */
+  storeFailure: '',
   /** `children`, `shards`, or `durable:` and a kind. */
   tab: 'children',
   search: '',

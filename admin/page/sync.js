@@ -1,7 +1,7 @@
 // Keeps the state up to date. Cheap facts are polled; those that take a pass over the registry are read again when an
 // event arrives, and less often the longer the node takes.
 import { ApiError, follow, hasCode, messageOf, request } from './api.js';
-import { PAGE, changed, durableKind, ofHub, state } from './state.js';
+import { PAGE, changed, durableKind, ofHub, own, state } from './state.js';
 
 /** The least and the most time between two reads while events arrive, in milliseconds. */
 const SHORTEST_GAP = 300;
@@ -115,6 +115,15 @@ async function readCounts(signal) {
   state.kinds = (await read(signal, ['durable'])).kinds;
 }
 
+/** @param {AbortSignal} signal */
+async function readStore(signal) {
+  const { hubs } = await request(['checkup'], { signal });
+  signal.throwIfAborted();
+  const before = state.storeFailure;
+  state.storeFailure = own(hubs, state.hub)?.store_failure ?? '';
+  return state.storeFailure !== before;
+}
+
 /**
  * @param {AbortSignal} signal
  * @returns {Promise<void>}
@@ -180,13 +189,14 @@ async function readEvents(signal) {
 const overview = new Poll(300, readOverview, (problem) => (state.problem = problem));
 const settings = new Poll(10_000, readSettings);
 const counts = new Poll(5_000, readCounts);
+const store = new Poll(2_000, readStore);
 const events = new Poll(1_000, readEvents, (problem) => (state.streamProblem = problem));
 export const list = new Poll(5_000, readList, (listProblem) => {
   // While the node is away, the page keeps its last picture.
   if (!state.problem) Object.assign(state, { listProblem, listing: undefined });
 });
 export const detail = new Poll(2_000, readDetail);
-const ofTheHub = [settings, counts, list, detail, events];
+const ofTheHub = [settings, counts, store, list, detail, events];
 
 /** Reads everything again, but for the stream of events. */
 export function refresh() {

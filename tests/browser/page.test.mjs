@@ -2,7 +2,7 @@
 //
 // PAGE_CHILDREN sets the size of the registry that is searched and paged.
 import assert from 'node:assert/strict';
-import { mkdtempSync, rmSync, writeFileSync } from 'node:fs';
+import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
 import { after, test } from 'node:test';
@@ -250,6 +250,20 @@ test('durable children are listed with their shards, states and nodes', async (t
   await shows(page, '#rows', new RegExp(`^t10 tally\\.shard\\.\\d+ ${target} `));
   await page.reload();
   await shows(page, '#detail', new RegExp(`^t10 .*Runs on ${target}`));
+});
+
+test('a failing store is named, and clears', async (t) => {
+  const [mounted, away] = [path.join(folder, 'mounted'), path.join(folder, 'away')];
+  mkdirSync(mounted);
+  const [n1] = await startCluster(t, 1, ['--store', `sqlite:${path.join(mounted, 'store.db')}`]);
+  const page = await open(t, n1.admin);
+  await shows(page, '#condition', /Healthy/);
+  await shows(page, '#no-rows', /only durable children/);
+  renameSync(mounted, away);
+  await shows(page, '#banners', /cannot use its store.*moved or deleted/);
+  await shows(page, '#condition', /Store failing/);
+  renameSync(away, mounted);
+  await shows(page, '#condition', /Healthy/);
 });
 
 test('a large registry is searched and paged, and explains a child that cannot run', async (t) => {
