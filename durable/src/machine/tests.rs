@@ -5,7 +5,7 @@ use super::*;
 use crate::record::{Outcome, Record};
 use crate::simulation::Sizes;
 use crate::store::{Due, Loaded, Profile, StoreError, StoreId, StoreTrouble, Write, Written};
-use crate::wire::{Receipt, Why};
+use crate::wire::{Receipt, Stop, Why};
 
 /// A host with all shards, whose first scan has found nothing.
 struct Bench {
@@ -17,6 +17,10 @@ struct Bench {
 
 fn address(id: &str) -> Address {
     Address::new(0, ChildId::new(id).unwrap())
+}
+
+fn send(to: &str, bytes: usize) -> Order {
+    Order::Send { kind: "k".into(), id: address(to).id, message: vec![0; bytes].into() }
 }
 
 fn down() -> StoreError {
@@ -117,6 +121,11 @@ impl Bench {
             Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => None,
         };
         self.effects.drain(..).filter_map(words).collect()
+    }
+
+    fn last_delivery(&self) -> Delivery {
+        let delivery = |effect: &Effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None };
+        self.effects.iter().rev().find_map(delivery).unwrap()
     }
 
     fn last_write(&self) -> Write {
@@ -273,6 +282,24 @@ fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
     assert_eq!(bench.take(), ["answer 1", "deliver 2 to b", "deliver 1 to c"]);
     bench.input(Input::Delivered(address("a"), first.unwrap(), Receipt { applied: 1, stop: None }));
     assert_eq!(bench.take(), ["deliver 1 to b"], "the acknowledgement rides on a later write");
+}
+
+#[test]
+fn a_message_to_oneself_waits_until_the_one_before_is_stored_as_applied() {
+    let mut bench = Bench::new(|config| config.sizes.batch = 1);
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, vec![send("a", 1), send("a", 1)]);
+    bench.written(&["a"], &Written::Done);
+    let first = bench.last_delivery();
+    bench.input(Input::Call(0, 2, Request { wait_ms: 1_000, ..first.request() }));
+    bench.ran("a", 1, Vec::new());
+    bench.take();
+    let receipt = Receipt { applied: 0, stop: Some((Stop::Unanswered, String::new())) };
+    bench.input(Input::Delivered(address("a"), first, receipt));
+    assert_eq!(bench.take(), [""; 0], "the write may yet fail, and the second message would then pass the first");
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["receipt 2 1", "deliver 1 to a"]);
 }
 
 #[test]

@@ -24,7 +24,7 @@ pub(super) struct Draft {
     pub(super) layers: Layers,
     /// How often `record` has changed since it was loaded.
     pub(super) changes: u64,
-    /// The value of `changes` when a message was last parked or dropped.
+    /// The value of `changes` when a message was last parked, dropped, or applied by its own sender.
     pub(super) settled_at: u64,
     pub(super) stored: Stored,
     /// Whether a read has shown that another node has written the record. The draft is discarded once the request for
@@ -232,6 +232,7 @@ impl Draft {
         };
         if let Some(number) = self.own_message(key, outcome) {
             self.record.outbox.messages.remove(&number);
+            self.settled_at = self.changes + 1;
         }
         let digest = matches!(key, CallKey::Named(_)).then(|| digest(&call.message()));
         self.record.keys.insert(key, outcome.clone(), digest, call.expires_ms(step));
