@@ -4,8 +4,10 @@
 use super::*;
 use crate::record::{Outcome, Record};
 use crate::simulation::Sizes;
-use crate::store::{Due, Loaded, Profile, StoreError, StoreId, StoreTrouble, Write, Written};
+use crate::store::{Due, Loaded, Profile, RowPage, StoreError, StoreId, StoreTrouble, Write, Written};
 use crate::wire::{Receipt, Stop, Why};
+
+const STORED: Version = Version([1; 16]);
 
 /// A host with all shards, whose first scan has found nothing.
 struct Bench {
@@ -21,6 +23,14 @@ fn address(id: &str) -> Address {
 
 fn send(to: &str, bytes: usize) -> Order {
     Order::Send { kind: "k".into(), id: address(to).id, message: vec![0; bytes].into() }
+}
+
+/// A record whose keys and parked messages may be in rows.
+fn with_rows() -> Record {
+    let mut record = Record::default();
+    record.rows.key_to_put(b"p", 0, || 1);
+    (record.rows.keys_until_ms, record.outbox.parked_rows, record.outbox.resend.at_ms) = (u64::MAX, 1, u64::MAX);
+    record
 }
 
 fn down() -> StoreError {
@@ -97,6 +107,21 @@ impl Bench {
         self.loaded(&[id], &Loaded::Absent);
         self.ran(id, 0, Vec::new());
         assert_eq!(self.take(), [format!("load {id}"), format!("run {id}"), "answer 0".to_owned()]);
+    }
+
+    /// Lets the host use rows and format 3.
+    fn enable_rows(&mut self) {
+        self.input(Input::Settings(Settings { may_extend: true, has_rows: true, ..Settings::default() }));
+    }
+
+    /// Answers a child's load with this record, under the version [`STORED`].
+    fn found(&mut self, id: &str, record: &Record) {
+        self.loaded(&[id], &Loaded::Found(STORED, record.encode(true)));
+    }
+
+    /// Answers a child's read of rows with none.
+    fn fetched(&mut self, id: &str) {
+        self.input(Input::Fetched(vec![address(id)], Ok(vec![RowPage::new(Some(STORED), Vec::new())])));
     }
 
     /// The effects since the last call, in words.
@@ -300,6 +325,17 @@ fn a_message_to_oneself_waits_until_the_one_before_is_stored_as_applied() {
     assert_eq!(bench.take(), [""; 0], "the write may yet fail, and the second message would then pass the first");
     bench.written(&["a"], &Written::Done);
     assert_eq!(bench.take(), ["receipt 2 1", "deliver 1 to a"]);
+}
+
+#[test]
+fn the_two_rows_of_a_call_do_not_evict_each_other() {
+    let mut bench = Bench::new(|config| (config.sizes.page, config.sizes.rows) = (1, 1));
+    bench.enable_rows();
+    bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 0, redeliver: false });
+    bench.found("a", &with_rows());
+    bench.fetched("a");
+    bench.fetched("a");
+    assert_eq!(bench.take(), ["load a", "fetch a", "fetch a", "write a"]);
 }
 
 #[test]

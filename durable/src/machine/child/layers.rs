@@ -16,6 +16,8 @@ pub(super) struct Layers {
     /// Rows as the store has them, and rows that it is known not to have.
     cache: Changes,
     cache_bytes: usize,
+    /// The rows that the next call needs. They stay cached, since a read of one could otherwise evict another for ever.
+    pub(super) pinned: Vec<Bytes>,
     /// Deliberate defects: reads ignore the write under way, or the writes that have landed since they left.
     pub(super) ignores: (bool, bool),
 }
@@ -109,7 +111,8 @@ impl Layers {
 
     fn trim(&mut self, room: usize) {
         if self.cache_bytes > room {
-            (self.cache, self.cache_bytes) = Default::default();
+            self.cache.retain(|key, _| self.pinned.contains(key));
+            self.cache_bytes = self.cache.iter().map(|(key, row)| size(key, row.as_ref())).sum();
         }
     }
 }

@@ -8,7 +8,7 @@ use process_hub::core::Time;
 use super::draft::Draft;
 use super::storing::Retry;
 use super::waking::Wake;
-use super::{Child, Step};
+use super::{Call, Child, Step};
 use crate::machine::{Changes, Effect, Lookup, Note, Page, Ticket};
 use crate::record::rows::{Area, PREFIX};
 use crate::store::{Entry, RowPage, RowRead, Select, StoreError};
@@ -75,6 +75,12 @@ impl Draft {
         Some(named(Page { entries: known.into_iter().flatten().cloned().collect(), last }))
     }
 
+    /// The rows that a call needs before it can run.
+    fn rows_for(&self, call: &Call, step: &Step<'_>) -> impl Iterator<Item = Bytes> + use<> {
+        let parked = if let Op::Unpark { number, .. } = call.op { self.parked_row(number) } else { None };
+        call.op.key().and_then(|key| self.key_row(key, step)).into_iter().chain(parked)
+    }
+
     /// A read of those keys that are not in memory, if there are any.
     fn unread(&self, keys: impl Iterator<Item = Bytes>, step: &Step<'_>) -> Option<(Select, usize, Purpose)> {
         let mut seen = BTreeSet::new();
@@ -130,11 +136,8 @@ impl Child {
                 Some((range, lookup.limit.clamp(1, step.sizes().page), Purpose::Range(lookup.ticket)))
             }
             None if std::mem::take(&mut self.lacks_keys) && draft.record.rows.exists() => {
-                let rows = self.queue.iter().flat_map(|call| {
-                    let parked = if let Op::Unpark { number, .. } = call.op { draft.parked_row(number) } else { None };
-                    call.op.key().and_then(|key| draft.key_row(key, step)).into_iter().chain(parked)
-                });
-                draft.unread(rows, step)
+                draft.layers.pinned = self.queue.iter().take(1).flat_map(|call| draft.rows_for(call, step)).collect();
+                draft.unread(self.queue.iter().flat_map(|call| draft.rows_for(call, step)), step)
             }
             None => None,
         };
