@@ -339,6 +339,25 @@ fn the_two_rows_of_a_call_do_not_evict_each_other() {
 }
 
 #[test]
+fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
+    let mut bench = Bench::new(|config| config.sizes.unwritten = 1_000);
+    bench.enable_rows();
+    bench.query(1, "a");
+    bench.found("a", &with_rows());
+    bench.call(2, "a", "x");
+    bench.fetched("a");
+    bench.ran("a", 0, Vec::new());
+    bench.query(3, "a");
+    bench.call(4, "a", "y");
+    bench.ran("a", 1, vec![Order::Row { key: "m".into(), value: Some(vec![0; 1_000].into()) }]);
+    bench.take();
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["answer 2"]);
+    bench.fetched("a");
+    assert_eq!(bench.take(), ["run a"]);
+}
+
+#[test]
 fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");

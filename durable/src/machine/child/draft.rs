@@ -124,7 +124,12 @@ impl Draft {
     }
 
     pub(super) fn bytes(&self) -> usize {
-        self.head_bytes + self.unwritten.0 + self.unwritten.1 + self.layers.cache_bytes()
+        self.head_bytes + self.pending_bytes() + self.layers.cache_bytes()
+    }
+
+    /// The size of the changes that stay in memory until the store has answered a write or a read.
+    fn pending_bytes(&self) -> usize {
+        self.unwritten.0 + self.unwritten.1 + self.layers.landed_bytes()
     }
 
     /// Whether the record may be written in format 3.
@@ -136,10 +141,10 @@ impl Draft {
         step.shared.settings.has_rows && self.may_extend(step)
     }
 
-    /// Whether another call may run. Rule 39: while writes fail or lag, a child stops adding to them.
+    /// Whether another call may run. Rule 39: while the store fails or lags, a child stops adding changes.
     pub(super) fn may_run(&self, step: &Step<'_>) -> bool {
-        let unwritten = self.unwritten.0 + self.unwritten.1;
-        let has_room = unwritten == 0 || unwritten < step.sizes().unwritten && !step.is_over_budget;
+        let pending = self.pending_bytes();
+        let has_room = pending == 0 || pending < step.sizes().unwritten && !step.is_over_budget;
         !self.is_stale && (has_room || sabotaged!(step, UnboundedDraft))
     }
 

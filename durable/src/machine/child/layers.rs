@@ -28,6 +28,7 @@ pub(super) struct Layers {
 struct Reading {
     versions: Vec<Option<Version>>,
     landed: Changes,
+    landed_bytes: usize,
 }
 
 fn size(key: &Bytes, row: Option<&Entry>) -> usize {
@@ -73,13 +74,16 @@ impl Layers {
             }
         }
         self.trim(2 * room);
-        self.reading.iter_mut().for_each(|reading| reading.landed.append(&mut changes));
+        if let Some(reading) = &mut self.reading {
+            reading.landed_bytes += changes.iter().map(|(key, row)| size(key, row.as_ref())).sum::<usize>();
+            reading.landed.append(&mut changes);
+        }
     }
 
     /// A read leaves while `stored` is the confirmed version of the head.
     pub(super) fn begin_read(&mut self, stored: Option<Version>) {
         let versions = self.writing.iter().map(|(version, _)| *version).chain([stored]).collect();
-        self.reading = Some(Reading { versions, landed: Changes::new() });
+        self.reading = Some(Reading { versions, landed: Changes::new(), landed_bytes: 0 });
     }
 
     /// Whether the read under way may use rows that the store had beside a head of this version.
@@ -102,6 +106,11 @@ impl Layers {
 
     pub(super) fn cache_bytes(&self) -> usize {
         self.cache_bytes
+    }
+
+    /// The size of the stored changes that are kept for the read under way.
+    pub(super) fn landed_bytes(&self) -> usize {
+        self.reading.as_ref().map_or(0, |reading| reading.landed_bytes)
     }
 
     fn remember(&mut self, key: Bytes, row: Option<Entry>) {
