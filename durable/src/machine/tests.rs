@@ -358,6 +358,22 @@ fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
 }
 
 #[test]
+fn a_record_without_any_room_still_parks_and_drops_messages() {
+    let mut bench = Bench::new(|config| config.sizes.record = 1_000);
+    bench.enable_rows();
+    let mut record = Record::default();
+    (0..4).for_each(|_| record.apply(send("b", 700), 0, || 1));
+    record.outbox.resend.at_ms = 60_000;
+    bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
+    bench.found("a", &record);
+    bench.written(&["a"], &Written::Done);
+    let receipt = Receipt { applied: 0, stop: Some((Stop::Failed, "it has panicked".to_owned())) };
+    bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
+    let outbox = Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox;
+    assert_eq!((outbox.messages.len(), outbox.parked_len()), (2, 1));
+}
+
+#[test]
 fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");

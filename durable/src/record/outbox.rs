@@ -122,7 +122,8 @@ impl Outbox {
         let Some(sent) = self.messages.remove(&number) else { return };
         let earlier = self.backlog().parked_since_ms;
         self.parked_since_ms = earlier.map_or(sent.since_ms, |since_ms| since_ms.min(sent.since_ms));
-        self.parked.insert(number, Sent { retry: Schedule::default(), error: Some(error), has_failed, ..sent });
+        let error = Some(error).filter(|error| !error.is_empty());
+        self.parked.insert(number, Sent { retry: Schedule::default(), error, has_failed, ..sent });
     }
 
     /// The oldest message for each receiver.

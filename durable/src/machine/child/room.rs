@@ -3,7 +3,7 @@
 use super::Step;
 use super::draft::{Draft, Turn};
 use crate::machine::Note;
-use crate::record::{ENTRY, Order, Outcome, Sent};
+use crate::record::{ENTRY, Order, Outbox, Outcome, Sent};
 use crate::wire::{CallKey, Refusal, Why};
 
 /// The work that needs room. Rule 37: outside calls are refused first, since only the other work can free room.
@@ -12,7 +12,9 @@ pub(super) enum Claimant {
     Outside,
     /// A message from a child, or an alarm.
     Inside,
-    /// A deletion, an operator's act on a message, or the record of a failed message.
+    /// The text of the error that a delivery has met.
+    Explanation,
+    /// A deletion, an operator's act on a message, the report of a parked message, or the record of a failed one.
     Relief,
 }
 
@@ -23,6 +25,7 @@ impl Claimant {
             _ if sabotaged!(step, NoReserve) => record,
             Self::Outside => record,
             Self::Inside => record / 4 * 6,
+            Self::Explanation => record / 8 * 13,
             Self::Relief => record / 4 * 7,
         }
     }
@@ -47,6 +50,10 @@ impl Draft {
         claimant: Claimant,
         step: &mut Step<'_>,
     ) -> Result<(), TooLarge> {
+        // Dropping a message is the remedy for a full record, so it must never be refused.
+        if turn.state.is_none() && matches!(turn.orders[..], [Order::DropMessage(_)]) {
+            return Ok(());
+        }
         let needs_rows = |order: &Order| match order {
             Order::Publish { .. } => !step.kind().keep_events.is_zero(),
             order => matches!(order, Order::Row { .. } | Order::Log { .. }),
@@ -58,7 +65,11 @@ impl Draft {
         let (own, limit) = (self.check_turn(turn, call, step)?, claimant.limit(step));
         let applied =
             call.and_then(|(key, outcome)| self.own_message(key, outcome)).filter(|_| !sabotaged!(step, NoReserve));
-        let freed = applied.and_then(|number| self.record.outbox.messages.get(&number)).map_or(0, Sent::size);
+        let dropped =
+            turn.orders.iter().filter_map(|it| if let Order::DropMessage(it) = it { Some(*it) } else { None });
+        let Outbox { messages, parked, .. } = &self.record.outbox;
+        let freed = applied.into_iter().chain(dropped).filter_map(|it| messages.get(&it).or(parked.get(&it)));
+        let freed = freed.map(Sent::size).sum::<usize>();
         let total = |draft: &Self| own + draft.record.keys.size() + draft.record.outbox.size() - freed;
         if total(self) <= limit {
             return Ok(());

@@ -131,11 +131,11 @@ impl Draft {
 
     /// Rule 32: a message that has not taken effect is retried or parked, and never dropped.
     fn delivery_stopped(&mut self, number: u64, stop: Stop, error: String, step: &mut Step<'_>) {
+        let is_explained = self.record.outbox.messages.len() <= MOST_EXPLAINED && self.has_room_for(&error, step);
         let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.outbox);
         if stop == Stop::Failed && sabotaged!(step, DropFailedMessage) {
             outbox.messages.remove(&number);
         }
-        let is_explained = outbox.messages.len() <= MOST_EXPLAINED;
         let Some(sent) = outbox.messages.get_mut(&number) else { return };
         let is_lasting = sent.retry.attempts > 0 && wall_ms.saturating_sub(sent.since_ms) >= millis(REFUSED_FOR);
         let blocks = kind_of(&sent.to, step).is_some_and(|kind| kind.attempts.is_none());
@@ -153,13 +153,21 @@ impl Draft {
         }
     }
 
-    /// Returns false if the record cannot hold a parked message. The message then keeps blocking later ones.
+    fn has_room_for(&self, error: &str, step: &Step<'_>) -> bool {
+        self.record.size() + error.len() <= Claimant::Explanation.limit(step)
+    }
+
+    /// Returns false if the record's format cannot hold a parked message. The message then keeps blocking later ones.
     fn park(&mut self, number: u64, error: String, has_failed: bool, step: &mut Step<'_>) -> bool {
-        let has_room = self.record.size() + error.len() <= Claimant::Relief.limit(step);
-        let Some(sent) = self.record.outbox.messages.get(&number).filter(|_| has_room && self.may_extend(step)) else {
+        let Some(sent) = self.record.outbox.messages.get(&number).filter(|_| self.may_extend(step)) else {
             return false;
         };
         step.note(Note::Parked(sent.to.clone(), error.clone()));
+        // A full record needs parking most, so the message is parked even if its error does not fit.
+        let error = match self.has_room_for(&error, step) {
+            true => error,
+            false => sent.error.clone().unwrap_or_default(),
+        };
         self.record.outbox.park(number, error, has_failed);
         self.changes += 1;
         self.settled_at = self.changes;

@@ -148,7 +148,8 @@ impl Child {
             Ran::Refused(refusal) => Err(refusal.text),
             Ran::Dropped => Err("its rows could not be read".to_owned()),
         };
-        let turn = turn.and_then(|turn| match draft.check_room(&turn, None, Claimant::Inside, step) {
+        let claimant = if matches!(task, Task::Report(_)) { Claimant::Relief } else { Claimant::Inside };
+        let turn = turn.and_then(|turn| match draft.check_room(&turn, None, claimant, step) {
             Ok(()) => Ok(turn),
             Err(TooLarge::Turn(text)) => Err(text),
             Err(TooLarge::Record(refusal)) => Err(refusal.text),
