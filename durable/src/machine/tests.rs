@@ -374,6 +374,19 @@ fn a_record_without_any_room_still_parks_and_drops_messages() {
 }
 
 #[test]
+fn a_report_comes_before_an_overdue_alarm() {
+    let mut bench = Bench::new(|_| {});
+    let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
+    record.apply(Order::SetAlarm { name: "ring".into(), at_ms: 1 }, 0, || 1);
+    record.apply(send("b", 1), 0, || 1);
+    record.outbox.park(0, "it has panicked".to_owned(), true);
+    bench.input(Input::Scanned(0, Ok(vec![Due(0, address("a").id)])));
+    bench.found("a", &record);
+    bench.written(&["a"], &Written::Done);
+    assert!(matches!(bench.effects.last(), Some(Effect::Run(_, Job { work: Work::Report(_), .. }))));
+}
+
+#[test]
 fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");

@@ -132,10 +132,11 @@ impl Outbox {
         self.messages.iter().filter(move |(_, sent)| seen.insert(&sent.to)).map(|(number, sent)| (*number, sent))
     }
 
-    /// The parked message whose report to the sender's code comes first, with its time.
+    /// The parked message whose report to the sender's code comes first, with its time. A first report has the time 0,
+    /// so that an alarm which is always overdue cannot starve it.
     pub(crate) fn next_report(&self, wall_ms: u64) -> Option<(u64, u64)> {
         let unreported = self.parked.iter().filter(|(_, sent)| !sent.is_reported);
-        let at_ms = |retry: Schedule| if retry.wait_ms(wall_ms) == 0 { wall_ms } else { retry.at_ms };
+        let at_ms = |retry: Schedule| if retry.wait_ms(wall_ms) == 0 { retry.at_ms.min(wall_ms) } else { retry.at_ms };
         unreported.map(|(number, sent)| (at_ms(sent.retry), *number)).min()
     }
 
@@ -146,7 +147,8 @@ impl Outbox {
             let wait = |sent: &Sent| Some(sent.retry.wait_ms(wall_ms)).filter(|wait| *wait > 0);
             let waits = self.firsts().map(|(_, sent)| wait(sent).unwrap_or(millis(FIRST_RETRY)));
             let at_ms = wall_ms.saturating_add(waits.fold(millis(REMIND_EVERY), u64::min));
-            self.resend.at_ms = self.next_report(wall_ms).map_or(at_ms, |(report_ms, _)| report_ms.min(at_ms));
+            self.resend.at_ms =
+                self.next_report(wall_ms).map_or(at_ms, |(report_ms, _)| report_ms.clamp(wall_ms, at_ms));
         }
     }
 
