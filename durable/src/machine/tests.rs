@@ -387,6 +387,21 @@ fn a_report_comes_before_an_overdue_alarm() {
 }
 
 #[test]
+fn waiting_senders_leave_room_for_their_receivers() {
+    let mut bench = Bench::new(|config| (config.budget.children, config.sizes.alarms) = (4, 1));
+    let mut record = Record::default();
+    record.apply(send("z", 1), 0, || 1);
+    bench.input(Input::Scanned(0, Ok(["a", "b", "c", "d"].map(|id| Due(0, address(id).id)).into())));
+    while let Some(Effect::Load(addresses, _)) = bench.effects.pop() {
+        bench.found(addresses[0].id.as_str(), &record);
+        bench.written(&[addresses[0].id.as_str()], &Written::Done);
+    }
+    assert_eq!(bench.host.gauges(bench.now, 0).awake, 3);
+    bench.input(Input::Call(0, 1, Request { wait_ms: 1_000, ..bench.last_delivery().request() }));
+    assert_eq!(bench.take().last().unwrap(), "load z");
+}
+
+#[test]
 fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");

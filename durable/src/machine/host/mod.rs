@@ -227,6 +227,8 @@ impl Host {
         let address = Address::new(kind, request.id.clone());
         let waiting = self.shard(&address).children.get(&address.id).map(|child| child.waiting_bytes());
         let has_share = self.usage.admits(&self.kinds[kind].usage, waiting.unwrap_or(0), &self.shared.config);
+        let may_add_sender = waiting.is_none() && request.batch.is_none();
+        let has_share = has_share && !(may_add_sender && self.usage.has_senders_beyond(3, &self.shared.config));
         if !has_share || waiting.is_none() && !self.let_sleep(now, 1, 0) || self.is_over_budget() {
             let text =
                 "its node has spent its budget, or the share of this child or kind, on other calls: send fewer at once";

@@ -20,11 +20,15 @@ pub(super) struct Usage {
     waiting_bytes: usize,
     /// The children that handle scheduled work.
     waking: usize,
+    /// The children that only wait for the receipts of their deliveries, and their bytes.
+    sending: usize,
+    sending_bytes: usize,
 }
 
 impl Usage {
     pub(super) fn of(child: &Child) -> Self {
         let (bytes, busy) = (child.bytes(), usize::from(!child.is_idle()));
+        let sending = busy * usize::from(child.is_settled());
         Self {
             awake: 1,
             bytes,
@@ -34,6 +38,8 @@ impl Usage {
             reserved: child.reserved(),
             waiting_bytes: child.waiting_bytes(),
             waking: child.is_waking().into(),
+            sending,
+            sending_bytes: sending * bytes,
         }
     }
 
@@ -47,6 +53,8 @@ impl Usage {
         self.reserved = self.reserved + after.reserved - before.reserved;
         self.waiting_bytes = self.waiting_bytes + after.waiting_bytes - before.waiting_bytes;
         self.waking = self.waking + after.waking - before.waking;
+        self.sending = self.sending + after.sending - before.sending;
+        self.sending_bytes = self.sending_bytes + after.sending_bytes - before.sending_bytes;
     }
 
     /// Whether a node with this usage takes another call for a child whose calls have `child_waiting` bytes.
@@ -63,5 +71,14 @@ impl Usage {
     /// backlog of alarms from starving calls, and the alarms of other kinds.
     pub(super) fn may_wake(&self, kind: &Self, config: &Config) -> bool {
         self.waking + kind.waking < config.sizes.alarms
+            && self.busy < config.budget.children.saturating_add(config.sizes.alarms)
+            && !self.has_senders_beyond(2, config)
+    }
+
+    /// Whether waiting senders take more than this many quarters of the budget. They cannot sleep before their
+    /// receivers have answered, so they must leave room in which these can wake.
+    pub(super) fn has_senders_beyond(&self, quarters: usize, config: &Config) -> bool {
+        let is_beyond = |used: usize, limit: usize| used.saturating_mul(4) > limit.saturating_mul(quarters);
+        is_beyond(self.sending, config.budget.children) || is_beyond(self.sending_bytes, config.budget.bytes)
     }
 }
