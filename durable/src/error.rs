@@ -40,6 +40,8 @@ pub enum ErrorKind {
     Closed,
     /// The key was used for another message: see [`DurableRef::call_strict`](crate::DurableRef::call_strict).
     KeyReused,
+    /// Until the deadline, the hub was in [maintenance](crate::backup::Maintenance). Try again later.
+    Maintenance,
 }
 
 impl DurableError {

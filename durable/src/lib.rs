@@ -47,6 +47,7 @@
 #[macro_use]
 extern crate process_hub_core;
 
+pub mod backup;
 mod driver;
 mod error;
 mod handle;

@@ -43,4 +43,8 @@ pub(crate) enum Sabotage {
     PauseScans = 38,
     UnboundedDraft = 39,
     TrustWallClock = 40,
+    ImportKeepsNumbers = 41,
+    HostInMaintenance = 42,
+    ExportMixesVersions = 43,
+    ImportKeepsRows = 44,
 }

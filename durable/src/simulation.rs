@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 use crate::driver::{Node, Setup};
 pub use crate::record::Order;
+use crate::record::export::Part;
 use crate::record::{MAX_RECORD, Outcome, Record, RecordInfo};
 pub use crate::store::row_table::RowTable;
 use crate::store::{AnyStore, Key, StateStore, Version};
@@ -190,7 +191,7 @@ pub fn epoch(body: &[u8]) -> Option<u64> {
     Some(Record::decode(body).ok()?.position().epoch)
 }
 
-/// Decodes `bytes` as a record, both as they are and wrapped in a valid header and hash.
+/// Decodes `bytes` as a record or a part of an export, both as they are and wrapped in a valid header and hash.
 ///
 /// # Panics
 /// When a record that was read does not survive being written and read again.
@@ -205,6 +206,11 @@ pub fn fuzz_record(bytes: &[u8]) {
         let written = record.encode(true);
         assert!(written.len() <= record.size() || written[3] == 3);
         assert_eq!(Record::decode(&written), Ok(record));
+    }
+    let mut part = [b"PHP\x01", bytes].concat();
+    part.extend(process_hub::core::hashing::stable_hash(&part).to_le_bytes());
+    if let Ok(part) = Part::decode(&part) {
+        assert_eq!(Part::decode(&part.encode()), Ok(part));
     }
 }
 

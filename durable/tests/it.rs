@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, reason = "a missing value fails the test")]
 
 mod any_request;
+mod backup;
 mod bad_days;
 mod children;
 mod events;

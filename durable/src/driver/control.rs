@@ -2,11 +2,13 @@
 
 use std::mem::{Discriminant, discriminant};
 
+use futures_util::FutureExt;
 use process_hub::core::id::Member;
 use process_hub::{NodeId, Runtime};
 
 use super::{Node, lock, one_each};
 use crate::machine::{Control, Controller, Input, Warning};
+use crate::record::import::Terms;
 use crate::store::{StateStore, StoreError, StoreId, StoreTrouble, Version, Written};
 
 /// How often a change of the control record is tried while other nodes write it too.
@@ -20,6 +22,8 @@ pub(super) struct Probing {
     /// The last warning in the log, and the nodes that were last logged as holding format 3 back.
     warned: Option<Discriminant<Warning>>,
     older: Vec<NodeId>,
+    /// Whether this node has its store labels.
+    pub(super) is_offered: bool,
 }
 
 fn writer(member: &Member) -> String {
@@ -29,7 +33,7 @@ fn writer(member: &Member) -> String {
 impl Probing {
     pub(super) fn new(hub: &process_hub::Hub) -> Result<Self, String> {
         let controller = Controller::new(hub.id().as_str(), writer(hub.member())).map_err(|error| error.to_string())?;
-        Ok(Self { controller, rows: None, warned: None, older: Vec::new() })
+        Ok(Self { controller, rows: None, warned: None, older: Vec::new(), is_offered: false })
     }
 }
 
@@ -70,6 +74,36 @@ impl Node {
     fn apply_control(&self, probing: &Probing) {
         let settings = probing.controller.settings(&self.state.config, probing.rows == Some(Ok(())));
         settings.into_iter().for_each(|settings| self.input(Input::Settings(settings)));
+        // Rule 42: a node that has read a maintenance hosts no shard.
+        let maintenance = probing.controller.maintenance(self.now());
+        lock(&self.state.health).maintenance =
+            maintenance.filter(|_| !sabotaged!(self.state.config, HostInMaintenance));
+    }
+
+    /// The terms under which this node imports and exports children.
+    pub(crate) fn terms(&self) -> Terms {
+        let (machine, now, config) = (lock(&self.state.machine), self.now(), &self.state.config);
+        let settings = machine.host.settings();
+        Terms {
+            wall_ms: now.wall_ms,
+            expiry_ms: settings.expiry_ms(now),
+            may_extend: settings.may_extend,
+            has_rows: settings.has_rows,
+            sizes: config.sizes,
+            broken_rule: config.broken_rule,
+        }
+    }
+
+    /// The store from which a finished move has brought the children, if the hub's shards may still belong to it.
+    pub(super) fn moved_from(&self) -> Option<StoreId> {
+        let probing = self.state.probing.try_lock().ok()?;
+        probing.controller.control().filter(|control| control.reason().is_none())?.moved_from.map(StoreId)
+    }
+
+    pub(crate) async fn keep_control_if_joined(&self) {
+        if self.layer.hub().joined().now_or_never().is_some() {
+            self.keep_control().await;
+        }
     }
 
     /// Writes the control record if that is due, or if other writes have failed: its result shows whether the store
@@ -134,13 +168,14 @@ impl Node {
         Ok(true)
     }
 
-    /// Changes the control record. Other nodes follow with their next probe.
-    pub(crate) async fn change_control(&self, change: impl Fn(&mut Control)) -> Result<(), StoreError> {
+    /// Changes the control record, and returns it. Other nodes follow with their next probe.
+    pub(crate) async fn change_control(&self, change: impl Fn(&mut Control)) -> Result<Control, StoreError> {
         let probing = &mut *self.state.probing.lock().await;
         for _ in 0..ATTEMPTS {
             self.read_control(probing).await?;
             if self.write_control(probing, &change).await? {
-                return Ok(());
+                self.offer(&mut probing.is_offered).await;
+                return Ok(probing.controller.control().cloned().unwrap_or_default());
             }
         }
         Err(StoreError::new(StoreTrouble::Unreachable, "other nodes keep changing the hub's control record"))

@@ -3,15 +3,16 @@
 //!
 //! A shard requires the label `store:IDENTITY:KIND`. So it runs only on nodes that know its kind and reach its store.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::FutureExt;
 use process_hub::core::spec::Labels;
 use process_hub::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
 
 use super::shard::Range;
 use super::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
+use crate::machine::Maintenance;
 use crate::store::StoreId;
 
 const SURVEY_EVERY: Duration = Duration::from_secs(1);
@@ -19,12 +20,12 @@ const PREFIX: &str = "store:";
 
 /// The shards of this node's kinds that are not declared for this node's store.
 #[derive(Default)]
-pub(crate) struct Survey {
+struct Survey {
     missing: Vec<ChildSpec>,
     /// The shards that are declared for another store.
-    pub(crate) foreign: Vec<ChildId>,
+    foreign: Vec<ChildId>,
     /// The error that calls get if `foreign` is not empty.
-    pub(crate) refusal: Option<DurableError>,
+    refusal: Option<DurableError>,
 }
 
 fn label(store: StoreId, kind: &str) -> String {
@@ -33,40 +34,42 @@ fn label(store: StoreId, kind: &str) -> String {
 
 impl Node {
     pub(super) async fn start_keepers(&self) {
-        let is_offered = self.offer(false).await;
-        self.layer.spawn(self.clone().probe_store(is_offered));
+        self.offer(&mut self.state.probing.lock().await.is_offered).await;
+        self.layer.spawn(self.clone().probe_store());
         self.layer.spawn(self.clone().keep_shards());
     }
 
-    /// Adds or removes this node's store labels, depending on the store's health (rule 20). Returns whether the node
-    /// now has the labels.
-    async fn offer(&self, is_offered: bool) -> bool {
-        let (identity, offers) = {
+    /// Adds or removes this node's store labels, depending on the store's health (rule 20) and on maintenance (rule 42).
+    pub(super) async fn offer(&self, is_offered: &mut bool) {
+        let (identity, offers, maintenance) = {
             let health = lock(&self.state.health);
-            (
-                health.identity(),
-                health.offers(self.layer.now()) || is_offered && sabotaged!(self.state.config, KeepStoreLabel),
-            )
+            let keeps = *is_offered && sabotaged!(self.state.config, KeepStoreLabel);
+            (health.identity(), health.offers(self.layer.now()) || keeps, health.maintenance)
         };
-        let Some(identity) = identity.filter(|_| offers != is_offered) else { return is_offered };
+        let Some(identity) = identity.filter(|_| offers != *is_offered) else { return };
         let (hub, labels) =
             (self.layer.hub(), self.state.names.iter().map(|kind| label(identity, kind)).collect::<Labels>());
-        match self.layer.offer_labels(labels, offers).await {
-            Ok(()) if offers => tracing::info!(hub = %hub.id(), store = %identity, "this node hosts durable children"),
-            Ok(()) => {
+        match (self.layer.offer_labels(labels, offers).await, maintenance) {
+            (Ok(()), _) if offers => {
+                tracing::info!(hub = %hub.id(), store = %identity, "this node hosts durable children")
+            }
+            (Ok(()), Some(reason)) => {
+                tracing::info!(hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
+            }
+            (Ok(()), None) => {
                 tracing::warn!(hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
             }
-            Err(error) => {
+            (Err(error), _) => {
                 if hub.readiness() != Err(NotReady::Leaving) {
                     tracing::error!(hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
                 }
-                return is_offered;
+                return;
             }
         }
-        offers
+        *is_offered = offers;
     }
 
-    async fn probe_store(self, mut is_offered: bool) {
+    async fn probe_store(self) {
         let (hub, mut trouble) = (self.layer.hub(), Trouble::default());
         loop {
             let (interval, failure) = {
@@ -90,10 +93,10 @@ impl Node {
             let opened = self.probe().await;
             let is_open = opened.is_ok();
             lock(&self.state.health).probed(self.layer.now(), opened);
-            if is_open && hub.joined().now_or_never().is_some() {
-                self.keep_control().await;
+            if is_open {
+                self.keep_control_if_joined().await;
             }
-            is_offered = self.offer(is_offered).await;
+            self.offer(&mut self.state.probing.lock().await.is_offered).await;
         }
     }
 
@@ -107,12 +110,17 @@ impl Node {
         // Before the first shard runs, so that a new hub has rows from its first call.
         self.keep_control().await;
         while hub.is_alive() {
+            self.follow_move().await;
             let Survey { missing, refusal, .. } = self.survey();
+            // A node on the former store stays ready while the others restart on the new one, and declares nothing.
+            let has_moved = lock(&self.state.health).maintenance == Some(Maintenance::Moved);
+            let refusal = refusal.filter(|_| !has_moved);
             self.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
             if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
                 tracing::error!(hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
             }
             let may_declare = refusal.is_none()
+                && !has_moved
                 && !hub.is_locked()
                 && !(has_declared && sabotaged!(self.state.config, DeclareShardsOnce));
             *lock(&self.state.other_store) = refusal;
@@ -127,9 +135,39 @@ impl Node {
         }
     }
 
+    /// Takes the shards over from the store from which the children have moved. Once they all belong to this store, the
+    /// control record forgets the move, so that it cannot undo an operator's later choice of a store.
+    async fn follow_move(&self) {
+        let Some(former) = self.moved_from().filter(|_| !self.layer.hub().is_locked()) else { return };
+        let (hub, Survey { missing, foreign, .. }) = (self.layer.hub(), self.survey());
+        let is_former = |spec: Arc<ChildSpec>| spec.requires.iter().any(|it| *it == label(former, spec.kind.as_str()));
+        // After a failure, the next round tries again.
+        if foreign.is_empty() && missing.is_empty() {
+            let _ = self.change_control(|control| control.moved_from = None).await;
+        } else if foreign.iter().all(|id| hub.child(id).lookup().and_then(|shard| shard.spec).is_some_and(is_former)) {
+            let _ = self.adopt_store().await;
+        }
+    }
+
+    /// Stops the shards that are declared for another store, and returns their number.
+    pub(crate) async fn adopt_store(&self) -> Result<usize, DurableError> {
+        let (hub, foreign) = (self.layer.hub(), self.survey().foreign);
+        if let Some(pid) = foreign.iter().find_map(|id| hub.child(id).pid()) {
+            let text =
+                format!("node {} still runs shards of the former store: restart it on the new one first", pid.node);
+            return Err(DurableError::new(ErrorKind::OtherStore, text));
+        }
+        let count = foreign.len();
+        if count > 0 {
+            hub.stop_children(foreign).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
+            *lock(&self.state.other_store) = None;
+        }
+        Ok(count)
+    }
+
     /// Finds the shards of this node's kinds that are missing from the registry, or declared for another store. Finds
     /// nothing until the store has been opened.
-    pub(crate) fn survey(&self) -> Survey {
+    fn survey(&self) -> Survey {
         let mut survey = Survey::default();
         let Some(identity) = lock(&self.state.health).identity() else { return survey };
         for kind in &self.state.kinds {

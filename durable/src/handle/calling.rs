@@ -8,7 +8,7 @@ use process_hub::{CallError, CallRefusal, Runtime};
 
 use crate::driver::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
-use crate::machine::{Address, Delivery};
+use crate::machine::{Address, Delivery, Maintenance};
 use crate::record::{Outcome, millis};
 use crate::simulation::{Asked, CallName, Ended};
 use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Refusal, Request, Stop, Why};
@@ -18,6 +18,7 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
 const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+const MAINTENANCE_PAUSE: Duration = Duration::from_millis(200);
 
 /// A request that has not yet been given the key that identifies its repeats.
 pub(super) enum Ask<'a> {
@@ -140,6 +141,16 @@ impl Node {
             if let Some(error) = lock(&self.state.other_store).clone() {
                 return Err(error.perhaps(perhaps));
             }
+            // A delivery ends at once, so that it cannot reach its receiver after a restore.
+            let maintenance = lock(&self.state.health).maintenance;
+            if let Some(reason) = maintenance {
+                if is_send || self.layer.now() + MAINTENANCE_PAUSE >= deadline {
+                    return Err(reason.error().perhaps(perhaps));
+                }
+                cause = Some(reason.error());
+                self.sleep(MAINTENANCE_PAUSE).await;
+                continue;
+            }
             let left = deadline.since(self.layer.now());
             let (limit, as_ms) = (left.min(longest), |span| u32::try_from(millis(span)).unwrap_or(u32::MAX));
             let (wait_ms, spare_ms) = (as_ms(limit - (limit / 10).min(LONGEST_PAUSE)), as_ms(left - limit));
@@ -173,11 +184,12 @@ impl Node {
         }
     }
 
-    /// Replaces a timeout with this node's store failure, if there is one. That failure is the likely cause: if the
-    /// store fails on all nodes, none of them hosts shards.
+    /// Replaces a timeout with this node's store failure or the hub's maintenance. That is the likely cause, since
+    /// no node may be hosting shards.
     fn explain(&self, error: DurableError) -> DurableError {
-        let failure = lock(&self.state.health).failure().cloned();
-        failure.filter(|_| error.kind() == ErrorKind::Timeout).map_or(error, DurableError::from)
+        let health = lock(&self.state.health);
+        let cause = health.failure().cloned().map(DurableError::from).or(health.maintenance.map(Maintenance::error));
+        cause.filter(|_| error.kind() == ErrorKind::Timeout).unwrap_or(error)
     }
 }
 

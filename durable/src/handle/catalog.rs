@@ -1,7 +1,6 @@
 //! Operations on durable children that take the kind's name instead of its type. Most go to the store directly, and
 //! wake no child.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -9,20 +8,18 @@ use bytes::Bytes;
 use process_hub::ChildId;
 
 use super::calling::{Ask, TIMEOUT};
+use crate::backup::Archive;
 use crate::driver::{Node, SHORTEST_KEYS, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::{Record, RecordInfo, millis};
-use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version, Write, Written};
+use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version};
 use crate::wire::{Refusal, Why};
 
 /// The maximum number of ids that one listing returns.
 const LONGEST_PAGE: usize = 10_000;
-/// An export's page ends once it has this many bytes, or has read this many ids.
-const EXPORT_BYTES: usize = 4 << 20;
-const EXPORT_IDS: usize = 1_024;
 /// How many records are read or written at once. Each may have 1 MiB.
-pub(super) const BATCH: usize = 64;
+pub(crate) const BATCH: usize = 64;
 
 /// The durable children of a hub. Returned by [`DurableHub::durables`](crate::DurableHub::durables). Cheap to clone.
 ///
@@ -45,10 +42,12 @@ pub struct ExportPage {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Imported {
-    /// How many records were written.
+    /// How many children were written.
     pub written: usize,
     /// The children that were not imported, because they already have a record or were changed during the import.
     pub kept: Vec<ChildId>,
+    /// The kept children that differ from the export: in their state, alarms, messages, maps or logs, or by a missing key.
+    pub differing: Vec<ChildId>,
 }
 
 impl Durables {
@@ -56,7 +55,7 @@ impl Durables {
         Self(node)
     }
 
-    pub(super) fn node(&self) -> Option<&Node> {
+    pub(crate) fn node(&self) -> Option<&Node> {
         self.0.as_ref()
     }
 
@@ -71,6 +70,13 @@ impl Durables {
     #[must_use]
     pub fn store_failure(&self) -> Option<StoreError> {
         lock(&self.0.as_ref()?.state.health).failure().cloned()
+    }
+
+    /// Whether the hub's store is open, but format 3 of records is not enabled. Children then get no rows, and park no
+    /// message, until the nodes in `HubCheckup::older_nodes` are upgraded or forgotten.
+    #[must_use]
+    pub fn is_held_back(&self) -> bool {
+        self.open_node().is_ok_and(|node| !node.terms().may_extend)
     }
 
     /// For how long the oldest alarm or unsent message of this node's children has been due.
@@ -98,7 +104,7 @@ impl Durables {
             Some(span) => drop(control.keep_keys.insert(kind.to_owned(), millis(span))),
             None => drop(control.keep_keys.remove(kind)),
         });
-        Ok(changed.await?)
+        Ok(changed.await.map(drop)?)
     }
 
     /// Up to `limit` ids after `after`, in the order of their bytes; at most 10,000. Deleted children are left out.
@@ -107,7 +113,10 @@ impl Durables {
     /// When the kind is unknown, or the store fails.
     pub async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<Vec<ChildId>, DurableError> {
         let (node, kind) = self.with_store(kind)?;
-        list(node, kind, after, limit.min(LONGEST_PAGE), false).await
+        require_own_store(node)?;
+        let (space, limit) = (node.state.config.kinds[kind].space.clone(), limit.min(LONGEST_PAGE));
+        let listing = Listing { space, after: after.cloned(), limit, with_deleted: false };
+        Ok(node.ask_store(node.state.store.list(&listing)).await?)
     }
 
     /// A summary of a child's stored record. `None` if it has none.
@@ -138,102 +147,47 @@ impl Durables {
         node.request(&address, Ask::Delete, TIMEOUT).await.map(drop)
     }
 
-    /// Returns one page of an export: the records whose ids follow `after`, exactly as they are stored.
+    /// Returns one page of an export: the children whose ids follow `after`, each as one record that earlier releases
+    /// can import. [`Archive::export`] exports any child, and [`backup`](crate::backup) takes a snapshot.
     ///
     /// # Errors
-    /// When the kind is unknown, or the store fails.
+    /// When the kind is unknown, or the store fails. When a child has maps, logs or parked messages, has more keys than
+    /// fit one record, or changes whenever its keys are read.
     pub async fn export(&self, kind: &str, after: Option<&ChildId>) -> Result<ExportPage, DurableError> {
-        let (node, kind) = self.with_store(kind)?;
-        let ids = list(node, kind, after, EXPORT_IDS, true).await?;
-        let (mut page, mut bytes) = (ExportPage::default(), 0);
-        for ids in ids.chunks(BATCH) {
-            for (id, found) in ids.iter().zip(load(node, kind, ids).await?) {
-                bytes += found.as_ref().map_or(0, |(_, body)| body.len());
-                page.records.extend(found.map(|(_, body)| (id.clone(), body)));
-                if bytes >= EXPORT_BYTES {
-                    return Ok(ExportPage { next: Some(id.clone()), ..page });
-                }
-            }
-        }
-        Ok(ExportPage { next: ids.last().filter(|_| ids.len() == EXPORT_IDS).cloned(), ..page })
+        let (node, _) = self.with_store(kind)?;
+        require_own_store(node)?;
+        Archive::of(node).export_plain(kind, after).await
     }
 
     /// Writes exported records. Children that have a record keep it, unless `replace` is set. Replacing a record undoes
-    /// the calls since its export, although they were acknowledged.
+    /// the calls since its export, although they were acknowledged. An imported child's subscribers get a gap, and its
+    /// messages and events reuse no number.
     ///
     /// # Errors
-    /// When a record cannot be read or an id occurs twice: nothing was written. When the store fails: some may have
-    /// been written, and it is safe to import them again.
+    /// When a record cannot be read, lacks its rows, does not fit the store, or occurs twice: nothing was written. When
+    /// the store fails: some may have been written, and it is safe to import them again.
     pub async fn import(
         &self,
         kind: &str,
         records: &[(ChildId, Bytes)],
         replace: bool,
     ) -> Result<Imported, DurableError> {
-        let (node, index) = self.with_store(kind)?;
-        let (mut seen, mut rows, mut imported) = (BTreeSet::new(), Vec::new(), Imported::default());
-        for (id, body) in records {
-            let record = Record::decode(body).map_err(|refusal| match refusal.why {
-                Why::Newer => unreadable(refusal),
-                _ => DurableError::new(
-                    ErrorKind::Invalid,
-                    "its exported record is damaged: leave it out, or take another export",
-                ),
-            });
-            let is_new = seen.insert(id);
-            let twice = || DurableError::new(ErrorKind::Invalid, "it occurs twice: keep one of its records");
-            let record = record.and_then(|record| if is_new { Ok(record) } else { Err(twice()) });
-            rows.extend(
-                record.map_err(|error| error.about(kind, id.as_str()))?.row(false, 0).map(|row| (id.clone(), row)),
-            );
-        }
-        for rows in rows.chunks(BATCH) {
-            let ids: Vec<_> = rows.iter().map(|(id, _)| id.clone()).collect();
-            let present = if replace { load(node, index, &ids).await? } else { vec![None; ids.len()] };
-            let write = |((id, row), present): (&(ChildId, _), Option<(Version, Bytes)>)| Write {
-                key: key(node, index, id),
-                expected: present.map(|(version, _)| version),
-                version: node.new_version(),
-                row: Some(Clone::clone(row)),
-            };
-            let writes: Vec<_> = rows.iter().zip(present).map(write).collect();
-            let written = node.ask_store(async { one_each(node.state.store.write(&writes).await, writes.len()) }).await;
-            for (id, written) in ids.into_iter().zip(written.map_err(|error| DurableError::from(error).perhaps(true))?)
-            {
-                match written {
-                    Written::Done => imported.written += 1,
-                    Written::Conflict => imported.kept.push(id),
-                    Written::Unknown(error) => return Err(DurableError::from(error).perhaps(true)),
-                }
-            }
-        }
-        Ok(imported)
+        Archive::of(self.with_store(kind)?.0).import(kind, records, replace).await
     }
 
     /// Makes the hub use this node's store, although its shards were declared for another store. Returns the number of
-    /// those shards. The children in the former store become unreachable, so first restart all nodes on the new store
-    /// and import the children.
+    /// those shards. The children in the former store become unreachable. A [move](crate::backup) does not need this.
     ///
     /// # Errors
     /// When a member still has the former store, or the shards cannot be stopped.
     pub async fn adopt_store(&self) -> Result<usize, DurableError> {
-        let node = self
-            .0
-            .as_ref()
-            .ok_or_else(|| DurableError::new(ErrorKind::UnknownKind, "the hub has no store: give it one"))?;
-        require_open(node)?;
-        let (hub, foreign) = (node.layer.hub(), node.survey().foreign);
-        if let Some(pid) = foreign.iter().find_map(|id| hub.child(id).pid()) {
-            let text =
-                format!("node {} still runs shards of the former store: restart it on the new one first", pid.node);
-            return Err(DurableError::new(ErrorKind::OtherStore, text));
-        }
-        let count = foreign.len();
-        if count > 0 {
-            hub.stop_children(foreign).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
-            *lock(&node.state.other_store) = None;
-        }
-        Ok(count)
+        self.open_node()?.adopt_store().await
+    }
+
+    /// The node, if its store is open.
+    pub(crate) fn open_node(&self) -> Result<&Node, DurableError> {
+        let lacks = || DurableError::new(ErrorKind::UnknownKind, "the hub has no store: give it one");
+        self.0.as_ref().ok_or_else(lacks).and_then(|node| require_open(node).map(|()| node))
     }
 
     pub(super) fn address(&self, kind: &str, id: &str) -> Result<(Node, Address), DurableError> {
@@ -270,29 +224,16 @@ fn require_open(node: &Node) -> Result<(), DurableError> {
 }
 
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
-pub(super) fn require_own_store(node: &Node) -> Result<(), DurableError> {
+pub(crate) fn require_own_store(node: &Node) -> Result<(), DurableError> {
     lock(&node.state.other_store).clone().map_or(Ok(()), Err)
 }
 
-pub(super) fn unreadable(refusal: Refusal) -> DurableError {
+pub(crate) fn unreadable(refusal: Refusal) -> DurableError {
     DurableError::new(if refusal.why == Why::Newer { ErrorKind::Newer } else { ErrorKind::Unreadable }, refusal.text)
 }
 
 fn key(node: &Node, kind: usize, id: &ChildId) -> Key {
     Key { space: node.state.config.kinds[kind].space.clone(), id: id.clone() }
-}
-
-async fn list(
-    node: &Node,
-    kind: usize,
-    after: Option<&ChildId>,
-    limit: usize,
-    with_deleted: bool,
-) -> Result<Vec<ChildId>, DurableError> {
-    require_own_store(node)?;
-    let listing =
-        Listing { space: node.state.config.kinds[kind].space.clone(), after: after.cloned(), limit, with_deleted };
-    Ok(node.ask_store(node.state.store.list(&listing)).await?)
 }
 
 pub(super) async fn load(

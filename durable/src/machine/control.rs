@@ -22,6 +22,33 @@ const SUSPECT: Duration = Duration::from_secs(600);
 const DOUBTED_FOR: Duration = Duration::from_secs(24 * 3_600);
 /// How many writes by one stranger show that it is no member that has just left.
 const STRANGE_WRITES: u32 = 3;
+/// How long a maintenance for a backup lasts after its last renewal.
+pub(crate) const LEASE: Duration = Duration::from_secs(30);
+/// The kind and the id of the control record.
+pub(crate) const CONTROL: (&str, &str) = ("$hub", "control");
+
+/// Why no node hosts durable children.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Maintenance {
+    /// The children are being read. This is a lease, which ends 30 s after its last renewal.
+    Backup,
+    /// The children have moved to another store. It lasts until an operator ends it.
+    Moved,
+    /// The children are being replaced. It lasts until a restore has finished, or an operator ends it.
+    #[serde(other)]
+    Restore,
+}
+
+/// A maintenance, and the command that holds it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Held {
+    reason: Maintenance,
+    token: u64,
+    /// Each node times the lease from its first sight of this number, so clocks need not agree.
+    renewals: u64,
+}
 
 /// The body of the control record, encoded like format 3 of a child's record. Unknown fields are dropped.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,13 +57,65 @@ pub(crate) struct Control {
     /// The highest format of records that all nodes read, if it is 3 or more. It is never lowered.
     pub(crate) format: u8,
     /// The store's clock: see [`Settings::expiry_ms`].
-    clock_ms: u64,
+    pub(crate) clock_ms: u64,
     /// For how long the store's clock has been far behind the clocks of its writers.
     doubted_ms: u64,
     /// The member that has written the record last.
     writer: String,
     /// The retention of named keys that an operator has set, by kind, in milliseconds.
     pub(crate) keep_keys: BTreeMap<String, u64>,
+    maintenance: Option<Held>,
+    /// The store from which the children have moved here, until the hub's shards belong to this store.
+    pub(crate) moved_from: Option<u64>,
+}
+
+impl Control {
+    pub(crate) fn reason(&self) -> Option<Maintenance> {
+        self.maintenance.map(|held| held.reason)
+    }
+
+    pub(crate) fn is_held_by(&self, token: u64) -> bool {
+        self.maintenance.is_some_and(|held| held.token == token)
+    }
+
+    /// Only another restore takes over from an unfinished one: any other command would copy half of it.
+    pub(crate) fn begin_maintenance(&mut self, token: u64, purpose: Maintenance) {
+        if self.reason() != Some(Maintenance::Restore) || purpose == Maintenance::Restore {
+            self.maintenance = Some(Held { reason: self.reason().unwrap_or(Maintenance::Backup), token, renewals: 0 });
+        }
+    }
+
+    pub(crate) fn hold_maintenance(&mut self, token: u64, reason: Maintenance) {
+        if let Some(held) = self.maintenance.as_mut().filter(|held| held.token == token) {
+            held.reason = if reason == Maintenance::Backup { held.reason } else { reason };
+            held.renewals = held.renewals.wrapping_add(1);
+        }
+    }
+
+    pub(crate) fn end_lease(&mut self, token: u64) {
+        self.maintenance.take_if(|held| held.token == token && held.reason == Maintenance::Backup);
+    }
+
+    pub(crate) fn end_maintenance(&mut self, token: Option<u64>) {
+        self.maintenance.take_if(|held| token.is_none_or(|it| held.token == it && held.reason != Maintenance::Moved));
+    }
+
+    /// The record for a store to which the children begin to move from this record's store, `former`.
+    pub(crate) fn for_move(self, former: u64) -> Self {
+        let maintenance = Some(Held { reason: Maintenance::Restore, token: 0, renewals: 0 });
+        Self { maintenance, moved_from: Some(former), writer: String::new(), ..self }
+    }
+
+    /// Whether this store's children may be replaced by a move from `former`: they have moved away, or are an unfinished
+    /// copy of those.
+    pub(crate) fn is_left_by_move(&self, former: u64) -> bool {
+        self.reason() == Some(Maintenance::Moved) || self.is_held_by(0) && self.moved_from == Some(former)
+    }
+
+    /// The record is marked as deleted, so that it does not count as a child.
+    pub(crate) fn row(&self) -> Row {
+        Row { body: encode_value(self), due_ms: None, is_deleted: true }
+    }
 }
 
 /// A problem that the control record shows.
@@ -58,12 +137,14 @@ pub(crate) struct Controller {
     seen: Option<(Option<Version>, Control, Time)>,
     /// The last writer that was no member, how often it has written, and whether this node has answered that.
     stranger: (String, u32, bool),
+    /// The maintenance in the record, and since when it has been unchanged.
+    held: Option<(Held, Time)>,
 }
 
 impl Controller {
     pub(crate) fn new(hub: &str, me: String) -> Result<Self, process_hub::IdError> {
-        let key = Key { space: space(hub, "$hub"), id: ChildId::new("control")? };
-        Ok(Self { key, me, seen: None, stranger: (String::new(), 0, true) })
+        let key = Key { space: space(hub, CONTROL.0), id: ChildId::new(CONTROL.1)? };
+        Ok(Self { key, me, seen: None, stranger: (String::new(), 0, true), held: None })
     }
 
     pub(crate) fn control(&self) -> Option<&Control> {
@@ -88,15 +169,28 @@ impl Controller {
         } else if control.writer == self.stranger.0 {
             self.stranger = (String::new(), 0, true);
         }
+        self.see(now, version, control);
+    }
+
+    fn see(&mut self, now: Now, version: Option<Version>, control: Control) {
+        let unchanged = self.held.filter(|(held, _)| Some(*held) == control.maintenance);
+        self.held = unchanged.or(control.maintenance.map(|held| (held, now.time)));
         self.seen = Some((version, control, now.time));
     }
 
+    /// The maintenance in the record, unless its lease has ended.
+    pub(crate) fn maintenance(&self, now: Now) -> Option<Maintenance> {
+        let (Held { reason, .. }, since) = self.held?;
+        (reason != Maintenance::Backup || now.time.since(since) < LEASE).then_some(reason)
+    }
+
     /// Whether the record should be written even without a change: to store the time, to take back a time that is
-    /// ahead of this node's, or to show a stranger that this hub uses the store.
+    /// ahead of this node's, to remove a lease that has ended, or to show a stranger that this hub uses the store.
     pub(crate) fn is_due(&self, now: Now) -> bool {
         self.seen.as_ref().is_some_and(|(version, control, at)| {
             let is_ahead = control.clock_ms > now.wall_ms.saturating_add(millis(SLACK));
-            version.is_none() || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.2
+            let has_lapsed = control.reason() != self.maintenance(now);
+            version.is_none() || has_lapsed || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.2
         })
     }
 
@@ -117,14 +211,14 @@ impl Controller {
             false => (clock_ms, 0),
         };
         let mut control = Control { clock_ms, doubted_ms, writer: self.me.clone(), ..before.clone() };
+        control.maintenance.take_if(|_| self.maintenance(now).is_none());
         change(&mut control);
-        // The record is marked as deleted, so that it does not count as a child.
-        let row = Row { body: encode_value(&control), due_ms: None, is_deleted: true };
-        Some((Write { key: self.key.clone(), expected: *expected, version, row: Some(row) }, control))
+        Some((Write { key: self.key.clone(), expected: *expected, version, row: Some(control.row()) }, control))
     }
 
     pub(crate) fn written(&mut self, now: Now, version: Version, control: Control) {
-        (self.seen, self.stranger.2) = (Some((Some(version), control, now.time)), true);
+        self.see(now, Some(version), control);
+        self.stranger.2 = true;
     }
 
     /// `None` before the first read.
@@ -144,6 +238,27 @@ impl Controller {
             by if by <= SUSPECT => None,
             by if now.wall_ms > stored_ms => Some(Warning::ClockAhead(by)),
             by => Some(Warning::ClockBehind(by)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_maintenance_of_a_backup_ends_by_itself() {
+        let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
+        for (reason, later) in [(Maintenance::Backup, None), (Maintenance::Restore, Some(Maintenance::Restore))] {
+            let (mut node, mut control) = (Controller::new("h", String::new()).unwrap(), Control::default());
+            control.begin_maintenance(1, reason);
+            node.written(at(0), Version([1; 16]), control.clone());
+            control.hold_maintenance(1, reason);
+            node.written(at(20), Version([2; 16]), control.clone());
+            node.written(at(40), Version([3; 16]), control);
+            assert_eq!((node.maintenance(at(49)), node.maintenance(at(50))), (Some(reason), later));
+            let (_, renewed) = node.write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason)).unwrap();
+            assert_eq!((renewed.reason(), node.is_due(at(50))), (later, later.is_none()));
         }
     }
 }

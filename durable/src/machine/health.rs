@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use process_hub::core::Time;
 
+use super::Maintenance;
 use crate::store::{StoreError, StoreId, StoreTrouble};
 
 /// How long the store may fail before the node gives its shards to others.
@@ -19,6 +20,8 @@ pub(crate) struct Health {
     failure: Option<(Time, StoreError)>,
     /// The result of the last write of the control record. `None` before the first, and after other writes have failed.
     writes: Option<Result<(), StoreError>>,
+    /// The maintenance that the control record showed at the last probe.
+    pub(crate) maintenance: Option<Maintenance>,
 }
 
 impl Health {
@@ -57,11 +60,11 @@ impl Health {
         let is_tolerable = |(since, error): &(Time, StoreError)| {
             now.since(*since) < TOLERANCE && error.trouble() != StoreTrouble::Replaced
         };
-        self.identity.is_some() && self.failure.as_ref().is_none_or(is_tolerable)
+        self.identity.is_some() && self.maintenance.is_none() && self.failure.as_ref().is_none_or(is_tolerable)
     }
 
     /// The wait until the next probe.
     pub(crate) fn interval(&self) -> Duration {
-        if self.failure().is_some() { PROBE_FAILING_EVERY } else { PROBE_EVERY }
+        if self.failure().is_some() || self.maintenance.is_some() { PROBE_FAILING_EVERY } else { PROBE_EVERY }
     }
 }

@@ -7,10 +7,13 @@
 //! | `outbox` | the messages to other children |
 //! | `rows` | the keys of rows, and the head's account of them |
 //! | `format` | the stored forms |
+//! | `export`, `import` | a child in an export, and the writes that import it |
 //! | `info` | summaries for users |
 
 mod digest;
+pub(crate) mod export;
 mod format;
+pub(crate) mod import;
 mod info;
 mod keys;
 mod outbox;
@@ -72,6 +75,9 @@ pub(crate) struct Record {
     /// Whether an import has yet to write the child's rows. The child refuses calls meanwhile.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) is_importing: bool,
+    /// The place in the export that the import has reached.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) imported: Option<export::Mark>,
 }
 
 /// The numbering of a child's events.

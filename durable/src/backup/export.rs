@@ -1,0 +1,232 @@
+//! Reads children for an export.
+
+use bytes::Bytes;
+use process_hub::ChildId;
+use process_hub::core::hashing::stable_hash;
+use serde::{Deserialize, Serialize};
+
+use super::{Archive, Found, invalid, refused};
+use crate::driver::one_each;
+use crate::error::{DurableError, ErrorKind};
+use crate::handle::{BATCH, ExportPage, require_own_store};
+use crate::record::export::{End, Mark, Part, after, is_counted};
+use crate::record::{ENTRY, Record, decode_value, encode_value};
+use crate::store::{RowRead, StateStore, Version};
+
+/// A page ends once it has this many bytes, or has read this many ids.
+const PAGE_BYTES: usize = 4 << 20;
+const PAGE_IDS: usize = 1_024;
+/// How often the rows of a child are read, if it changes each time.
+const ATTEMPTS: usize = 32;
+
+/// A page of [`Archive::export`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RecordPage {
+    /// The records for [`Archive::import`]. A child with many rows has several, which may continue on the next page.
+    /// Deleted children are included, and stored events are not.
+    pub records: Vec<(ChildId, Bytes)>,
+    /// The digest of the children whose last record is on this page, like [`VersionPage::digest`].
+    pub digest: u64,
+    /// Where the next page begins. `None` after the last one.
+    pub next: Option<Bytes>,
+}
+
+/// A page of [`Archive::versions`].
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct VersionPage {
+    /// The children that have a record, including deleted ones.
+    pub ids: Vec<ChildId>,
+    /// A hash of their ids and versions. The digest of several pages is the wrapping sum of theirs.
+    pub digest: u64,
+    /// Where the next page begins. `None` after the last one.
+    pub next: Option<ChildId>,
+}
+
+/// An export continues after this child, or at the mark within it.
+#[derive(Serialize, Deserialize)]
+struct Cursor(ChildId, Option<Mark>);
+
+fn digest(id: &ChildId, version: Version) -> u64 {
+    stable_hash(&[&version.0, id.as_str().as_bytes()].concat())
+}
+
+fn changed() -> DurableError {
+    DurableError::new(ErrorKind::Overloaded, "it has changed during its export: use `process-hub durable backup`")
+}
+
+fn exportable(body: &[u8]) -> Result<Record, DurableError> {
+    let head = Record::decode(body).map_err(refused)?;
+    if head.is_importing {
+        return Err(DurableError::new(ErrorKind::Unreadable, "its import has not finished: import it again"));
+    }
+    Ok(head)
+}
+
+impl Archive {
+    /// One page of the children of a kind, from the place that an earlier page gave as `next`. Each child is exported as
+    /// it was at one moment.
+    ///
+    /// # Errors
+    /// When the kind is unknown, the store fails, a record cannot be read, or a child changes while its rows are read.
+    pub async fn export(&self, kind: &str, next: Option<&[u8]>) -> Result<RecordPage, DurableError> {
+        self.node().map_or(Ok(()), require_own_store)?;
+        let cursor =
+            next.map(decode_value::<Cursor>).transpose().map_err(|_| invalid("that is no place in an export"))?;
+        let (ids, mut mark) = match cursor {
+            Some(Cursor(id, Some(mark))) => (self.require_kind(kind).map(|()| vec![id])?, Some(mark)),
+            cursor => (self.list(kind, cursor.as_ref().map(|Cursor(id, _)| id), PAGE_IDS).await?, None),
+        };
+        let (has_more, is_late) = (mark.is_some() || ids.len() == PAGE_IDS, self.timer());
+        let (mut page, mut bytes) = (RecordPage::default(), 0);
+        let cursor = |id: &ChildId, mark| Some(encode_value(&Cursor(id.clone(), mark)));
+        for ids in ids.chunks(BATCH) {
+            for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
+                let read = self.next_record(kind, id, found, mark.take()).await;
+                let Some((version, record, rest)) = read.map_err(|error| error.about(kind, id.as_str()))? else {
+                    continue;
+                };
+                bytes += record.len();
+                page.records.push((id.clone(), record));
+                page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
+                if rest.is_some() || bytes >= PAGE_BYTES || is_late() {
+                    return Ok(RecordPage { next: cursor(id, rest), ..page });
+                }
+            }
+        }
+        Ok(RecordPage { next: ids.last().filter(|_| has_more).and_then(|id| cursor(id, None)), ..page })
+    }
+
+    /// One page of the ids of a kind that follow `after`, with a digest of their versions. If the digest of all pages
+    /// equals that of an earlier export, no child has changed in between, so that export is a snapshot.
+    ///
+    /// # Errors
+    /// When the kind is unknown, or the store fails.
+    pub async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Result<VersionPage, DurableError> {
+        let (ids, mut page, is_late) = (self.list(kind, after, PAGE_IDS).await?, VersionPage::default(), self.timer());
+        for ids in ids.chunks(BATCH) {
+            for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
+                page.digest = page.digest.wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
+                page.ids.extend(found.map(|_| id.clone()));
+            }
+            if is_late() {
+                return Ok(VersionPage { next: ids.last().cloned(), ..page });
+            }
+        }
+        Ok(VersionPage { next: ids.last().filter(|_| ids.len() == PAGE_IDS).cloned(), ..page })
+    }
+
+    /// One page of an export in the record formats 1 and 2.
+    pub(crate) async fn export_plain(&self, kind: &str, after: Option<&ChildId>) -> Result<ExportPage, DurableError> {
+        let (ids, is_late) = (self.list(kind, after, PAGE_IDS).await?, self.timer());
+        let (mut page, mut bytes) = (ExportPage::default(), 0);
+        for ids in ids.chunks(BATCH) {
+            for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
+                let record =
+                    self.plain_record(kind, id, found).await.map_err(|error| error.about(kind, id.as_str()))?;
+                bytes += record.as_ref().map_or(0, Bytes::len);
+                page.records.extend(record.map(|record| (id.clone(), record)));
+                if bytes >= PAGE_BYTES || is_late() {
+                    return Ok(ExportPage { next: Some(id.clone()), ..page });
+                }
+            }
+        }
+        Ok(ExportPage { next: ids.last().filter(|_| ids.len() == PAGE_IDS).cloned(), ..page })
+    }
+
+    /// The child's version, its record at `mark`, and the mark of the record after that.
+    async fn next_record(
+        &self,
+        kind: &str,
+        id: &ChildId,
+        mut found: Found,
+        mark: Option<Mark>,
+    ) -> Result<Option<(Version, Bytes, Option<Mark>)>, DurableError> {
+        for _ in 0..ATTEMPTS {
+            let Some((version, body)) = found else { return if mark.is_some() { Err(changed()) } else { Ok(None) } };
+            let (head, first) = (exportable(&body)?, Mark::first(version));
+            match &mark {
+                Some(mark) if mark.export != first.export && !sabotaged!(self.terms(), ExportMixesVersions) => break,
+                None if head.is_whole() => return Ok(Some((version, body, None))),
+                _ => {}
+            }
+            if let Some(part) = self.read_part(kind, id, (version, &head), mark.clone().unwrap_or(first)).await? {
+                return Ok(Some((
+                    version,
+                    part.encode(),
+                    if let End::More(mark) = part.end { Some(mark) } else { None },
+                )));
+            }
+            found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();
+        }
+        Err(changed())
+    }
+
+    /// The child's record with its keys taken back from rows. A record that cannot be read is returned as it is.
+    async fn plain_record(&self, kind: &str, id: &ChildId, mut found: Found) -> Result<Option<Bytes>, DurableError> {
+        let too_large = || {
+            let text = "it has maps, logs, parked messages, or more keys than fit one record: export it with \
+                        `Archive::export` or `process-hub durable export`";
+            DurableError::new(ErrorKind::Full, text)
+        };
+        for _ in 0..ATTEMPTS {
+            let Some((version, body)) = found else { return Ok(None) };
+            if Record::decode(&body).is_err() {
+                return Ok(Some(body));
+            }
+            let (head, terms) = (exportable(&body)?, self.terms());
+            let (mut whole, mut start) = (head.clone(), Mark::first(version));
+            while let Some(Part { rows, end, .. }) = self.read_part(kind, id, (version, &head), start).await? {
+                if !whole.fold(&rows, terms.expiry_ms, terms.sizes.record) || whole.outbox.parked_len() > 0 {
+                    return Err(too_large());
+                }
+                let End::More(mark) = end else { return Ok(Some(whole.folded().encode(false))) };
+                start = mark;
+            }
+            found = self.load(kind, std::slice::from_ref(id)).await?.pop().flatten();
+        }
+        Err(changed())
+    }
+
+    /// Reads the rows that follow `start`. A part has room for all rows of a child that would fit one record. Rule 43:
+    /// all rows belong to the version of `head`; otherwise the result is `None`.
+    pub(super) async fn read_part(
+        &self,
+        kind: &str,
+        id: &ChildId,
+        (version, head): (Version, &Record),
+        start: Mark,
+    ) -> Result<Option<Part>, DurableError> {
+        let terms = self.terms();
+        let (limit, most) = (terms.sizes.record / ENTRY + 1, 2 * terms.sizes.record);
+        let (mut rows, mut bytes, mut next) = (Vec::new(), 0, Some(start.from.clone()));
+        while let Some(from) = next.take_if(|_| bytes < most) {
+            let Some(select) = head.rows_from(&from) else {
+                next = after(&from, None);
+                continue;
+            };
+            let store = self.store.rows().ok_or_else(|| invalid("it has rows, but `StateStore::rows` gives none"))?;
+            let reads = [RowRead { key: self.key(kind, id), select, limit, value_bytes: Some(most) }];
+            let page = one_each(self.ask(store.read(&reads)).await?, 1)?.pop().unwrap_or_default();
+            if page.version != Some(version) && !sabotaged!(terms, ExportMixesVersions) {
+                return Ok(None);
+            }
+            let last = page.entries.last().filter(|_| reads[0].is_full(&page.entries));
+            next = after(&from, last.map(|entry| &*entry.key));
+            for entry in page.entries.into_iter().filter(is_counted) {
+                let key = entry.key.clone();
+                bytes += ENTRY / 4 + key.len() + entry.value.len();
+                rows.extend(head.exported(entry));
+                if bytes >= most {
+                    next = after(&from, Some(&key));
+                    break;
+                }
+            }
+        }
+        let count = start.rows.saturating_add(rows.len() as u64);
+        let more = |from| End::More(Mark { export: start.export, rows: count, from });
+        let end = next.map_or_else(|| End::Head(head.clone().into(), count), more);
+        Ok(Some(Part { start, rows, end }))
+    }
+}

@@ -1,0 +1,206 @@
+//! Writes the children of an export, and removes those that a restore must not leave.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use process_hub::ChildId;
+
+use super::{Archive, Found, Maintenance, invalid, refused};
+use crate::driver::{lock, one_each};
+use crate::error::{DurableError, ErrorKind};
+use crate::handle::{BATCH, Imported};
+use crate::record::Record;
+use crate::record::export::{End, Mark, Part, area_of};
+use crate::record::import::{Present, Step, data};
+use crate::record::rows::Area;
+use crate::store::{RowWrite, StateStore, Version, Write, Written};
+
+/// The writes that one child still needs, and the version that the next expects.
+struct Writes {
+    id: ChildId,
+    expected: Option<Version>,
+    steps: VecDeque<Step>,
+}
+
+fn present(found: &Found) -> Present {
+    let decode =
+        |(_, body): &(_, Bytes)| Record::decode(body).map_or(Present::Unreadable, |it| Present::Found(it.into()));
+    found.as_ref().map_or(Present::Absent, decode)
+}
+
+impl Archive {
+    /// Checks that [`Archive::import`] would accept these records, and writes nothing.
+    ///
+    /// # Errors
+    /// When the kind is unknown, a record cannot be read or occurs twice, or the store cannot hold a child.
+    pub async fn check(&self, kind: &str, records: &[(ChildId, Bytes)]) -> Result<(), DurableError> {
+        self.parts(kind, records).await.map(drop)
+    }
+
+    /// Like [`Durables::import`](crate::Durables::import). The records of a child must come in their order, in one call
+    /// or in several. The child refuses calls from its first record until its last.
+    ///
+    /// # Errors
+    /// The same as for `Durables::import`. After an error, begin again at a child's first record.
+    pub async fn import(
+        &self,
+        kind: &str,
+        records: &[(ChildId, Bytes)],
+        replace: bool,
+    ) -> Result<Imported, DurableError> {
+        let (mut parts, mut imported) = (self.parts(kind, records).await?.into_iter().peekable(), Imported::default());
+        while parts.peek().is_some() {
+            let (mut ids, mut batch) = (Vec::new(), Vec::new());
+            while let Some((id, part)) = parts.next_if(|(id, _)| ids.len() < BATCH && !ids.contains(id)) {
+                ids.push(id);
+                batch.push(part);
+            }
+            self.import_batch(kind, &ids, batch, replace, &mut imported).await?;
+        }
+        imported.differing.dedup();
+        Ok(imported)
+    }
+
+    /// Removes these children with their keys and messages, as if they had never existed.
+    ///
+    /// # Errors
+    /// When the hub does not hold [`Maintenance::Restore`], a child changes meanwhile, or the store fails.
+    pub async fn erase(&self, kind: &str, ids: &[ChildId]) -> Result<(), DurableError> {
+        self.require_kind(kind)?;
+        if self.node().is_some_and(|node| lock(&node.state.health).maintenance != Some(Maintenance::Restore)) {
+            return Err(invalid("only a restore erases children: delete them instead"));
+        }
+        let terms = self.terms();
+        for ids in Vec::from_iter(BTreeSet::from_iter(ids).into_iter().cloned()).chunks(BATCH) {
+            let writes = ids.iter().zip(self.load(kind, ids).await?).map(|(id, found)| Writes {
+                id: id.clone(),
+                steps: [(terms.erase(present(&found), &mut || self.random()), Vec::new())].into(),
+                expected: found.map(|(version, _)| version),
+            });
+            if let Some(id) = self.write(kind, writes.collect()).await?.pop() {
+                return Err(
+                    DurableError::new(ErrorKind::Overloaded, "it has changed: try again").about(kind, id.as_str())
+                );
+            }
+        }
+        Ok(())
+    }
+
+    async fn parts(&self, kind: &str, records: &[(ChildId, Bytes)]) -> Result<Vec<(ChildId, Part)>, DurableError> {
+        self.require_kind(kind)?;
+        // A hub that has just started may not have enabled format 3 yet.
+        if let Some(node) = self.node().filter(|_| !self.terms().may_extend) {
+            node.keep_control_if_joined().await;
+        }
+        let (terms, mut seen) = (self.terms(), BTreeSet::new());
+        let mut read = |id, bytes| {
+            let part = Part::decode(bytes).map_err(refused)?;
+            if !seen.insert(id) && part.is_first() {
+                return Err(invalid("it occurs twice: keep one of its records"));
+            }
+            terms.fit(part).map_err(invalid)
+        };
+        let about = |id: &ChildId, error: DurableError| error.about(kind, id.as_str());
+        records.iter().map(|(id, bytes)| Ok((id.clone(), read(id, bytes).map_err(|error| about(id, error))?))).collect()
+    }
+
+    /// Imports one part for each of these distinct ids.
+    async fn import_batch(
+        &self,
+        kind: &str,
+        ids: &[ChildId],
+        parts: Vec<Part>,
+        replace: bool,
+        imported: &mut Imported,
+    ) -> Result<(), DurableError> {
+        let (terms, mut writes, mut ending) = (self.terms(), Vec::new(), BTreeSet::new());
+        for ((id, part), found) in ids.iter().zip(parts).zip(self.load(kind, ids).await?) {
+            let (present, expected, is_last) = (present(&found), found.map(|it| it.0), part.head().is_some());
+            let is_same = match (&present, expected) {
+                (Present::Found(head), Some(version)) if !replace && !head.is_importing => {
+                    self.holds(kind, id, (version, head), &part).await?
+                }
+                (Present::Unreadable, _) if !replace => false,
+                _ => {
+                    let missing = || invalid("its earlier records are missing: import it from its first record");
+                    let steps = terms.import(part, present, &mut || self.random());
+                    let steps = steps.ok_or_else(|| missing().about(kind, id.as_str()))?.into();
+                    writes.push(Writes { id: id.clone(), expected, steps });
+                    ending.extend(is_last.then_some(id));
+                    continue;
+                }
+            };
+            imported.kept.extend(is_last.then(|| id.clone()));
+            imported.differing.extend((!is_same).then(|| id.clone()));
+        }
+        for id in self.write(kind, writes).await? {
+            imported.kept.extend(ending.remove(&id).then(|| id.clone()));
+            imported.differing.push(id);
+        }
+        imported.written += ending.len();
+        Ok(())
+    }
+
+    /// Whether the stored child has the same head as the part, and the same maps and logs within the part's range.
+    async fn holds(
+        &self,
+        kind: &str,
+        id: &ChildId,
+        stored: (Version, &Record),
+        part: &Part,
+    ) -> Result<bool, DurableError> {
+        if part.head().is_some_and(|head| !stored.1.matches(head, self.terms().expiry_ms)) {
+            return Ok(false);
+        }
+        let end = if let End::More(mark) = &part.end { Some(&mark.from) } else { None };
+        let end = end.filter(|from| area_of(from) == Area::Data);
+        let is_within = |name: &Bytes| area_of(name) == Area::Data && end.is_none_or(|end| name < end);
+        let (mut wanted, mut start) = (data(&part.rows), Some(part.start.clone()));
+        while let Some(mark) = start.take().filter(|Mark { from, .. }| is_within(from)) {
+            let Some(own) = self.read_part(kind, id, stored, mark).await? else { return Ok(false) };
+            if !data(&own.rows).filter(|(name, ..)| is_within(name)).all(|row| wanted.next() == Some(row)) {
+                return Ok(false);
+            }
+            start = if let End::More(mark) = own.end { Some(mark) } else { None };
+        }
+        Ok(wanted.next().is_none())
+    }
+
+    /// Carries out each child's writes in their order. Returns the children that another writer has changed.
+    async fn write(&self, kind: &str, mut children: Vec<Writes>) -> Result<Vec<ChildId>, DurableError> {
+        let mut conflicts = Vec::new();
+        loop {
+            let mut writes = Vec::new();
+            children.retain_mut(|Writes { id, expected, steps }| {
+                let step = steps.pop_front().filter(|(row, _)| row.is_some() || expected.is_some());
+                let Some((row, puts)) = step else { return false };
+                let version = Version(self.random().to_le_bytes());
+                let head = Write { key: self.key(kind, id), expected: expected.replace(version), version, row };
+                writes.push(RowWrite { head, puts, removals: Vec::new() });
+                true
+            });
+            if writes.is_empty() {
+                return Ok(conflicts);
+            }
+            let request = async {
+                match self.store.rows().filter(|_| !writes.iter().all(RowWrite::is_plain)) {
+                    Some(rows) => Ok(rows.write(&writes).await),
+                    None => Ok(self.store.write(&Vec::from_iter(writes.iter().map(|it| it.head.clone()))).await),
+                }
+            };
+            let unknown = |error| DurableError::from(error).perhaps(true);
+            let written =
+                self.ask(request).await.and_then(|written| one_each(written, writes.len())).map_err(unknown)?;
+            for (child, written) in children.iter_mut().zip(written) {
+                match written {
+                    Written::Done => {}
+                    Written::Conflict => {
+                        child.steps.clear();
+                        conflicts.push(child.id.clone());
+                    }
+                    Written::Unknown(error) => return Err(unknown(error)),
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Begins and ends maintenance, in which no node hosts durable children.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use bytes::Bytes;
+use process_hub::{NodeId, Runtime};
+
+use super::moving::Origin;
+use super::{Archive, Maintenance};
+use crate::driver::{Node, is_shard, lock};
+use crate::error::{DurableError, ErrorKind};
+use crate::handle::{Durables, require_own_store};
+use crate::machine::LEASE;
+use crate::record::encode_value;
+
+/// How long the nodes may take to stop their shards. One that cannot reach the store needs 30 s.
+const STOPPING: Duration = Duration::from_secs(50);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// After this long, every node that reaches the store has read the control record, and every attempt to deliver a message
+/// has ended.
+const SETTLING: Duration = Duration::from_secs(6);
+
+/// The result of [`Durables::begin_maintenance`].
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Pause {
+    /// Identifies the holder, for [`Durables::hold_maintenance`] and [`Durables::end_maintenance`].
+    pub token: u64,
+    /// The durable kinds of all nodes.
+    pub kinds: Vec<String>,
+    /// A description of the hub and its store, for [`Archive::open`].
+    pub origin: Bytes,
+}
+
+impl Maintenance {
+    /// The error of a call during this maintenance.
+    pub(crate) fn error(self) -> DurableError {
+        refusal(match self {
+            Self::Backup => "the hub is in maintenance for a backup, a restore or a move: try again later",
+            Self::Restore => {
+                "the hub is in maintenance until a restore has finished: try again later, or repeat a restore that has failed"
+            }
+            Self::Moved => "the hub's durable children have moved to another store: restart this node on that store",
+        })
+    }
+}
+
+fn refusal(text: impl ToString) -> DurableError {
+    DurableError::new(ErrorKind::Maintenance, text)
+}
+
+impl Durables {
+    /// The children as they are stored, for backups.
+    ///
+    /// # Errors
+    /// When the hub has no store, or this node has never reached it.
+    pub fn archive(&self) -> Result<Archive, DurableError> {
+        self.open_node().map(Archive::of)
+    }
+
+    /// Why no node hosts durable children, as this node has last read it. `None` in ordinary operation.
+    #[must_use]
+    pub fn maintenance(&self) -> Option<Maintenance> {
+        lock(&self.node()?.state.health).maintenance
+    }
+
+    /// Makes all nodes stop their shards, and waits for that. Calls then wait, and fail with [`ErrorKind::Maintenance`]
+    /// at their deadline. Alarms and messages stay pending.
+    ///
+    /// Whatever the `purpose`, it begins as [`Maintenance::Backup`], unless the hub is in a lasting maintenance already.
+    /// An earlier holder loses its token.
+    ///
+    /// # Errors
+    /// When the store fails, a node is too old or keeps hosting, or a restore is unfinished and `purpose` is not another.
+    pub async fn begin_maintenance(&self, purpose: Maintenance) -> Result<Pause, DurableError> {
+        let node = self.open_node()?;
+        if purpose != Maintenance::Restore {
+            require_own_store(node)?;
+        }
+        node.keep_control_if_joined().await;
+        require_upgraded(node).await?;
+        // JSON keeps 53 bits exact.
+        let token = node.layer.random_u64() >> 11;
+        let control = node.change_control(|control| control.begin_maintenance(token, purpose)).await?;
+        if !control.is_held_by(token) {
+            return Err(Maintenance::Restore.error());
+        }
+        let (began, mut renewed) = (node.layer.now(), node.layer.now());
+        loop {
+            let (kinds, host) = shards(node);
+            let Some(host) = host.filter(|_| !sabotaged!(node.state.config, HostInMaintenance)) else {
+                self.hold_maintenance(token, Maintenance::Backup).await?;
+                return Ok(Pause { token, kinds, origin: encode_value(&Origin::new(node, control)) });
+            };
+            if node.layer.now().since(began) > STOPPING {
+                node.change_control(|control| control.end_lease(token)).await?;
+                return Err(refusal(format!(
+                    "node {host} keeps hosting durable children: check that it uses this store"
+                )));
+            }
+            if node.layer.now().since(renewed) > LEASE / 4 {
+                renewed = node.layer.now();
+                self.hold_maintenance(token, Maintenance::Backup).await?;
+            }
+            node.sleep(CHECK_EVERY).await;
+        }
+    }
+
+    /// With [`Maintenance::Backup`], renews the lease and changes no lasting reason. Any other reason makes the
+    /// maintenance last. [`Maintenance::Restore`] returns after some seconds, when no message is under way any more.
+    ///
+    /// # Errors
+    /// When the store fails, or the token no longer holds the maintenance.
+    pub async fn hold_maintenance(&self, token: u64, reason: Maintenance) -> Result<(), DurableError> {
+        let node = self.open_node()?;
+        if !node.change_control(|control| control.hold_maintenance(token, reason)).await?.is_held_by(token) {
+            return Err(refusal("the maintenance has ended, or another command has taken it over: begin again"));
+        }
+        if reason == Maintenance::Restore {
+            node.sleep(SETTLING).await;
+        }
+        Ok(())
+    }
+
+    /// Lets the nodes host durable children again. With a token, it does nothing unless that token holds the
+    /// maintenance, and never ends [`Maintenance::Moved`]. Without one, it ends any maintenance.
+    ///
+    /// # Errors
+    /// When the store fails.
+    pub async fn end_maintenance(&self, token: Option<u64>) -> Result<(), DurableError> {
+        Ok(self.open_node()?.change_control(|control| control.end_maintenance(token)).await.map(drop)?)
+    }
+}
+
+/// Fails if a node may be of a release that knows no maintenance. Once format 3 is enabled, a node that is down is not.
+async fn require_upgraded(node: &Node) -> Result<(), DurableError> {
+    let (members, may_extend) = (node.layer.hub().members(), node.terms().may_extend);
+    let older = node.layer.checkup().await.into_iter().flat_map(|checkup| checkup.older_nodes);
+    let older: Vec<_> = older.filter(|name| !may_extend || members.iter().any(|member| member.node == *name)).collect();
+    if older.is_empty() {
+        return Ok(());
+    }
+    let names = older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(", ");
+    Err(refusal(format!(
+        "nodes of an older protocol would go on hosting durable children ({names}): upgrade or forget them"
+    )))
+}
+
+/// The durable kinds of all nodes, and a node that runs a shard.
+fn shards(node: &Node) -> (Vec<String>, Option<NodeId>) {
+    let (mut kinds, mut host) = (BTreeSet::from_iter(node.state.names.iter().map(ToString::to_string)), None);
+    let _ = node.layer.page(None, 0, |row| {
+        if let Some(spec) = row.spec().filter(|spec| is_shard(spec)) {
+            kinds.insert(spec.kind.to_string());
+            host = host.take().or_else(|| row.nodes().next().cloned());
+        }
+        false
+    });
+    (kinds.into_iter().collect(), host)
+}

@@ -1,0 +1,125 @@
+//! Backups, restores and moves to another store. The commands of `process-hub durable` are built on this module, and
+//! `docs/backup.md` describes them.
+//!
+//! | to | after [`Durables::begin_maintenance`](crate::Durables::begin_maintenance) |
+//! |---|---|
+//! | back up | [`Archive::export`] each kind, then check that [`Archive::versions`] gives the same digest |
+//! | restore | hold [`Maintenance::Restore`], [`Archive::import`] all records, then [`Archive::erase`] the other children |
+//! | move | back up into [`Archive::open`], hold [`Maintenance::Moved`], then [`Archive::finish_move`] |
+
+mod export;
+mod import;
+mod maintenance;
+mod moving;
+
+use std::fmt;
+use std::sync::{Arc, Mutex};
+
+use bytes::Bytes;
+use process_hub::{ChildId, Runtime};
+use rand::RngExt;
+use rand_chacha::ChaCha12Rng;
+
+pub use self::export::{RecordPage, VersionPage};
+pub use self::maintenance::Pause;
+use crate::driver::{Node, is_shard, lock, one_each};
+use crate::error::{DurableError, ErrorKind};
+pub use crate::machine::Maintenance;
+use crate::machine::space;
+use crate::record::import::Terms;
+use crate::store::{AnyStore, Key, Listing, Loaded, Read, StateStore, StoreError, Version};
+use crate::wire::{Refusal, Why};
+
+/// A hub's children as they are stored, of any kind that one of its nodes has. No method wakes a child. Returned by
+/// [`Durables::archive`](crate::Durables::archive), or by [`Archive::open`] for a store that no node uses yet.
+#[derive(Clone)]
+pub struct Archive {
+    store: AnyStore,
+    hub: String,
+    via: Via,
+}
+
+#[derive(Clone)]
+enum Via {
+    Node(Node),
+    /// The target of a move.
+    Alone(Terms, Arc<Mutex<ChaCha12Rng>>),
+}
+
+/// A child's version and stored head.
+type Found = Option<(Version, Bytes)>;
+
+impl Archive {
+    pub(crate) fn of(node: &Node) -> Self {
+        Self { store: node.state.store.clone(), hub: node.layer.hub().id().to_string(), via: Via::Node(node.clone()) }
+    }
+
+    fn node(&self) -> Option<&Node> {
+        if let Via::Node(node) = &self.via { Some(node) } else { None }
+    }
+
+    fn terms(&self) -> Terms {
+        match &self.via {
+            Via::Node(node) => node.terms(),
+            Via::Alone(terms, _) => *terms,
+        }
+    }
+
+    fn random(&self) -> u128 {
+        match &self.via {
+            Via::Node(node) => u128::from_le_bytes(node.new_version().0),
+            Via::Alone(_, random) => lock(random).random(),
+        }
+    }
+
+    /// Whether a request has taken so long that its page should end.
+    fn timer(&self) -> impl Fn() -> bool {
+        let began = self.node().map(|node| (node, node.layer.now()));
+        move || began.is_some_and(|(node, at)| node.layer.now().since(at).as_secs() >= 2)
+    }
+
+    fn require_kind(&self, kind: &str) -> Result<(), DurableError> {
+        let Some(node) = self.node() else { return Ok(()) };
+        let shard = ChildId::new(format!("{kind}.shard.0")).ok();
+        let is_declared =
+            || shard.and_then(|id| node.layer.hub().child(&id).lookup()?.spec).is_some_and(|it| is_shard(&it));
+        node.kind(kind).map(drop).or_else(|error| if is_declared() { Ok(()) } else { Err(error) })
+    }
+
+    fn key(&self, kind: &str, id: &ChildId) -> Key {
+        Key { space: space(&self.hub, kind), id: id.clone() }
+    }
+
+    async fn ask<T>(&self, request: impl Future<Output = Result<T, StoreError>>) -> Result<T, StoreError> {
+        match self.node() {
+            Some(node) => node.ask_store(request).await,
+            None => request.await,
+        }
+    }
+
+    async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<Vec<ChildId>, DurableError> {
+        self.require_kind(kind)?;
+        let listing = Listing { space: space(&self.hub, kind), after: after.cloned(), limit, with_deleted: true };
+        Ok(self.ask(self.store.list(&listing)).await?)
+    }
+
+    async fn load(&self, kind: &str, ids: &[ChildId]) -> Result<Vec<Found>, DurableError> {
+        let reads: Vec<_> = ids.iter().map(|id| Read { key: self.key(kind, id), known: None }).collect();
+        let found = |loaded| if let Loaded::Found(version, body) = loaded { Some((version, body)) } else { None };
+        Ok(one_each(self.ask(self.store.load(&reads)).await?, reads.len())?.into_iter().map(found).collect())
+    }
+}
+
+impl fmt::Debug for Archive {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Archive").field("hub", &self.hub).finish_non_exhaustive()
+    }
+}
+
+fn invalid(text: impl ToString) -> DurableError {
+    DurableError::new(ErrorKind::Invalid, text)
+}
+
+fn refused(refusal: Refusal) -> DurableError {
+    if refusal.why == Why::BadMessage { invalid(refusal.text) } else { crate::handle::unreadable(refusal) }
+}

@@ -1,0 +1,164 @@
+//! A child in an export. One without rows is its stored record. One with rows is a sequence of *parts*: `PHP`, the
+//! format's number in one byte, a [`Part`] encoded like format 3 of a record, and the same hash as a record has.
+
+use bytes::Bytes;
+use process_hub::core::hashing::stable_hash;
+use serde::{Deserialize, Serialize};
+
+use super::rows::{Area, Name, PREFIX, RowIndex};
+use super::{LATEST, Record, decode_value, encode_value, is_default};
+use crate::store::{Entry, Select, Version};
+use crate::wire::{Refusal, Why};
+
+const MAGIC: &[u8; 3] = b"PHP";
+const FORMAT: u8 = 1;
+/// The longest name that a store takes.
+const LONGEST_NAME: usize = (2 << 10) - PREFIX;
+/// The names of stored events lie from the first to below the second. An export omits them.
+const EVENTS: [&[u8]; 2] = [b"e", b"f"];
+/// The system area follows the data, and begins with this name.
+const SYSTEM: &[u8] = b"c";
+
+/// A row's name, value and expiry.
+pub(crate) type Exported = (Bytes, Bytes, Option<u64>);
+
+/// A place in the export of one child.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Mark {
+    /// The hash of the exported head's version.
+    pub(crate) export: u64,
+    /// How many rows precede this place.
+    pub(crate) rows: u64,
+    /// The lowest name that may follow. Empty at the beginning.
+    pub(crate) from: Bytes,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Part {
+    pub(crate) start: Mark,
+    pub(crate) rows: Vec<Exported>,
+    pub(crate) end: End,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum End {
+    /// Where the next part begins.
+    More(Mark),
+    /// The head, and the count of the rows in all parts.
+    Head(Box<Record>, u64),
+}
+
+impl Mark {
+    pub(crate) fn first(version: Version) -> Self {
+        Self { export: stable_hash(&version.0), ..Self::default() }
+    }
+}
+
+impl Part {
+    pub(crate) fn encode(&self) -> Bytes {
+        let mut bytes = [MAGIC, &[FORMAT][..], &encode_value(self)].concat();
+        bytes.extend(stable_hash(&bytes).to_le_bytes());
+        bytes.into()
+    }
+
+    /// Reads a part, or a record as a part without rows.
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Refusal> {
+        let invalid = |text| Refusal::new(Why::BadMessage, text);
+        let damaged = || invalid("its exported record is damaged: leave it out, or take another export");
+        let unless_newer = |refusal: Refusal| if refusal.why == Why::Newer { refusal } else { damaged() };
+        let Some([format, ..]) = bytes.strip_prefix(MAGIC) else {
+            let record = Record::decode(bytes).map_err(unless_newer)?;
+            if !record.is_whole() {
+                return Err(invalid("its exported record lacks its rows: export it with this release"));
+            }
+            return Ok(Self { start: Mark::default(), rows: Vec::new(), end: End::Head(record.into(), 0) });
+        };
+        if *format > FORMAT {
+            return Err(Refusal::new(Why::Newer, "a later release has exported it: upgrade this node"));
+        }
+        let intact =
+            bytes.split_last_chunk().filter(|(hashed, hash)| stable_hash(hashed) == u64::from_le_bytes(**hash));
+        let body = intact.and_then(|(hashed, _)| hashed.get(MAGIC.len() + 1..)).ok_or_else(damaged)?;
+        let part: Self = decode_value(body).map_err(unless_newer)?;
+        let (End::More(Mark { rows: count, .. }) | End::Head(_, count)) = part.end;
+        let fits = |(name, _, expires_ms): &Exported| name.len() <= LONGEST_NAME && *expires_ms <= Some(LATEST);
+        let is_counted = part.start.rows.checked_add(part.rows.len() as u64) == Some(count);
+        if is_counted && part.rows.iter().all(fits) { Ok(part) } else { Err(damaged()) }
+    }
+
+    pub(crate) fn is_first(&self) -> bool {
+        self.start.from.is_empty()
+    }
+
+    pub(crate) fn head(&self) -> Option<&Record> {
+        if let End::Head(head, _) = &self.end { Some(head) } else { None }
+    }
+}
+
+impl Record {
+    /// Whether the record is all of the child.
+    pub(crate) fn is_whole(&self) -> bool {
+        is_default(&self.rows) && self.outbox.parked_rows == 0 && !self.is_importing
+    }
+
+    /// The read of the rows that an export takes next, if the area of `from` has any.
+    pub(crate) fn rows_from(&self, from: &[u8]) -> Option<Select> {
+        let key = |name| self.rows.key_in(area_of(from), name);
+        Some(Select::Ascending(key(from)?, key(b"\xff")?))
+    }
+
+    /// The row as it is exported, unless it is an event or was trimmed from its log.
+    pub(crate) fn exported(&self, Entry { key, value, expires_ms }: Entry) -> Option<Exported> {
+        let name = key.slice(PREFIX.min(key.len())..);
+        let is_kept = |(log, number): (&[u8], &[u8; 8])| {
+            let bounds = str::from_utf8(log.strip_suffix(b"\0")?).ok().and_then(|log| self.rows.logs.get(log))?;
+            Some(u64::from_be_bytes(*number) >= bounds.first)
+        };
+        let is_trimmed = name.strip_prefix(b"l").and_then(<[u8]>::split_last_chunk).and_then(is_kept) == Some(false);
+        (!is_trimmed && !name.starts_with(EVENTS[0])).then_some((name, value, expires_ms))
+    }
+
+    /// Takes the child's keys and parked messages back from these rows. Returns false if one is neither, or the record
+    /// would exceed `room` bytes.
+    pub(crate) fn fold(&mut self, rows: &[Exported], expiry_ms: u64, room: usize) -> bool {
+        let room = room.max(self.size());
+        let take = |(name, value, expires_ms): &Exported| match Name::of(name) {
+            Some(Name::Caller(_) | Name::Named(_)) => {
+                expires_ms.is_some_and(|at_ms| at_ms <= expiry_ms) || self.keys.move_in(name, value).is_ok()
+            }
+            Some(Name::Parked(number)) => {
+                decode_value(value).map(|sent| self.outbox.parked.insert(number, sent)).is_ok()
+            }
+            Some(Name::Event(_)) | None => false,
+        };
+        rows.iter().all(take) && self.rows.logs.is_empty() && self.size() <= room
+    }
+
+    /// The record without its account of rows, after [`Record::fold`] has taken them all.
+    pub(crate) fn folded(mut self) -> Self {
+        (self.rows, self.outbox.parked_rows) = (RowIndex::default(), 0);
+        self
+    }
+}
+
+/// The area in which an export continues at this name.
+pub(crate) fn area_of(from: &[u8]) -> Area {
+    if from.is_empty() { Area::Data } else { Area::of(from) }
+}
+
+/// Where an export continues after the stored key `last`, or else after the area of `from`. `None` at the end.
+pub(crate) fn after(from: &[u8], last: Option<&[u8]>) -> Option<Bytes> {
+    match last.and_then(|key| key.get(PREFIX..)) {
+        Some(name) if name.starts_with(EVENTS[0]) => Some(EVENTS[1].into()),
+        Some(name) => Some([name, b"\0"].concat().into()),
+        None => (area_of(from) == Area::Data).then(|| SYSTEM.into()),
+    }
+}
+
+/// Whether a stored row counts towards the size of a part. Events do not, so that they never split a child that a
+/// store without rows could take.
+pub(crate) fn is_counted(entry: &Entry) -> bool {
+    !entry.key.get(PREFIX..).is_some_and(|name| name.starts_with(EVENTS[0]))
+}
