@@ -4,8 +4,10 @@
 use super::*;
 use crate::record::{Outcome, Record};
 use crate::simulation::Sizes;
-use crate::store::{Due, Loaded, Profile, StoreError, StoreId, StoreTrouble, Write, Written};
-use crate::wire::{Receipt, Why};
+use crate::store::{Due, Loaded, Profile, RowPage, StoreError, StoreId, StoreTrouble, Write, Written};
+use crate::wire::{Receipt, Stop, Why};
+
+const STORED: Version = Version([1; 16]);
 
 /// A host with all shards, whose first scan has found nothing.
 struct Bench {
@@ -17,6 +19,18 @@ struct Bench {
 
 fn address(id: &str) -> Address {
     Address::new(0, ChildId::new(id).unwrap())
+}
+
+fn send(to: &str, bytes: usize) -> Order {
+    Order::Send { kind: "k".into(), id: address(to).id, message: vec![0; bytes].into() }
+}
+
+/// A record whose keys and parked messages may be in rows.
+fn with_rows() -> Record {
+    let mut record = Record::default();
+    record.rows.key_to_put(b"p", 0, || 1);
+    (record.rows.keys_until_ms, record.outbox.parked_rows, record.outbox.resend.at_ms) = (u64::MAX, 1, u64::MAX);
+    record
 }
 
 fn down() -> StoreError {
@@ -95,6 +109,21 @@ impl Bench {
         assert_eq!(self.take(), [format!("load {id}"), format!("run {id}"), "answer 0".to_owned()]);
     }
 
+    /// Lets the host use rows and format 3.
+    fn enable_rows(&mut self) {
+        self.input(Input::Settings(Settings { may_extend: true, has_rows: true, ..Settings::default() }));
+    }
+
+    /// Answers a child's load with this record, under the version [`STORED`].
+    fn found(&mut self, id: &str, record: &Record) {
+        self.loaded(&[id], &Loaded::Found(STORED, record.encode(true)));
+    }
+
+    /// Answers a child's read of rows with none.
+    fn fetched(&mut self, id: &str) {
+        self.input(Input::Fetched(vec![address(id)], Ok(vec![RowPage::new(Some(STORED), Vec::new())])));
+    }
+
     /// The effects since the last call, in words.
     fn take(&mut self) -> Vec<String> {
         let ids = |addresses: &[Address]| addresses.iter().map(|it| it.id.as_str()).collect::<Vec<_>>().join(" ");
@@ -117,6 +146,11 @@ impl Bench {
             Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => None,
         };
         self.effects.drain(..).filter_map(words).collect()
+    }
+
+    fn last_delivery(&self) -> Delivery {
+        let delivery = |effect: &Effect| if let Effect::Deliver(_, it) = effect { Some(it.clone()) } else { None };
+        self.effects.iter().rev().find_map(delivery).unwrap()
     }
 
     fn last_write(&self) -> Write {
@@ -273,6 +307,98 @@ fn messages_leave_after_their_write_and_in_order_for_each_receiver() {
     assert_eq!(bench.take(), ["answer 1", "deliver 2 to b", "deliver 1 to c"]);
     bench.input(Input::Delivered(address("a"), first.unwrap(), Receipt { applied: 1, stop: None }));
     assert_eq!(bench.take(), ["deliver 1 to b"], "the acknowledgement rides on a later write");
+}
+
+#[test]
+fn a_message_to_oneself_waits_until_the_one_before_is_stored_as_applied() {
+    let mut bench = Bench::new(|config| config.sizes.batch = 1);
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, vec![send("a", 1), send("a", 1)]);
+    bench.written(&["a"], &Written::Done);
+    let first = bench.last_delivery();
+    bench.input(Input::Call(0, 2, Request { wait_ms: 1_000, ..first.request() }));
+    bench.ran("a", 1, Vec::new());
+    bench.take();
+    let receipt = Receipt { applied: 0, stop: Some((Stop::Unanswered, String::new())) };
+    bench.input(Input::Delivered(address("a"), first, receipt));
+    assert_eq!(bench.take(), [""; 0], "the write may yet fail, and the second message would then pass the first");
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["receipt 2 1", "deliver 1 to a"]);
+}
+
+#[test]
+fn the_two_rows_of_a_call_do_not_evict_each_other() {
+    let mut bench = Bench::new(|config| (config.sizes.page, config.sizes.rows) = (1, 1));
+    bench.enable_rows();
+    bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 0, redeliver: false });
+    bench.found("a", &with_rows());
+    bench.fetched("a");
+    bench.fetched("a");
+    assert_eq!(bench.take(), ["load a", "fetch a", "fetch a", "write a"]);
+}
+
+#[test]
+fn rows_that_are_kept_for_a_slow_read_hold_up_further_turns() {
+    let mut bench = Bench::new(|config| config.sizes.unwritten = 1_000);
+    bench.enable_rows();
+    bench.query(1, "a");
+    bench.found("a", &with_rows());
+    bench.call(2, "a", "x");
+    bench.fetched("a");
+    bench.ran("a", 0, Vec::new());
+    bench.query(3, "a");
+    bench.call(4, "a", "y");
+    bench.ran("a", 1, vec![Order::Row { key: "m".into(), value: Some(vec![0; 1_000].into()) }]);
+    bench.take();
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["answer 2"]);
+    bench.fetched("a");
+    assert_eq!(bench.take(), ["run a"]);
+}
+
+#[test]
+fn a_record_without_any_room_still_parks_and_drops_messages() {
+    let mut bench = Bench::new(|config| config.sizes.record = 1_000);
+    bench.enable_rows();
+    let mut record = Record::default();
+    (0..4).for_each(|_| record.apply(send("b", 700), 0, || 1));
+    record.outbox.resend.at_ms = 60_000;
+    bench.ask(1, "a", Op::Unpark { key: CallKey::Named("x".into()), number: 3, redeliver: false });
+    bench.found("a", &record);
+    bench.written(&["a"], &Written::Done);
+    let receipt = Receipt { applied: 0, stop: Some((Stop::Failed, "it has panicked".to_owned())) };
+    bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
+    let outbox = Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox;
+    assert_eq!((outbox.messages.len(), outbox.parked_len()), (2, 1));
+}
+
+#[test]
+fn a_report_comes_before_an_overdue_alarm() {
+    let mut bench = Bench::new(|_| {});
+    let mut record = Record { state: Some(State { version: 0, bytes: Bytes::new() }), ..Record::default() };
+    record.apply(Order::SetAlarm { name: "ring".into(), at_ms: 1 }, 0, || 1);
+    record.apply(send("b", 1), 0, || 1);
+    record.outbox.park(0, "it has panicked".to_owned(), true);
+    bench.input(Input::Scanned(0, Ok(vec![Due(0, address("a").id)])));
+    bench.found("a", &record);
+    bench.written(&["a"], &Written::Done);
+    assert!(matches!(bench.effects.last(), Some(Effect::Run(_, Job { work: Work::Report(_), .. }))));
+}
+
+#[test]
+fn waiting_senders_leave_room_for_their_receivers() {
+    let mut bench = Bench::new(|config| (config.budget.children, config.sizes.alarms) = (4, 1));
+    let mut record = Record::default();
+    record.apply(send("z", 1), 0, || 1);
+    bench.input(Input::Scanned(0, Ok(["a", "b", "c", "d"].map(|id| Due(0, address(id).id)).into())));
+    while let Some(Effect::Load(addresses, _)) = bench.effects.pop() {
+        bench.found(addresses[0].id.as_str(), &record);
+        bench.written(&[addresses[0].id.as_str()], &Written::Done);
+    }
+    assert_eq!(bench.host.gauges(bench.now, 0).awake, 3);
+    bench.input(Input::Call(0, 1, Request { wait_ms: 1_000, ..bench.last_delivery().request() }));
+    assert_eq!(bench.take().last().unwrap(), "load z");
 }
 
 #[test]

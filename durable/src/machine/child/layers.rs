@@ -16,6 +16,8 @@ pub(super) struct Layers {
     /// Rows as the store has them, and rows that it is known not to have.
     cache: Changes,
     cache_bytes: usize,
+    /// The rows that the next call needs. They stay cached, since a read of one could otherwise evict another for ever.
+    pub(super) pinned: Vec<Bytes>,
     /// Deliberate defects: reads ignore the write under way, or the writes that have landed since they left.
     pub(super) ignores: (bool, bool),
 }
@@ -26,6 +28,7 @@ pub(super) struct Layers {
 struct Reading {
     versions: Vec<Option<Version>>,
     landed: Changes,
+    landed_bytes: usize,
 }
 
 fn size(key: &Bytes, row: Option<&Entry>) -> usize {
@@ -71,13 +74,16 @@ impl Layers {
             }
         }
         self.trim(2 * room);
-        self.reading.iter_mut().for_each(|reading| reading.landed.append(&mut changes));
+        if let Some(reading) = &mut self.reading {
+            reading.landed_bytes += changes.iter().map(|(key, row)| size(key, row.as_ref())).sum::<usize>();
+            reading.landed.append(&mut changes);
+        }
     }
 
     /// A read leaves while `stored` is the confirmed version of the head.
     pub(super) fn begin_read(&mut self, stored: Option<Version>) {
         let versions = self.writing.iter().map(|(version, _)| *version).chain([stored]).collect();
-        self.reading = Some(Reading { versions, landed: Changes::new() });
+        self.reading = Some(Reading { versions, landed: Changes::new(), landed_bytes: 0 });
     }
 
     /// Whether the read under way may use rows that the store had beside a head of this version.
@@ -102,6 +108,11 @@ impl Layers {
         self.cache_bytes
     }
 
+    /// The size of the stored changes that are kept for the read under way.
+    pub(super) fn landed_bytes(&self) -> usize {
+        self.reading.as_ref().map_or(0, |reading| reading.landed_bytes)
+    }
+
     fn remember(&mut self, key: Bytes, row: Option<Entry>) {
         self.cache_bytes += size(&key, row.as_ref());
         self.cache_bytes -= self.cache.insert(key.clone(), row).map_or(0, |old| size(&key, old.as_ref()));
@@ -109,7 +120,8 @@ impl Layers {
 
     fn trim(&mut self, room: usize) {
         if self.cache_bytes > room {
-            (self.cache, self.cache_bytes) = Default::default();
+            self.cache.retain(|key, _| self.pinned.contains(key));
+            self.cache_bytes = self.cache.iter().map(|(key, row)| size(key, row.as_ref())).sum();
         }
     }
 }
