@@ -44,6 +44,9 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         hint: probe::hint(why).to_owned(),
     });
     let durables = hub.durables();
+    // In this order, a message never looks more overdue than it is old.
+    let (overdue, backlog) = (durables.overdue(), durables.backlog());
+    let older = checkup.older_nodes.iter().filter(|_| durables.is_held_back());
     HubCheckupRow {
         not_ready,
         first_start: hub.config().first_start,
@@ -55,7 +58,11 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         unsaved_ms: millis(checkup.unsaved),
         crowded: checkup.crowded,
         store_failure: durables.store_failure().map(|error| error.to_string()),
-        overdue_ms: millis(durables.overdue()),
+        overdue_ms: millis(overdue),
+        oldest_unsent_ms: millis(backlog.oldest_unsent),
+        parked_messages: backlog.parked,
+        maintenance: durables.maintenance().map(Into::into),
+        rows_held_by: older.map(ToString::to_string).collect(),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use axum::body::Bytes;
 use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::http::{HeaderMap, StatusCode};
@@ -9,17 +10,16 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use data_encoding::BASE64;
 use process_hub::{ChildId, NodeHandle};
 use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::body::{Batch, Message};
+use crate::body::{Batch, Message, Sent};
 use crate::error::ApiError;
 use crate::routes::{child_id, hub};
 use crate::shared::api::durable::{
-    AdoptedRow, AlarmRow, IdsRow, ImportedRow, KindsRow, RecordRow, RecordsRow, StoredRow,
+    AdoptedRow, AlarmRow, IdsRow, ImportedRow, KeepKeysBody, KindsRow, RecordRow, RecordsRow, StoredRow,
 };
 use crate::trace::continue_trace;
 use crate::write::wait_of;
@@ -27,11 +27,11 @@ use crate::write::wait_of;
 const DEFAULT_PAGE: usize = 1_000;
 const LONGEST_PAGE: usize = 10_000;
 
-type Answer<T> = Result<Json<T>, ApiError>;
+pub(crate) type Answer<T> = Result<Json<T>, ApiError>;
 /// The path parameters of a route: the hub's name and the kind of durable child.
-type KindPath = Result<Path<(String, String)>, PathRejection>;
+pub(crate) type KindPath = Result<Path<(String, String)>, PathRejection>;
 /// The path parameters of a route: the hub's name, the kind of durable child and the child's id.
-type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
+pub(crate) type ChildPath = Result<Path<(String, String, String)>, PathRejection>;
 
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()
@@ -40,6 +40,7 @@ pub(crate) fn routes() -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/durable/{kind}/{id}", get(show).delete(delete))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/call", post(call).layer(from_fn(continue_trace)))
         .route("/v1/hubs/{hub}/durable/{kind}/{id}/query", post(query).layer(from_fn(continue_trace)))
+        .route("/v1/hubs/{hub}/keep-keys/{kind}", post(keep_keys))
         .route("/v1/hubs/{hub}/adopt-store", post(adopt_store))
 }
 
@@ -63,6 +64,7 @@ pub(crate) fn failed(error: DurableError) -> ApiError {
         ErrorKind::KeyReused => (StatusCode::UNPROCESSABLE_ENTITY, "key_reused"),
         ErrorKind::Overloaded => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
         ErrorKind::Store => (StatusCode::SERVICE_UNAVAILABLE, "store_failed"),
+        ErrorKind::Maintenance => (StatusCode::SERVICE_UNAVAILABLE, "maintenance"),
         ErrorKind::OtherStore => (StatusCode::SERVICE_UNAVAILABLE, "other_store"),
         ErrorKind::Closed => (StatusCode::SERVICE_UNAVAILABLE, "closed"),
         ErrorKind::Timeout => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
@@ -100,8 +102,7 @@ async fn list(
     let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
     if page.records {
         let page = durables.export(&kind, after.as_ref()).await.map_err(failed)?;
-        let records =
-            page.records.iter().map(|(id, body)| RecordRow { id: id.to_string(), record: BASE64.encode(body) });
+        let records = page.records.iter().map(|(id, body)| RecordRow::new(id, body));
         return Ok(
             Json(RecordsRow { records: records.collect(), next: page.next.map(|id| id.to_string()) }).into_response()
         );
@@ -153,16 +154,19 @@ async fn import(
     body: Batch<RecordsRow>,
 ) -> Answer<ImportedRow> {
     let (Path((name, kind)), Query(options)) = (path?, options?);
+    let (archive, records) = (crate::backup::archive(&node, &name)?, records(&body.0)?);
+    archive.import(&kind, &records, options.replace).await.map(|imported| Json(imported.into())).map_err(failed)
+}
+
+pub(crate) fn records(body: &RecordsRow) -> Result<Vec<(ChildId, Bytes)>, ApiError> {
     let decode = |row: &RecordRow| {
-        let damaged = |_| {
+        let damaged = || {
             ApiError::bad("malformed_request", "its record is not Base64", "send it as it was exported")
                 .of_child(&row.id)
         };
-        Ok((child_id(&row.id)?, BASE64.decode(row.record.as_bytes()).map_err(damaged)?.into()))
+        Ok((child_id(&row.id)?, row.bytes().ok_or_else(damaged)?.into()))
     };
-    let records = body.0.records.iter().map(decode).collect::<Result<Vec<_>, ApiError>>()?;
-    let imported = durables(&node, &name)?.import(&kind, &records, options.replace).await.map_err(failed)?;
-    Ok(Json(ImportedRow { written: imported.written, kept: imported.kept.iter().map(ToString::to_string).collect() }))
+    body.records.iter().map(decode).collect()
 }
 
 async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredRow> {
@@ -183,14 +187,23 @@ async fn show(State(node): State<NodeHandle>, path: ChildPath) -> Answer<StoredR
         alarms: info.alarms.into_iter().map(alarm).collect(),
         keys: info.keys,
         unsent: info.unsent,
+        parked: info.parked,
         bytes: info.bytes,
     }))
 }
 
 async fn delete(State(node): State<NodeHandle>, path: ChildPath) -> Answer<Value> {
     let Path((name, kind, id)) = path?;
-    durables(&node, &name)?.delete(&kind, &id).await.map_err(failed)?;
-    Ok(Json(json!({"status": "ok"})))
+    durables(&node, &name)?.delete(&kind, &id).await.map(ok).map_err(failed)
+}
+
+pub(crate) fn ok((): ()) -> Json<Value> {
+    Json(json!({"status": "ok"}))
+}
+
+async fn keep_keys(State(node): State<NodeHandle>, path: KindPath, body: Sent<KeepKeysBody>) -> Answer<Value> {
+    let (Path((name, kind)), span) = (path?, body.0.keep_ms.map(Duration::from_millis));
+    durables(&node, &name)?.keep_keys(&kind, span).await.map(ok).map_err(failed)
 }
 
 #[derive(Deserialize)]

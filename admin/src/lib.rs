@@ -15,6 +15,7 @@
 
 #![forbid(unsafe_code)]
 
+mod backup;
 mod body;
 mod checkup;
 mod connections;
@@ -28,6 +29,7 @@ mod large;
 #[cfg(feature = "signals")]
 mod leaving;
 mod listing;
+mod messages;
 mod page;
 mod places;
 mod probe;

@@ -27,7 +27,7 @@ pub(crate) fn of(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
     AnyStore::from_url(url.trim()).map(Some).map_err(|error| Failure::usage(error).after(source))
 }
 
-fn read(path: &Path) -> Outcome<String> {
+pub(crate) fn read(path: &Path) -> Outcome<String> {
     let failure = |problem: &str| {
         Failure::usage(format!("--store-file {}: {problem}", path.display())).hint("write the store's URL into it")
     };

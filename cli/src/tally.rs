@@ -14,6 +14,9 @@ pub(crate) struct Tally {
     /// The amounts that pending alarms will add, keyed by alarm name.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later: BTreeMap<String, i64>,
+    /// The tallies to which pending alarms will pay their amounts instead.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    payees: BTreeMap<String, String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -23,6 +26,8 @@ pub(crate) enum Change {
     Add(i64),
     /// Sets an alarm that adds to the sum after a delay: `{"later":{"add":3,"after_ms":5000}}`.
     Later { add: i64, after_ms: u64 },
+    /// Moves an amount to another tally with a message, at once or after a delay: `{"pay":{"to":"t2","amount":3}}`.
+    Pay { to: String, amount: i64, after_ms: Option<u64> },
     /// Returns the sum: `{"get":null}`, as for the kind `counter`. Sending the same JSON as a query instead of a call
     /// avoids a write to the store.
     Get,
@@ -47,6 +52,22 @@ impl Tally {
         // Ignore the result: publishing fails if an event is too large, and a single number never is.
         let _ = ctx.publish(&Count { value: self.value });
     }
+
+    /// Does nothing if `to` is no valid id.
+    fn pay(&mut self, to: &str, amount: i64, ctx: &mut Turn<Self>) {
+        if ctx.send::<Self>(to, Change::Add(amount)).is_ok() {
+            self.add(amount.saturating_neg(), ctx);
+        }
+    }
+
+    /// Sets an alarm for an amount, and returns its name.
+    fn schedule(&mut self, amount: i64, after_ms: u64, ctx: &mut Turn<Self>) -> String {
+        let mut names = (1_u32..).map(|number| format!("later-{number}"));
+        let name = names.find(|name| !self.later.contains_key(name)).unwrap_or_default();
+        ctx.set_alarm(&name, Duration::from_millis(after_ms));
+        self.later.insert(name.clone(), amount);
+        name
+    }
 }
 
 impl Publisher for Tally {
@@ -62,13 +83,11 @@ impl Durable for Tally {
     async fn handle(&mut self, change: Change, ctx: &mut Turn<Self>) -> Count {
         match change {
             Change::Add(amount) => self.add(amount, ctx),
-            Change::Later { add, after_ms } => {
-                let name = (1_u32..)
-                    .map(|number| format!("later-{number}"))
-                    .find(|name| !self.later.contains_key(name))
-                    .unwrap_or_default();
-                ctx.set_alarm(&name, Duration::from_millis(after_ms));
-                self.later.insert(name, add);
+            Change::Later { add, after_ms } => drop(self.schedule(add, after_ms, ctx)),
+            Change::Pay { to, amount, after_ms: None } => self.pay(&to, amount, ctx),
+            Change::Pay { to, amount, after_ms: Some(after_ms) } => {
+                let name = self.schedule(amount, after_ms, ctx);
+                self.payees.insert(name, to);
             }
             Change::Get => {}
         }
@@ -81,7 +100,10 @@ impl Durable for Tally {
 
     async fn alarm(&mut self, name: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
         let amount = self.later.remove(name).unwrap_or(0);
-        self.add(amount, ctx);
+        match self.payees.remove(name) {
+            Some(to) => self.pay(&to, amount, ctx),
+            None => self.add(amount, ctx),
+        }
         Ok(())
     }
 }

@@ -1,10 +1,12 @@
 //! Arguments of `process-hub durable`.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
 use super::HubArgs;
+use crate::secret::Secret;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DurableCommand {
@@ -33,14 +35,69 @@ pub(crate) enum DurableCommand {
     List(DurableList),
     /// Discard the state and the alarms of a durable child
     Delete(DurableId),
-    /// Print the records of durable children as JSON lines, with their states, alarms and keys
+    /// List the children of a kind that have unsent or parked messages, or one child's messages
+    Messages {
+        /// The senders' kind
+        kind: String,
+        /// The sender
+        id: Option<String>,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Send parked messages again
+    Redeliver(MessageChoice),
+    /// Give up unsent or parked messages
+    DropMessage(MessageChoice),
+    /// Lower for how long the children of a kind remember the keys of calls
+    KeepKeys {
+        /// The kind
+        kind: String,
+        /// Such as 90s, 10m, 6h or 2d [default: the kind's own time]
+        #[arg(value_parser = duration)]
+        duration: Option<Duration>,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Write a snapshot of all durable children to a file. Calls wait meanwhile
+    Backup {
+        /// The file, which is replaced once the backup is complete
+        file: PathBuf,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Make the store equal to a backup. Calls wait meanwhile
+    Restore {
+        /// The backup
+        file: PathBuf,
+        /// Restore although the hub has durable children. That undoes all calls since the backup
+        #[arg(long)]
+        replace: bool,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Copy all durable children to another store. Calls wait until the nodes are restarted on it
+    Move {
+        #[command(flatten)]
+        to: NewStore,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Show whether a backup, a restore or a move keeps the nodes from hosting durable children
+    Maintenance {
+        /// End it, even if a restore is unfinished or the children have moved
+        #[arg(long)]
+        end: bool,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+    /// Print the records of durable children as JSON lines, while they take calls. It is no snapshot
     Export {
         /// Only this kind
         kind: Option<String>,
         #[command(flatten)]
         at: HubArgs,
     },
-    /// Write the records of an export to the store; children that have a record keep it
+    /// Write the records of an export to the store; children that have a record keep it, and it fails if they differ
     Import {
         /// The export, or - for standard input
         file: PathBuf,
@@ -62,6 +119,40 @@ pub(crate) struct DurableId {
     pub(crate) id: String,
     #[command(flatten)]
     pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct MessageChoice {
+    #[command(flatten)]
+    pub(crate) child: DurableId,
+    /// The message's number, as `durable messages` shows it
+    #[arg(required_unless_present = "all")]
+    pub(crate) number: Option<u64>,
+    /// All parked messages of the child
+    #[arg(long, conflicts_with = "number")]
+    pub(crate) all: bool,
+    /// Go on although a message may have taken effect
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
+#[derive(Debug, Args)]
+#[group(required = true, multiple = false)]
+pub(crate) struct NewStore {
+    /// The new store, as for `process-hub node`. This command connects to it
+    #[arg(long, value_name = "URL")]
+    pub(crate) store: Option<Secret>,
+    /// A file with the new store's URL
+    #[arg(long, value_name = "FILE")]
+    pub(crate) store_file: Option<PathBuf>,
+}
+
+fn duration(text: &str) -> Result<Duration, &'static str> {
+    let seconds = |(unit, seconds): (char, u64)| {
+        text.strip_suffix(unit)?.trim().parse::<u32>().ok().map(|n| u64::from(n) * seconds)
+    };
+    let seconds = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)].into_iter().find_map(seconds);
+    seconds.map(Duration::from_secs).ok_or("give a whole number and a unit, such as 90s, 10m, 6h or 2d")
 }
 
 #[derive(Debug, Args)]

@@ -18,7 +18,7 @@ pub(crate) use client::{
     LabelsArgs, LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs,
     SettingsArgs, StartArgs, StopArgs, SubscribeArgs, WatchArgs, WeightArgs,
 };
-pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest};
+pub(crate) use durable::{DurableCommand, DurableId, DurableList, DurableRequest, MessageChoice, NewStore};
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 

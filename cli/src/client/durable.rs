@@ -6,8 +6,8 @@ use serde_json::{Value, json};
 
 use super::follow::print_events;
 use super::http::segment;
-use super::{At, at, durable_export, given_json, print_json};
-use crate::api::durable::{AdoptedRow, IdsRow, KindsRow, StoredRow};
+use super::{At, at, durable_export, durable_messages, given_json, print_json};
+use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, StoredRow};
 use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line};
@@ -32,6 +32,24 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
             });
             Ok(())
         }
+        DurableCommand::Messages { kind, id: None, at: args } => durable_messages::senders(args, kind),
+        DurableCommand::Messages { kind, id: Some(id), at: args } => durable_messages::messages(args, kind, id),
+        DurableCommand::Redeliver(choice) => durable_messages::settle(choice, true),
+        DurableCommand::DropMessage(choice) => durable_messages::settle(choice, false),
+        DurableCommand::KeepKeys { kind, duration, at: args } => {
+            let body = KeepKeysBody { keep_ms: duration.map(|span| span.as_secs() * 1_000) };
+            let answer: Value = at(args)?.post(&format!("/keep-keys/{}", segment(kind)), &body, WAIT)?;
+            match duration {
+                _ if args.client.json => line(answer),
+                Some(span) => line(format_args!("{kind} keeps keys for {} s", span.as_secs())),
+                None => line(format_args!("{kind} keeps keys for the kind's own time")),
+            }
+            Ok(())
+        }
+        DurableCommand::Backup { file, at: args } => durable_export::backup(args, file),
+        DurableCommand::Restore { file, replace, at: args } => durable_export::restore(args, file, *replace),
+        DurableCommand::Move { to, at: args } => durable_export::move_store(args, to),
+        DurableCommand::Maintenance { end, at: args } => durable_export::maintenance(args, *end),
         DurableCommand::Export { kind, at: args } => durable_export::export(&at(args)?, kind.as_deref()),
         DurableCommand::Import { file, replace, at: args } => durable_export::import(args, file, *replace),
         DurableCommand::AdoptStore(args) => {
@@ -91,7 +109,8 @@ fn show(child: &DurableId) -> Outcome {
         let attempts = if alarm.attempts > 0 { format!(", after {} attempts", alarm.attempts) } else { String::new() };
         line(format_args!("alarm     {}: {when}{attempts}", alarm.name));
     }
-    line(format_args!("record    {} bytes; keys: {}; unsent messages: {}", row.bytes, row.keys, row.unsent));
+    let StoredRow { bytes, keys, unsent, parked, .. } = row;
+    line(format_args!("record    {bytes} bytes; keys: {keys}; unsent messages: {unsent}; parked: {parked}"));
     Ok(())
 }
 

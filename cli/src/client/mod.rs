@@ -4,6 +4,7 @@ mod authority;
 mod doctor;
 mod durable;
 mod durable_export;
+mod durable_messages;
 mod follow;
 mod hints;
 pub(crate) mod http;

@@ -44,6 +44,12 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
         )),
         _ => {}
     }
+    if let Ok(kinds) = super::durable::kinds(&hub) {
+        let kinds = kinds.join(", ");
+        warn(format_args!(
+            "this export omits the durable children ({kinds}): use `process-hub durable backup` for them"
+        ));
+    }
     for child in &children {
         line(serde_json::to_string(&Line { child, nodes: mapping.get(&child.id) }).map_err(Failure::failed)?);
     }

@@ -31,6 +31,10 @@ fn a_key_makes_a_call_take_effect_once_across_a_crash() {
     assert_eq!(call(&node, &["\"k\""], r#"{"add":3}"#), (200, json!({"value": 3})));
     says(&node, &["durable", "call", "tally", "a/b", r#"{"add":3}"#, "--key", "k"], r#"{"value":3}"#);
     says(&node, &["durable", "query", "tally", "a/b", r#"{"get":null}"#], r#"{"value":7}"#);
+    refused(&call(&node, &["k"], r#"{"add":500}"#), 422, "key_reused");
+    says(&node, &["durable", "keep-keys", "tally", "10m"], "tally keeps keys for 600 s");
+    assert!(client(&node, &["durable", "keep-keys", "tally", "2d"]).1.contains("cannot be kept"));
+    says(&node, &["export"], "omits the durable children (tally)");
     refused(&call(&node, &["k", "l"], r#"{"add":3}"#), 400, "bad_key");
     refused(&call(&node, &[], r#"{"subtract":3}"#), 400, "bad_message");
     refused(&node.post("/v1/hubs/demo/durable/cart/a/call", &json!(1)), 404, "unknown_kind");
@@ -75,7 +79,7 @@ fn an_export_of_format_1_is_imported_whole() {
         (0, "2 imported, 0 existed\n".to_owned())
     );
     says(&node, &["durable", "import", FIXTURE], "0 imported, 2 existed");
-    assert_eq!(client(&node, &["durable", "export"]), (0, fixture));
+    assert_eq!(client(&node, &["durable", "export"]), (0, fixture.replace("export\":1", "export\":2")));
     assert_eq!(client(&node, &["durable", "list", "tally"]), (0, "a\nb\n".to_owned()));
     assert_eq!(client(&node, &["durable", "list", "tally", "--after", "a", "--json"]), (0, "\"b\"\n".to_owned()));
     says(&node, &["durable", "show", "tally", "b"], "alarm     later-1: in ");

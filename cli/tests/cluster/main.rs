@@ -8,6 +8,7 @@ mod subscribing;
 mod support;
 
 mod admin;
+mod backup;
 mod bad_input;
 mod behind_a_proxy;
 mod blackbox;

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use super::backup::Reason;
+
 /// A node's report on itself. Times are milliseconds since 1970, and counts begin with the node's start.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -51,6 +53,12 @@ pub struct HubCheckupRow {
     pub store_failure: Option<String>,
     /// How long the oldest due alarm or unsent message of this node's durable children has been overdue.
     pub overdue_ms: u64,
+    /// The age of the oldest message of this node's durable children whose delivery has failed.
+    pub oldest_unsent_ms: u64,
+    pub parked_messages: u64,
+    pub maintenance: Option<Reason>,
+    /// The nodes because of which durable children get no rows, and park no message.
+    pub rows_held_by: Vec<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

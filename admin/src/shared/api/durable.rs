@@ -1,5 +1,8 @@
 //! The JSON of the routes for durable children.
 
+use data_encoding::BASE64;
+use process_hub::ChildId;
+use process_hub_durable::Imported;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -25,6 +28,8 @@ pub struct StoredRow {
     pub alarms: Vec<AlarmRow>,
     pub keys: usize,
     pub unsent: usize,
+    #[serde(default)]
+    pub parked: u64,
     pub bytes: usize,
 }
 
@@ -50,10 +55,71 @@ pub struct RecordRow {
     pub record: String,
 }
 
-#[derive(Debug, Deserialize, Serialize)]
+impl RecordRow {
+    #[must_use]
+    pub fn new(id: &ChildId, record: &[u8]) -> Self {
+        Self { id: id.to_string(), record: BASE64.encode(record) }
+    }
+
+    #[must_use]
+    pub fn bytes(&self) -> Option<Vec<u8>> {
+        BASE64.decode(self.record.as_bytes()).ok()
+    }
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
 pub struct ImportedRow {
     pub written: usize,
     pub kept: Vec<String>,
+    /// The kept children that differ from the export. `None` from a node of an earlier release.
+    pub differing: Option<Vec<String>>,
+}
+
+impl From<Imported> for ImportedRow {
+    fn from(imported: Imported) -> Self {
+        let names = |ids: &[ChildId]| ids.iter().map(ToString::to_string).collect();
+        Self { written: imported.written, kept: names(&imported.kept), differing: Some(names(&imported.differing)) }
+    }
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct SendersRow {
+    pub senders: Vec<SenderRow>,
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct SenderRow {
+    pub id: String,
+    pub unsent: usize,
+    pub parked: u64,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MessagesRow {
+    pub messages: Vec<MessageRow>,
+    pub next: Option<u64>,
+}
+
+/// An unsent or parked message. `kind` and `id` are those of its receiver.
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MessageRow {
+    pub number: u64,
+    pub kind: String,
+    pub id: String,
+    /// Null for a message without a JSON form.
+    pub message: Value,
+    pub sent_ms: Option<u64>,
+    pub error: Option<String>,
+    pub parked: bool,
+    pub may_have_taken_effect: bool,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct KeepKeysBody {
+    /// `None` goes back to the kind's own retention.
+    pub keep_ms: Option<u64>,
 }
 
 #[derive(Debug, Deserialize, Serialize)]

@@ -6,6 +6,7 @@ use super::findings::Level::{Error, Note, Warning};
 use super::findings::{About, list};
 use super::{Hub, Node};
 use crate::api::HubRow;
+use crate::api::backup::Reason;
 use crate::api::checkup::HubCheckupRow;
 use crate::api::steering::{NodeRow, SettingsRow, SteeringRow};
 use crate::client::table::differences;
@@ -54,6 +55,7 @@ pub(super) fn check(all: &[Node], node: &Node, hub: &Hub, about: &mut About<'_>)
         about.add(level, "no_data_dir", message, "give each node a --data-dir");
     }
     condition(own, about);
+    durable_children(own, about);
     history(own, about);
 }
 
@@ -172,7 +174,9 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
         let level = if ["joining", "comparing", "leaving"].contains(&&*why.code) { Warning } else { Error };
         about.add(level, "not_ready", format!("not ready: {}", why.message), &why.hint);
     }
-    if own.down_children > 0 {
+    // In maintenance no shard runs.
+    let is_shard = own.down_child.as_ref().is_some_and(|id| id.contains(".shard."));
+    if own.down_children > 0 && !(is_shard && own.maintenance.is_some()) {
         let id = own.down_child.as_deref().unwrap_or_default();
         about.add(
             Error,
@@ -185,16 +189,41 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
         let message = format!("changes have not been saved for {} s", own.unsaved_ms / 1_000);
         about.add(Error, "not_saved", message, "free or repair the disk of the data directory; the log has the error");
     }
-    if let Some(failure) = &own.store_failure {
-        about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
-    }
-    if own.overdue_ms > OVERDUE_MS {
-        let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
-        about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");
-    }
     if let Some(crowded) = &own.crowded {
         let (message, remedy) = crowded.split_once(": ").unwrap_or((crowded, "`forget` the nodes that are gone"));
         about.add(Warning, "many_names", format!("the hub remembers many nodes: {message}"), remedy);
+    }
+}
+
+fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
+    if let Some(failure) = &own.store_failure {
+        about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
+    }
+    if own.overdue_ms > OVERDUE_MS.max(own.oldest_unsent_ms) {
+        let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
+        about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");
+    }
+    if own.oldest_unsent_ms > OVERDUE_MS {
+        let message = format!("a message between durable children is unsent after {} s", own.oldest_unsent_ms / 1_000);
+        about.add(Error, "messages_unsent", message, "`process-hub durable messages KIND [ID]` shows the error");
+    }
+    if own.parked_messages > 0 {
+        let message = format!("parked messages between durable children: {}", own.parked_messages);
+        let remedy = "list them with `process-hub durable messages KIND`, then `redeliver` or `drop-message`";
+        about.add(Warning, "messages_parked", message, remedy);
+    }
+    if let Some(reason) = own.maintenance {
+        let (level, cause, remedy) = match reason {
+            Reason::Backup => (Note, "a command reads them", "wait: this ends by itself"),
+            Reason::Restore => (Error, "a restore has not finished", "wait for it, or repeat it if it has failed"),
+            Reason::Moved => (Error, "they have moved to another store", "restart the node on that store"),
+        };
+        about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
+    }
+    if !own.rows_held_by.is_empty() {
+        let message =
+            format!("durable children get no rows and park no message because of {}", list(&own.rows_held_by));
+        about.add(Warning, "rows_held_back", message, "upgrade or `forget` those nodes, and remove --max-protocol");
     }
 }
 

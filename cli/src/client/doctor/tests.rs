@@ -151,6 +151,11 @@ fn hubs_are_checked() {
         (json!({"checkup.hubs.h.store_failure": "it is full"}), "error store_down"),
         (json!({"checkup.hubs.h.overdue_ms": 60_000}), ""),
         (json!({"checkup.hubs.h.overdue_ms": 121_000}), "error alarms_overdue"),
+        (json!({"checkup.hubs.h": {"overdue_ms": 121_000, "oldest_unsent_ms": 121_000}}), "error messages_unsent"),
+        (json!({"checkup.hubs.h.parked_messages": 2}), "warning messages_parked"),
+        (json!({"checkup.hubs.h.maintenance": "backup"}), "note maintenance"),
+        (json!({"checkup.hubs.h.maintenance": "restore"}), "error maintenance"),
+        (json!({"checkup.hubs.h.rows_held_by": ["n2"]}), "warning rows_held_back"),
         (json!({"checkup.hubs.h.crowded": "many: forget them"}), "warning many_names"),
         (
             json!({"checkup.hubs.h": {"locks": 1, "lost_states": 1, "duplicates": 1}}),

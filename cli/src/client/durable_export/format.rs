@@ -1,7 +1,9 @@
 //! The format of an export of durable children.
 //!
-//! An export is JSON lines: `{"durable_export":1}`, then `{"kind":…,"id":…,"record":…}` for each child, and last
-//! `{"records":COUNT}`. The last line shows that the export is whole.
+//! An export is JSON lines: `{"durable_export":2}`, then `{"kind":…,"id":…,"record":…}` for each child, and last
+//! `{"records":COUNT}`. The last line shows that the export is whole. That of a backup also has `"backup_of":HUB`.
+//!
+//! In format 2 a child with rows has one line or more. Format 1 has no such children.
 
 use std::io::{BufRead, BufReader, Read};
 
@@ -9,30 +11,42 @@ use serde::{Deserialize, Serialize};
 
 use crate::input;
 
-pub(super) const FORMAT: u64 = 1;
+pub(super) const FORMAT: u64 = 2;
 /// The longest accepted line of an import, in bytes. This is more than the largest record takes in Base64.
-const LONGEST_LINE: u64 = 4 << 20;
+const LONGEST_LINE: u64 = 16 << 20;
 
 #[derive(Deserialize, Serialize)]
 #[serde(untagged, deny_unknown_fields)]
 pub(super) enum Line {
-    Begin { durable_export: u64 },
-    Record { kind: String, id: String, record: String },
-    End { records: u64 },
+    Begin {
+        durable_export: u64,
+    },
+    Record {
+        kind: String,
+        id: String,
+        record: String,
+    },
+    End {
+        records: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        backup_of: Option<String>,
+    },
 }
 
-/// Passes the kind, id and record of each child to `take`. `error` gets a line's number, its problem and a hint.
+/// Passes the kind, id and record of each child to `take`. `error` gets a line's number, its problem and a hint. Returns
+/// the hub's name if the source is exactly one backup.
 pub(super) fn read<E>(
     source: impl Read,
     mut take: impl FnMut(String, String, String) -> Result<(), E>,
     error: impl Fn(u64, String, &str) -> E,
-) -> Result<(), E> {
+) -> Result<Option<String>, E> {
     let (mut source, mut bytes) = (BufReader::new(source), Vec::new());
     // `open` counts the records of the current export, and is `None` between exports. One file may hold several
     // exports.
-    let (mut open, mut is_empty) = (None, true);
+    let (mut open, mut ends) = (None, Vec::new());
     for number in 1_u64.. {
-        let bad = |problem| error(number, problem, "give the unchanged output of `process-hub durable export`");
+        let bad =
+            |problem| error(number, problem, "give the unchanged output of `process-hub durable export` or `backup`");
         bytes.clear();
         match source
             .by_ref()
@@ -40,7 +54,7 @@ pub(super) fn read<E>(
             .read_until(b'\n', &mut bytes)
             .map_err(|error| bad(error.to_string()))?
         {
-            0 if open.is_some() || is_empty => return Err(bad("the export ends too early".to_owned())),
+            0 if open.is_some() || ends.is_empty() => return Err(bad("the export ends too early".to_owned())),
             0 => break,
             len if len as u64 == LONGEST_LINE => {
                 return Err(bad(format!("it has more than {} MiB", LONGEST_LINE >> 20)));
@@ -53,16 +67,18 @@ pub(super) fn read<E>(
         }
         let entry =
             serde_json::from_str(text).map_err(|_| bad("it is no line of an export of durable children".to_owned()))?;
-        is_empty = false;
         open = match (entry, open) {
-            (Line::Begin { durable_export: FORMAT }, None) => Some(0),
+            (Line::Begin { durable_export: 1..=FORMAT }, None) => Some(0),
             (Line::Begin { durable_export: format }, None) => {
                 let problem = format!("the export has format {format}, and this release reads {FORMAT}");
                 return Err(error(number, problem, "upgrade this program"));
             }
             (Line::Record { kind, id, record }, Some(count)) => take(kind, id, record).map(|()| Some(count + 1))?,
-            (Line::End { records }, Some(count)) if records == count => None,
-            (Line::End { records }, Some(count)) => {
+            (Line::End { records, backup_of }, Some(count)) if records == count => {
+                ends.push(backup_of);
+                None
+            }
+            (Line::End { records, .. }, Some(count)) => {
                 let problem = format!("the export had {records} records, and has {count}");
                 return Err(error(number, problem, "if you removed some, correct that number"));
             }
@@ -70,5 +86,5 @@ pub(super) fn read<E>(
             (_, None) => return Err(bad("the export lacks its first line".to_owned())),
         };
     }
-    Ok(())
+    Ok(ends.pop().filter(|_| ends.is_empty()).flatten())
 }

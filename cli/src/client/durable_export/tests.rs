@@ -7,11 +7,14 @@ use super::format;
 mod body;
 
 const EXPORT: &[u8] = include_bytes!("../../../tests/data/durable-export-1.jsonl");
+const BACKUP: &[u8] = include_bytes!("../../../tests/data/durable-export-2.jsonl");
 
 #[test]
 fn truncated_exports_are_rejected() {
-    for len in 0..=EXPORT.len() {
-        assert_eq!(body::run(&EXPORT[..len]), len >= EXPORT.trim_ascii_end().len(), "{len} bytes");
+    for export in [EXPORT, BACKUP] {
+        for len in 0..=export.len() {
+            assert_eq!(body::run(&export[..len]), len >= export.trim_ascii_end().len(), "{len} bytes");
+        }
     }
 }
 

@@ -1,0 +1,74 @@
+//! The JSON of the routes for backups and maintenance. Digests are text, because some JSON parsers would round them.
+
+use process_hub_durable::backup::VersionPage;
+use serde::{Deserialize, Serialize};
+
+use super::durable::RecordRow;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Reason {
+    Backup,
+    Restore,
+    Moved,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct MaintenanceRow {
+    pub reason: Option<Reason>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct BeginBody {
+    pub purpose: Reason,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct PauseRow {
+    pub token: u64,
+    pub kinds: Vec<String>,
+    pub origin: Vec<u8>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct HoldBody {
+    pub token: u64,
+    pub reason: Reason,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct EndBody {
+    pub token: Option<u64>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct ExportRow {
+    pub records: Vec<RecordRow>,
+    /// Empty in an export of format 1.
+    #[serde(default)]
+    pub digest: String,
+    pub next: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+pub struct VersionsRow {
+    pub ids: Vec<String>,
+    pub digest: String,
+    pub next: Option<String>,
+}
+
+impl From<VersionPage> for VersionsRow {
+    fn from(page: VersionPage) -> Self {
+        let ids = page.ids.iter().map(ToString::to_string).collect();
+        Self { ids, digest: page.digest.to_string(), next: page.next.map(|id| id.to_string()) }
+    }
+}
+
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub struct EraseBody {
+    pub ids: Vec<String>,
+}

@@ -1,0 +1,99 @@
+//! Holds a hub in maintenance while a command works, and `process-hub durable maintenance`.
+
+use std::sync::OnceLock;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use super::note;
+use super::target::BATCH_TIME;
+use crate::api::backup::{BeginBody, EndBody, HoldBody, MaintenanceRow, PauseRow, Reason};
+use crate::args::HubArgs;
+use crate::client::{At, at, print_json};
+use crate::failure::{Failure, Outcome};
+use crate::output::{line, warn};
+
+/// A restore that takes over waits for longer than this before its first write, so the earlier command has stopped.
+const RENEW_EVERY: Duration = Duration::from_secs(3);
+
+/// A maintenance that this command holds.
+pub(super) struct Held<'a> {
+    hub: &'a At,
+    pub(super) pause: PauseRow,
+    /// Why the command no longer holds it.
+    lost: OnceLock<Failure>,
+}
+
+impl Held<'_> {
+    pub(super) fn hold(&self, reason: Reason) -> Outcome {
+        self.hub.post::<Value>("/maintenance/hold", &HoldBody { token: self.pause.token, reason }, BATCH_TIME).map(drop)
+    }
+
+    /// Fails if a renewal has shown that the command no longer holds the maintenance.
+    pub(super) fn check(&self) -> Outcome {
+        self.lost.get().map_or(Ok(()), |failure| Err(Failure::failed(failure.message())))
+    }
+}
+
+pub(super) fn reason(hub: &At) -> Outcome<Option<Reason>> {
+    Ok(hub.get::<MaintenanceRow>("/maintenance")?.reason)
+}
+
+fn end(hub: &At, token: Option<u64>) -> Outcome {
+    hub.delete::<Value>("/maintenance", &EndBody { token }, BATCH_TIME).map(drop)
+}
+
+/// Runs `work` while no node hosts durable children. A failure ends the maintenance only if it is still a lease.
+pub(super) fn during<T>(hub: &At, purpose: Reason, work: impl FnOnce(&Held<'_>) -> Outcome<T>) -> Outcome<T> {
+    note("pausing the durable children on all nodes");
+    let held =
+        Held { hub, pause: hub.post("/maintenance", &BeginBody { purpose }, BATCH_TIME)?, lost: OnceLock::new() };
+    let outcome = thread::scope(|scope| {
+        let ((_working, ended), held) = (mpsc::channel::<()>(), &held);
+        scope.spawn(move || {
+            while ended.recv_timeout(RENEW_EVERY) == Err(RecvTimeoutError::Timeout) {
+                if let Some(failure) = held.hold(Reason::Backup).err().filter(|it| it.code() == "maintenance") {
+                    held.lost.get_or_init(|| failure);
+                }
+            }
+        });
+        work(held)
+    });
+    let token = Some(held.pause.token);
+    match outcome {
+        Ok(done) if purpose == Reason::Restore => end(hub, token).map(|()| done),
+        outcome => {
+            if matches!(reason(hub), Ok(Some(Reason::Backup))) && end(hub, token).is_err() {
+                warn("the maintenance could not be ended, and ends by itself within a minute");
+            }
+            outcome
+        }
+    }
+}
+
+pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
+    let hub = at(args)?;
+    let mut reason = reason(&hub)?;
+    if ends {
+        end(&hub, None)?;
+        match reason.take() {
+            Some(Reason::Restore) => warn("a restore was unfinished, so only some children may have been restored"),
+            Some(Reason::Moved) => {
+                warn("this store lacks any calls that the new store has taken: start no node on that")
+            }
+            _ => {}
+        }
+    }
+    if args.client.json {
+        return print_json(&MaintenanceRow { reason });
+    }
+    line(match reason {
+        None => "no maintenance: the nodes host durable children",
+        Some(Reason::Backup) => "in maintenance while a command reads the children; it ends by itself",
+        Some(Reason::Restore) => "in maintenance until a restore has finished; repeat it if it has failed",
+        Some(Reason::Moved) => "in maintenance, because the children have moved; restart the nodes on the new store",
+    });
+    Ok(())
+}

@@ -1,0 +1,149 @@
+//! Tests backups, restores, moves to another store, and the commands for parked messages.
+
+use std::path::Path;
+
+use serde_json::{Value, json};
+
+use crate::events::Follower;
+use crate::support::cluster::cluster_with;
+use crate::support::http::refused;
+use crate::support::process::{Node, client, eventually_says, says};
+
+const HUB: &str = "/v1/hubs/demo";
+/// `a` holds 3 and has a log; `s` has two parked messages for `z`, of which only number 1 may have taken effect.
+const FIXTURE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-2.jsonl");
+
+fn url(dir: &Path, name: &str) -> String {
+    format!("sqlite:{}", dir.join(name).display())
+}
+
+fn alone(dir: &Path) -> Node {
+    let node = Node::start("n1", &["--store", &url(dir, "store.db"), "--set", "first_start=true"]);
+    node.ready();
+    node
+}
+
+fn call(node: &Node, id: &str, message: &Value) {
+    says(node, &["durable", "call", "tally", id, &message.to_string(), "--timeout", "60000"], "value");
+}
+
+fn reaches(node: &Node, id: &str, value: i64) {
+    eventually_says(
+        node,
+        &["durable", "query", "tally", id, r#"{"get":null}"#],
+        &json!({ "value": value }).to_string(),
+    );
+}
+
+fn fails(node: &Node, args: &[&str], status: i32, words: &str) {
+    let (ended, said) = client(node, &[&["durable"], args].concat());
+    assert!(ended == status && said.contains(words), "{args:?} ended with {ended} and said {said:?}, not {words:?}");
+}
+
+#[test]
+fn a_restore_reuses_no_number_and_erases_later_children() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, file) = (alone(dir.path()), dir.path().join("backup.jsonl").display().to_string());
+    let pay = |to: &str, amount: i64| call(&node, "s", &json!({"pay": {"to": to, "amount": amount}}));
+    pay("z", 1);
+    reaches(&node, "z", 1);
+    says(&node, &["durable", "backup", &file], "2 children are in");
+    let follower = Follower::start(&node, &["durable", "subscribe", "tally", "s"]);
+    follower.prints("gap");
+    (0..5).for_each(|_| pay("z", 1));
+    pay("later", 9);
+    reaches(&node, "later", 9);
+    follower.prints(r#"7 {"value":-15}"#);
+
+    fails(&node, &["restore", &file], 1, "add --replace");
+    fails(&node, &["import", &file], 1, "2 children were NOT imported");
+    says(&node, &["durable", "restore", &file, "--replace"], "2 restored, 1 erased");
+    says(&node, &["durable", "import", &file], "0 imported, 2 existed");
+    follower.prints_lines(8);
+    pay("z", 10);
+    assert_eq!(follower.prints("8 ")[7..], ["gap", r#"8 {"value":-11}"#]);
+    reaches(&node, "z", 11);
+    reaches(&node, "later", 0);
+
+    // The receiver remembers the numbers since the backup if only the sender goes back.
+    let text = std::fs::read_to_string(&file).unwrap().replace("\"records\":2", "\"records\":1");
+    std::fs::write(&file, String::from_iter(text.split_inclusive('\n').filter(|line| !line.contains(r#""z""#))))
+        .unwrap();
+    says(&node, &["durable", "import", &file, "--replace"], "1 imported");
+    (0..7).for_each(|_| pay("z", 100));
+    reaches(&node, "z", 711);
+}
+
+#[test]
+fn a_move_loses_nothing_while_alarms_pay() {
+    let dir = tempfile::tempdir().unwrap();
+    let (old, new) = (url(dir.path(), "old.db"), url(dir.path(), "new.db"));
+    let [n1, n2] = cluster_with(["n1", "n2"], &["--store", &old]);
+    call(&n1, "z", &json!({"add": 1_000}));
+    (0..8).for_each(|nth| call(&n1, "c", &json!({"pay": {"to": "z", "amount": 1, "after_ms": nth * 1_500}})));
+    fails(&n1, &["move", "--store", &old], 1, "uses that store");
+    says(&n1, &["durable", "move", "--store", &new], "2 children have moved");
+    refused(&n2.post(&format!("{HUB}/durable/tally/z/call?timeout_ms=300"), &json!({"add": 1})), 503, "maintenance");
+    assert!(client(&n1, &["doctor"]).1.contains("error maintenance"));
+
+    let n2 = n2.restart(&["--store", &new, "--join", &n1.listen]);
+    n2.ready();
+    reaches(&n2, "z", 1_008);
+    assert_eq!(n1.get("/v1/ready").0, 200);
+    let n1 = n1.restart(&["--store", &new, "--join", &n2.listen]);
+    n1.ready();
+    reaches(&n1, "c", -8);
+}
+
+#[test]
+fn an_unfinished_restore_lasts_until_it_is_repeated() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, copy) = (alone(dir.path()), dir.path().join("copy").display().to_string());
+    let fixture = std::fs::read_to_string(FIXTURE).unwrap();
+    for (text, status, words) in [
+        (fixture.replace(r#""backup_of":"demo","#, "").replace(r#","backup_of":"demo""#, ""), 2, "not one backup"),
+        (fixture.repeat(2), 2, "not one backup"),
+        (fixture.replace("\"demo\"", "\"shop\""), 2, "a backup of hub shop"),
+        (fixture.replacen("\"tally\"", "\"cart\"", 1), 1, "no durable kind `cart`"),
+        (fixture.replacen("UEhQAf", "UEhQAe", 1), 1, "tally `a`: its exported record is damaged"),
+    ] {
+        std::fs::write(&copy, text).unwrap();
+        fails(&node, &["restore", &copy], status, words);
+    }
+    let token = node.post(&format!("{HUB}/maintenance"), &json!({"purpose": "restore"})).1["token"].take();
+    assert_eq!(node.post(&format!("{HUB}/maintenance/hold"), &json!({"token": token, "reason": "restore"})).0, 200);
+    node.kill();
+    let node = alone(dir.path());
+    says(&node, &["durable", "maintenance"], "until a restore has finished");
+    fails(&node, &["backup", &copy], 1, "repeat a restore");
+    std::fs::write(&copy, format!("\u{feff}{}\r\n", fixture.replace('\n', "\r\n"))).unwrap();
+    says(&node, &["durable", "restore", &copy], "3 restored, 0 erased");
+    reaches(&node, "a", 3);
+}
+
+#[test]
+fn parked_messages_are_listed_redelivered_and_dropped() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = alone(dir.path());
+    says(&node, &["durable", "import", FIXTURE], "3 imported");
+    says(&node, &["durable", "messages", "tally"], "s: 0 unsent, 2 parked");
+    says(&node, &["durable", "show", "tally", "s"], "parked: 2");
+    says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked, has not taken effect");
+    call(&node, "s", &json!({"add": 0}));
+    assert!(client(&node, &["doctor"]).1.contains("warning messages_parked"));
+    fails(&node, &["redeliver", "tally", "s", "--all"], 1, "message 1 may have taken effect");
+    says(&node, &["durable", "redeliver", "tally", "s", "0"], "1 redelivered");
+    reaches(&node, "z", 13);
+    fails(&node, &["redeliver", "tally", "s", "0"], 1, "no parked message 0");
+    says(&node, &["durable", "drop-message", "tally", "s", "--all", "--force"], "1 dropped");
+    eventually_says(&node, &["durable", "messages", "tally"], "no tally has unsent or parked messages");
+}
+
+#[test]
+fn a_node_of_protocol_4_prevents_a_backup() {
+    let dir = tempfile::tempdir().unwrap();
+    let [n1, _n2] = cluster_with(["n1", "n2"], &["--store", &url(dir.path(), "store.db"), "--max-protocol", "4"]);
+    fails(&n1, &["backup", dir.path().join("backup").to_str().unwrap()], 1, "older protocol");
+    fails(&n1, &["import", FIXTURE], 1, "needs record format 3");
+    assert!(client(&n1, &["doctor"]).1.contains("warning rows_held_back"));
+}
