@@ -24,7 +24,23 @@ pub(crate) fn of(args: &NodeArgs) -> Outcome<Option<AnyStore>> {
             None => return Ok(None),
         },
     };
-    AnyStore::from_url(url.trim()).map(Some).map_err(|error| Failure::usage(error).after(source))
+    // A pipe or standard input can be read only once.
+    let store = match args.store_file.clone().filter(|path| path != Path::new("-") && path.is_file()) {
+        Some(path) => AnyStore::from_rotating_url(url.trim(), move || reread(&path)),
+        None => AnyStore::from_url(url.trim()),
+    };
+    store.map(Some).map_err(|error| Failure::usage(error).after(source))
+}
+
+/// The URL that the file has now, for a new connection.
+fn reread(path: &Path) -> Option<String> {
+    match input::read(path) {
+        Ok(text) if text.trim().lines().count() == 1 => Some(text.trim().to_owned()),
+        _ => {
+            tracing::warn!(?path, "--store-file has no URL now, so the store keeps the previous one");
+            None
+        }
+    }
 }
 
 fn read(path: &Path) -> Outcome<String> {

@@ -118,4 +118,9 @@ fn unreachable_postgres_is_explained_without_its_password() {
     refused(&answer, 503, "store_failed");
     let said = format!("{answer:?} {:?}", node.log());
     assert!(said.contains(&format!("PostgreSQL at {closed}")) && !said.contains("u:secret"), "{said}");
+    std::fs::write(dir.path().join("url"), format!("postgres://u:secret@{closed}/rotated")).unwrap();
+    until("the node has read the file again", || {
+        let answer = node.post(&format!("{TALLY}/a/query?timeout_ms=200"), &json!({"get": null}));
+        when(format!("{answer:?}").contains("database rotated"), ())
+    });
 }

@@ -27,6 +27,7 @@ trait Erased: Send + Sync {
     fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>>;
     fn profile(&self) -> Profile;
     fn rows(&self) -> Option<Arc<dyn RowStore>>;
+    fn lost_writes(&self) -> Option<StoreError>;
 }
 
 impl<S: StateStore> Erased for S {
@@ -51,6 +52,9 @@ impl<S: StateStore> Erased for S {
     fn rows(&self) -> Option<Arc<dyn RowStore>> {
         StateStore::rows(self)
     }
+    fn lost_writes(&self) -> Option<StoreError> {
+        StateStore::lost_writes(self)
+    }
 }
 
 impl StateStore for AnyStore {
@@ -74,6 +78,9 @@ impl StateStore for AnyStore {
     }
     fn rows(&self) -> Option<Arc<dyn RowStore>> {
         Erased::rows(&*self.0)
+    }
+    fn lost_writes(&self) -> Option<StoreError> {
+        Erased::lost_writes(&*self.0)
     }
 }
 

@@ -53,7 +53,7 @@ pub trait StateStore: Send + Sync + 'static {
     fn open(&self, cluster: &str, fresh: StoreId) -> impl Future<Output = Result<StoreId, StoreError>> + Send;
 
     /// Reads records, with one result for each. It must see every write that was acknowledged before, so it must not
-    /// ask a replica.
+    /// ask a replica. It must not return a write that a crash or a failover could still undo.
     ///
     /// # Errors
     /// When any record cannot be read. A failed read must never be reported as [`Loaded::Absent`].
@@ -85,6 +85,12 @@ pub trait StateStore: Send + Sync + 'static {
     /// 1 MiB of its record, and kinds cannot have maps, logs or stored events. A store that wraps another must forward
     /// this method.
     fn rows(&self) -> Option<Arc<dyn RowStore>> {
+        None
+    }
+
+    /// Evidence, from the last hour, that the store has lost writes which it had acknowledged. The store stays in use.
+    /// A store that wraps another should forward this method.
+    fn lost_writes(&self) -> Option<StoreError> {
         None
     }
 }
@@ -156,7 +162,7 @@ pub struct Read {
     /// The record.
     pub key: Key,
     /// The version that the reader already has, if any. If the record still has this version, the store does not return
-    /// its content.
+    /// its content. It must come from a read, or from a write that was [`Written::Done`].
     pub known: Option<Version>,
 }
 
@@ -287,6 +293,8 @@ pub enum StoreTrouble {
     Damaged,
     /// The store's address, credentials, permissions or settings are wrong.
     Misconfigured,
+    /// The store has lost writes that it had acknowledged. See [`StateStore::lost_writes`].
+    Rewound,
 }
 
 impl StoreTrouble {
@@ -303,6 +311,9 @@ impl StoreTrouble {
             Self::NewerFormat => ("has a newer format", "upgrade this node"),
             Self::Damaged => ("is damaged or is not one of ProcessHub", "name the right one, or restore it"),
             Self::Misconfigured => ("cannot be used", "check its address, credentials and permissions"),
+            Self::Rewound => {
+                ("has gone back in time", "unless you restored a backup, fail over only to synchronous standbys")
+            }
         }
     }
 }

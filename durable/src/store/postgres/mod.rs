@@ -1,58 +1,37 @@
-//! Records in a PostgreSQL table. A batch is one statement.
+//! Records and rows in PostgreSQL tables.
 
+mod cancel;
 mod connect;
+mod connection;
+mod conninfo;
+mod errors;
+mod history;
+mod pool;
+mod probe;
+mod reads;
 mod rows;
+mod settings;
+mod tls;
 mod writes;
 
+use std::collections::HashSet;
 use std::fmt;
-use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use bytes::Bytes;
-use deadpool_postgres::{ClientWrapper, Manager, Object, Pool, PoolError};
 use process_hub::ChildId;
 use tokio_postgres::Row;
-use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{FromSql, ToSql};
+use tokio_postgres::types::FromSql;
 
-use self::connect::classify;
-use super::identity::{Description, FORMAT, Known};
-use super::url::bad_url;
+use self::connect::{Connector, Latest};
+use self::connection::Query;
+use self::errors::Failure;
+use self::history::History;
+use self::pool::Pool;
 use super::{
-    Due, Listing, Loaded, Read, RowStore, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
+    Due, Key, Listing, Loaded, Read, RowStore, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write,
+    Written,
 };
-
-/// The pool's size: two for writes and two for reads, as in the default profile, and some for scans, probes and other
-/// hubs.
-const CONNECTIONS: usize = 8;
-
-/// The settings of each connection. Query plans may use only indexes, so that a plan made for an empty table is still
-/// good after the table has grown.
-const SESSION: &str = "
-    SET statement_timeout = '8s'; SET idle_in_transaction_session_timeout = '8s'; SET jit = off;
-    SET default_transaction_isolation = 'read committed'; SET plan_cache_mode = force_generic_plan;
-    SET enable_seqscan = off; SET enable_bitmapscan = off; SET enable_hashjoin = off; SET enable_mergejoin = off;
-    SET enable_sort = off;
-    SELECT set_config('synchronous_commit', 'on', false) WHERE current_setting('synchronous_commit') = 'off'";
-
-/// Creates the tables. The lock serializes nodes that start together. The `fillfactor` leaves free space, so that an
-/// updated row can stay on its page.
-const TABLES: &str = r#"
-    SELECT pg_advisory_xact_lock(7401);
-    CREATE TABLE IF NOT EXISTS process_hub_store (
-        one boolean PRIMARY KEY DEFAULT true CHECK (one), format bigint NOT NULL, identity text NOT NULL, cluster text NOT NULL);
-    CREATE TABLE IF NOT EXISTS process_hub_children (
-        space text COLLATE "C", id text COLLATE "C", shard smallint NOT NULL, version bytea NOT NULL, due bigint,
-        deleted boolean NOT NULL, body bytea NOT NULL, PRIMARY KEY (space, id)) WITH (fillfactor = 80);
-    CREATE INDEX IF NOT EXISTS process_hub_due ON process_hub_children (space, due, id) INCLUDE (shard) WHERE due IS NOT NULL"#;
-
-const LOAD_ONE: &str = "
-    SELECT 1::bigint, version, CASE WHEN version = $3 THEN NULL ELSE body END FROM process_hub_children
-    WHERE space = $1 AND id = $2";
-
-const LOAD: &str = "
-    SELECT r.n, c.version, CASE WHEN c.version = r.known THEN NULL ELSE c.body END
-    FROM unnest($1::text[], $2::text[], $3::bytea[]) WITH ORDINALITY r (space, id, known, n),
-    LATERAL (SELECT version, body FROM process_hub_children WHERE space = r.space AND id = r.id LIMIT 1) c";
 
 const DUE: &str = "
     SELECT due, id FROM process_hub_children
@@ -62,136 +41,77 @@ const LIST: &str =
     "SELECT id FROM process_hub_children WHERE space = $1 AND id > $2 AND ($3 OR NOT deleted) ORDER BY id LIMIT $4";
 
 /// A store in three tables of a PostgreSQL database, version 12 or later. It needs a tokio runtime. Clones share their
-/// pool of up to eight connections.
+/// pool of up to eight connections, which may lead through a pooler in session or transaction mode.
 ///
-/// The server must keep the commits that it has acknowledged: a failover to an asynchronous replica loses calls. A
-/// connection pooler between the nodes and the server must run in session mode.
+/// The server must keep the commits that it has acknowledged: a failover to an asynchronous replica loses calls.
 #[derive(Clone)]
-pub struct Postgres {
+pub struct Postgres(Arc<Shared>);
+
+struct Shared {
     pool: Pool,
-    server: Arc<Server>,
-}
-
-struct Server {
-    /// The server's name in messages. It contains no password.
-    name: String,
-    known: Known,
-}
-
-/// A connection in use. It is closed instead of returned to the pool unless its request succeeds, so that the next
-/// request neither waits behind a hung request nor goes to a server that has become a replica.
-struct Busy(Option<Object>);
-
-impl Busy {
-    #[expect(clippy::expect_used, reason = "only `release` and `drop` take the connection, and both end this value")]
-    fn client(&mut self) -> &mut Object {
-        self.0.as_mut().expect("a connection")
-    }
-
-    /// Returns the connection to the pool.
-    fn release(mut self) {
-        self.0 = None;
-    }
-}
-
-impl Drop for Busy {
-    fn drop(&mut self) {
-        drop(self.0.take().map(Object::take));
-    }
+    history: Mutex<History>,
+    /// Whether the server had synchronous standbys at the last read.
+    has_standbys: AtomicBool,
+    /// The children whose last write met a lock.
+    locked: Mutex<HashSet<Key>>,
 }
 
 impl Postgres {
-    /// The store at `postgres://USER:PASSWORD@HOST:PORT/DATABASE`. It connects, and creates its tables, when a hub
-    /// starts.
+    /// The store at `postgres://USER:PASSWORD@HOST:PORT/DATABASE`, or at a string of `key=value` pairs. As for psql,
+    /// the `PG*` variables and `~/.pgpass` supply missing options. It connects, and creates its tables, when a hub
+    /// starts. Each new connection reads the files with passwords and certificates again.
     ///
     /// Connections beyond this machine use TLS, and verify the server against the system's authorities. The options
-    /// `sslrootcert=FILE` and `sslmode=disable` change that.
+    /// `sslrootcert` and `sslmode` change that.
     ///
     /// # Errors
-    /// When the URL is invalid, or its `sslrootcert` cannot be read.
+    /// When the string is invalid or has an unsupported option, or a certificate or key cannot be read.
     pub fn new(url: &str) -> Result<Self, StoreError> {
-        let (config, tls, name) = connect::parse(url)?;
-        let pool = Pool::builder(Manager::new(config, tls)).max_size(CONNECTIONS).build().map_err(bad_url)?;
-        Ok(Self { pool, server: Arc::new(Server { name, known: Known::default() }) })
+        let text = url.to_owned();
+        Self::rereading(url, Arc::new(move || Some(text.clone())))
     }
 
-    async fn connection(&self) -> Result<Busy, StoreError> {
-        let object = self.pool.get().await.map_err(|error| match error {
-            PoolError::Backend(error) => self.server.error(&error),
-            error => StoreError::new(StoreTrouble::Unreachable, format!("{}: {error}", self.server.name)),
-        })?;
-        let is_new = Object::metrics(&object).recycle_count == 0;
-        let mut busy = Busy(Some(object));
-        if is_new {
-            self.server.prepare(busy.client()).await?;
-        }
-        Ok(busy)
+    pub(super) fn rereading(url: &str, latest: Latest) -> Result<Self, StoreError> {
+        Ok(Self(Arc::new(Shared {
+            pool: Pool::new(Connector::new(url, latest)?),
+            history: Mutex::new(History::new()),
+            has_standbys: AtomicBool::new(false),
+            locked: Mutex::default(),
+        })))
     }
 
-    async fn query(&self, sql: &str, parameters: &[&(dyn ToSql + Sync)]) -> Result<Vec<Row>, StoreError> {
-        let mut busy = self.connection().await?;
-        let client = busy.client();
-        let rows = async { client.query(&client.prepare_cached(sql).await?, parameters).await };
-        let rows = rows.await.map_err(|error| self.server.error(&error))?;
-        busy.release();
-        Ok(rows)
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.0.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    async fn query(&self, prelude: &str, query: Query<'_>) -> Result<Vec<Row>, Failure> {
+        Ok(self.0.pool.run(prelude, &[query]).await?.pop().unwrap_or_default())
+    }
+
+    async fn query_one(&self, sql: &'static str) -> Result<Row, StoreError> {
+        self.query("", (sql, &[])).await?.pop().ok_or_else(|| self.damaged("it has not answered a query"))
     }
 
     fn get<'a, T: FromSql<'a>>(&self, row: &'a Row, column: usize) -> Result<T, StoreError> {
-        row.try_get(column).map_err(|error| self.server.damaged(error))
+        row.try_get(column).map_err(|error| self.damaged(error))
     }
 
     fn child_id(&self, row: &Row, column: usize) -> Result<ChildId, StoreError> {
-        ChildId::new(self.get::<&str>(row, column)?).map_err(|error| self.server.damaged(error))
-    }
-
-    fn version(&self, bytes: &[u8]) -> Result<Version, StoreError> {
-        bytes.try_into().map(Version).map_err(|error| self.server.damaged(error))
+        ChildId::new(self.get::<&str>(row, column)?).map_err(|error| self.damaged(error))
     }
 
     /// The request that `row` answers. The row's first column counts the requests from 1.
     fn asked<'a, T>(&self, row: &Row, requests: &'a [T]) -> Result<&'a T, StoreError> {
         let request = usize::try_from(self.get::<i64>(row, 0)? - 1).ok().and_then(|at| requests.get(at));
-        request.ok_or_else(|| self.server.damaged("it has answered a read that was not asked"))
-    }
-}
-
-impl Server {
-    /// Configures a new connection and checks its server, which may not be the server that earlier connections reached.
-    async fn prepare(&self, client: &ClientWrapper) -> Result<(), StoreError> {
-        let error = |error| self.error(&error);
-        client.batch_execute(SESSION).await.map_err(error)?;
-        let row = client
-            .query_one("SELECT pg_is_in_recovery(), current_setting('fsync') = 'off'", &[])
-            .await
-            .map_err(error)?;
-        if row.try_get(0).map_err(error)? {
-            return Err(StoreError::new(StoreTrouble::ReadOnly, format!("{}: it is a replica", self.name)));
-        }
-        if !self.known.is_opened() && row.try_get(1).map_err(error)? {
-            tracing::warn!(
-                store = self.name,
-                "the server runs with `fsync = off`, so a power loss can undo acknowledged calls"
-            );
-        }
-        self.known.check(&self.name, describe(client).await.map_err(error)?)
-    }
-
-    fn error(&self, error: &tokio_postgres::Error) -> StoreError {
-        classify(&self.name, error)
+        request.ok_or_else(|| self.damaged("it has answered a read that was not asked"))
     }
 
     fn damaged(&self, problem: impl fmt::Display) -> StoreError {
-        StoreError::new(StoreTrouble::Damaged, format!("{}: {problem}", self.name))
+        Failure::new(StoreTrouble::Damaged, &self.0.pool.name(), problem).error
     }
-}
 
-async fn describe(client: &ClientWrapper) -> Result<Option<Description>, tokio_postgres::Error> {
-    match client.query_opt("SELECT format, identity, cluster FROM process_hub_store", &[]).await {
-        Err(error) if error.code() == Some(&SqlState::UNDEFINED_TABLE) => Ok(None),
-        row => row?
-            .map(|row| Ok(Description { format: row.try_get(0)?, identity: row.try_get(1)?, cluster: row.try_get(2)? }))
-            .transpose(),
+    fn unfit(&self, problem: impl fmt::Display) -> StoreError {
+        Failure::new(StoreTrouble::Misconfigured, &self.0.pool.name(), problem).error
     }
 }
 
@@ -209,75 +129,44 @@ fn signed(number: impl TryInto<i64>) -> i64 {
 
 impl StateStore for Postgres {
     async fn open(&self, cluster: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
-        let mut busy = self.connection().await?;
-        let client = busy.client();
-        let found = async {
-            if !self.server.known.is_opened() && describe(client).await?.is_none() {
-                let transaction = client.transaction().await?;
-                transaction.batch_execute(TABLES).await?;
-                let insert = "INSERT INTO process_hub_store VALUES (true, $1, $2, $3) ON CONFLICT DO NOTHING";
-                transaction.execute(insert, &[&FORMAT, &fresh.to_string(), &cluster]).await?;
-                transaction.commit().await?;
-            }
-            describe(client).await
-        };
-        let found = found.await.map_err(|error| self.server.error(&error))?;
-        let identity = self.server.known.open(&self.server.name, cluster, found);
-        match identity {
-            Ok(_) => busy.release(),
-            // The identity check failed, so drop the pooled connections. New connections repeat the check, so no
-            // request reads from a different store.
-            Err(_) => drop(self.pool.retain(|_, _| false)),
-        }
-        identity
+        self.probe(cluster, fresh).await
     }
 
     async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
-        let rows = if let [Read { key, known }] = reads {
-            self.query(LOAD_ONE, &[&key.space.as_str(), &key.id.as_str(), &known.as_ref().map(bytes)]).await?
-        } else {
-            let spaces = column(reads.iter().map(|read| read.key.space.as_str()));
-            let ids = column(reads.iter().map(|read| read.key.id.as_str()));
-            self.query(LOAD, &[&spaces, &ids, &column(reads.iter().map(|read| read.known.as_ref().map(bytes)))]).await?
-        };
-        let (mut loaded, places) = (vec![Loaded::Absent; reads.len()], column(0..reads.len()));
-        for row in &rows {
-            let version = self.version(self.get(row, 1)?)?;
-            let found = self
-                .get::<Option<Vec<u8>>>(row, 2)?
-                .map_or(Loaded::Unchanged, |body| Loaded::Found(version, Bytes::from(body)));
-            loaded[*self.asked(row, &places)?] = found;
-        }
-        Ok(loaded)
+        self.load_batch(reads).await
     }
 
     async fn write(&self, writes: &[Write]) -> Vec<Written> {
-        self.write_batch(column(writes.iter()), &[]).await
+        self.write_batch(column(writes.iter().map(|write| (write, None)))).await
     }
 
     async fn due(&self, scan: &Scan) -> Result<Vec<Due>, StoreError> {
         let (at_ms, id) = scan.after.as_ref().map_or((-1, ""), |Due(at_ms, id)| (signed(*at_ms), id.as_str()));
-        let shards = column(scan.shards.iter().copied().map(i16::from));
-        let rows = self
-            .query(DUE, &[&scan.space.as_str(), &at_ms, &id, &signed(scan.until_ms), &shards, &signed(scan.limit)])
-            .await?;
+        let (space, shards) = (scan.space.as_str(), column(scan.shards.iter().copied().map(i16::from)));
+        let rows =
+            self.query("", (DUE, &[&space, &at_ms, &id, &signed(scan.until_ms), &shards, &signed(scan.limit)])).await?;
         rows.iter().map(|row| Ok(Due(self.get::<i64>(row, 0)?.unsigned_abs(), self.child_id(row, 1)?))).collect()
     }
 
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
-        let after = listing.after.as_ref().map_or("", ChildId::as_str);
+        let (space, after) = (listing.space.as_str(), listing.after.as_ref().map_or("", ChildId::as_str));
+        let prelude = if self.0.has_standbys.load(Ordering::Relaxed) { reads::CONFIRM } else { "" };
         let rows =
-            self.query(LIST, &[&listing.space.as_str(), &after, &listing.with_deleted, &signed(listing.limit)]).await?;
+            self.query(prelude, (LIST, &[&space, &after, &listing.with_deleted, &signed(listing.limit)])).await?;
         rows.iter().map(|row| self.child_id(row, 0)).collect()
     }
 
     fn rows(&self) -> Option<Arc<dyn RowStore>> {
         Some(Arc::new(self.clone()))
     }
+
+    fn lost_writes(&self) -> Option<StoreError> {
+        self.history().loss()
+    }
 }
 
 impl fmt::Debug for Postgres {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("Postgres").field(&self.server.name).finish()
+        f.debug_tuple("Postgres").field(&self.0.pool.name()).finish()
     }
 }

@@ -4,12 +4,13 @@
 //! index even when its statistics are wrong. Large values are stored apart, and `octet_length` does not fetch them.
 
 use bytes::Bytes;
-use futures_util::future::{BoxFuture, try_join_all};
+use futures_util::future::BoxFuture;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::ToSql;
 
+use super::connection::Parameter;
+use super::probe::ONE_AT_A_TIME;
 use super::{Postgres, column, signed};
-use crate::store::{Entry, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, StoreTrouble, Written};
+use crate::store::{Entry, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, Written};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS process_hub_rows (space text COLLATE \"C\", id text COLLATE \"C\", \
     key bytea, expires bigint, value bytea NOT NULL, PRIMARY KEY (space, id, key)); \
@@ -27,7 +28,8 @@ const STATE: &str = "
 macro_rules! pages {
     ($($page:expr),+) => {
         concat!(
-            "SELECT r.n, c.version, p.at, p.key, p.expires, CASE WHEN r.bytes IS NULL THEN '' ELSE p.value END
+            "SELECT r.n, c.version, (SELECT current_setting('synchronous_standby_names') <> ''),
+                p.at, p.key, p.expires, CASE WHEN r.bytes IS NULL THEN '' ELSE p.value END
             FROM unnest($1::text[], $2::text[], $3::bigint[], $4::bigint[], $5::int[], $6::int[])
                 WITH ORDINALITY r (space, id, len, bytes, first, last, n)
             CROSS JOIN LATERAL (SELECT ($7::bytea[])[r.first:r.last] AS keys OFFSET 0) k
@@ -118,7 +120,7 @@ impl<'a> Reads<'a> {
         self.lasts.push(position(self.keys.len()));
     }
 
-    fn parameters(&self) -> [&(dyn ToSql + Sync); 7] {
+    fn parameters(&self) -> [&dyn Parameter; 7] {
         [&self.spaces, &self.ids, &self.lens, &self.bytes, &self.firsts, &self.lasts, &self.keys]
     }
 }
@@ -126,30 +128,21 @@ impl<'a> Reads<'a> {
 impl Postgres {
     async fn prepare_rows(&self) -> Result<(), StoreError> {
         // Look first: even `IF NOT EXISTS` needs the privilege to create.
-        let state = self.query(STATE, &[]).await?;
-        let state = state.first().ok_or_else(|| self.server.damaged("it has not answered a query"))?;
+        let state = self.query_one(STATE).await?;
         let grant =
-            format!("GRANT SELECT, INSERT, UPDATE, DELETE ON process_hub_rows TO {};", self.get::<&str>(state, 2)?);
-        let refusal = |problem: &str, sql: &str| {
-            let detail = format!("{}: {problem}; an administrator must run: {sql}", self.server.name);
-            StoreError::new(StoreTrouble::Misconfigured, detail)
-        };
-        match (self.get(state, 0)?, self.get(state, 1)?) {
+            format!("GRANT SELECT, INSERT, UPDATE, DELETE ON process_hub_rows TO {};", self.get::<&str>(&state, 2)?);
+        let refusal = |problem: &str, sql: &str| self.unfit(format!("{problem}; an administrator must run: {sql}"));
+        match (self.get(&state, 0)?, self.get(&state, 1)?) {
             (true, true) => return Ok(()),
             (true, false) => return Err(refusal("this user may not use the table of rows", &grant)),
             (false, _) => {}
         }
-        let mut busy = self.connection().await?;
-        // The lock serializes nodes that start together, until the end of these statements.
-        match busy.client().batch_execute(&format!("SELECT pg_advisory_xact_lock(7401); {TABLE}")).await {
-            Ok(()) => {
-                busy.release();
-                Ok(())
-            }
-            Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
+        match self.0.pool.run(&format!("{ONE_AT_A_TIME} {TABLE}"), &[]).await {
+            Ok(_) => Ok(()),
+            Err(failure) if failure.code == Some(SqlState::INSUFFICIENT_PRIVILEGE) => {
                 Err(refusal("this user may not create the table of rows", &format!("{TABLE} {grant}")))
             }
-            Err(error) => Err(self.server.error(&error)),
+            Err(failure) => Err(failure.error),
         }
     }
 
@@ -160,23 +153,18 @@ impl Postgres {
             groups[query].push(place, read, keys);
         }
         let groups = column(QUERIES.into_iter().zip(groups).filter(|(_, group)| !group.places.is_empty()));
-        let mut busy = self.connection().await?;
-        let client = &*busy.client();
-        // The driver sends all queries before it waits for the first answer.
-        let answers = try_join_all(groups.iter().map(|(sql, group)| async move {
-            client.query(&client.prepare_cached(sql).await?, &group.parameters()).await
-        }));
-        let answers = answers.await.map_err(|error| self.server.error(&error))?;
-        busy.release();
+        let parameters = column(groups.iter().map(|(sql, group)| (*sql, group.parameters())));
+        let queries = column(parameters.iter().map(|(sql, parameters)| (*sql, &parameters[..])));
+        let answers = self.read_confirmed(&queries, &[], false).await?;
         let mut pages = vec![(None, Vec::new()); reads.len()];
         for ((_, group), rows) in groups.iter().zip(answers) {
             for row in rows {
                 let (version, entries) = &mut pages[*self.asked(&row, &group.places)?];
-                *version = self.get::<Option<&[u8]>>(&row, 1)?.map(|bytes| self.version(bytes)).transpose()?;
-                if let Some(at) = self.get::<Option<i64>>(&row, 2)? {
+                *version = self.version(&row)?;
+                if let Some(at) = self.get::<Option<i64>>(&row, 3)? {
                     let bytes = |column| self.get(&row, column).map(Bytes::copy_from_slice);
-                    let expires_ms = self.get::<Option<i64>>(&row, 4)?.map(i64::unsigned_abs);
-                    entries.push((at, Entry::new(bytes(3)?, bytes(5)?, expires_ms)));
+                    let expires_ms = self.get::<Option<i64>>(&row, 5)?.map(i64::unsigned_abs);
+                    entries.push((at, Entry::new(bytes(4)?, bytes(6)?, expires_ms)));
                 }
             }
         }
@@ -198,6 +186,6 @@ impl RowStore for Postgres {
     }
 
     fn write<'a>(&'a self, writes: &'a [RowWrite]) -> BoxFuture<'a, Vec<Written>> {
-        Box::pin(self.write_batch(column(writes.iter().map(|write| &write.head)), writes))
+        Box::pin(self.write_batch(column(writes.iter().map(|write| (&write.head, Some(write))))))
     }
 }

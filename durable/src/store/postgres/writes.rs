@@ -1,11 +1,23 @@
 //! Conditional writes of records, with the changes to their rows. A batch is one statement.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
 
-use tokio_postgres::types::ToSql;
-
+use super::connection::Parameter;
+use super::errors::Failure;
 use super::{Postgres, bytes, column, signed};
-use crate::store::{RowWrite, StoreError, Write, Written};
+use crate::store::{Key, RowWrite, Write, Written};
+
+/// The prelude of a statement that is likely to meet a lock.
+const NO_WAIT: &str = "SET LOCAL lock_timeout = '2ms';";
+/// How long a batch may search for its locked writes. The hub sends the remaining ones again.
+const SEARCH: Duration = Duration::from_secs(1);
+/// The most children that are remembered as locked.
+const LOCKED: usize = 10_000;
+
+/// The write of a head, and its changes to rows.
+type Change<'a> = (&'a Write, Option<&'a RowWrite>);
 
 const UPDATE_ONE: &str = "
     UPDATE process_hub_children SET version = $4, due = $5, deleted = $6, body = $7
@@ -54,20 +66,66 @@ const WRITE_WITH_ROWS: &str = concat!(
 );
 
 impl Postgres {
-    /// Carries out the writes `heads`. `rows` has the row changes of any of them.
-    pub(super) async fn write_batch(&self, heads: Vec<&Write>, rows: &[RowWrite]) -> Vec<Written> {
-        let won = self.send(heads.clone(), rows).await;
-        let result = |write: &Write| match &won {
-            Ok(won) if won.contains(bytes(&write.version)) => Written::Done,
-            Ok(_) => Written::Conflict,
-            Err(error) => Written::Unknown(error.clone()),
-        };
-        heads.into_iter().map(result).collect()
+    fn locked(&self) -> MutexGuard<'_, HashSet<Key>> {
+        self.0.locked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns the versions of the writes that have succeeded.
-    async fn send(&self, mut heads: Vec<&Write>, rows: &[RowWrite]) -> Result<BTreeSet<Vec<u8>>, StoreError> {
-        let changes = column(rows.iter().flat_map(|write| {
+    /// Carries out a batch. A statement that meets a lock fails as a whole, and is halved until the locked writes are
+    /// alone. Later writes to those children go apart from the others, and do not wait.
+    pub(super) async fn write_batch(&self, batch: Vec<Change<'_>>) -> Vec<Written> {
+        let mut results = vec![Written::Conflict; batch.len()];
+        let (locked, free): (Vec<_>, Vec<_>) = {
+            let locked = self.locked();
+            (0..batch.len()).partition(|at| locked.contains(&batch[*at].0.key))
+        };
+        let mut groups = vec![(locked, NO_WAIT), (free, "")];
+        let mut last_failure: Option<(Instant, Failure)> = None;
+        while let Some((mut group, prelude)) = groups.pop() {
+            let won = match &last_failure {
+                _ if group.is_empty() => continue,
+                Some((since, failure)) if !failure.is_lock() || since.elapsed() > SEARCH => {
+                    group.iter().for_each(|at| results[*at] = Written::Unknown(failure.error.clone()));
+                    continue;
+                }
+                _ => self.send(prelude, &column(group.iter().map(|at| batch[*at]))).await,
+            };
+            match won {
+                Ok(won) => {
+                    let (mut history, mut locked) = (self.history(), self.locked());
+                    for (at, write) in group.into_iter().map(|at| (at, batch[at].0)) {
+                        if won.contains(bytes(&write.version)) {
+                            history.wrote(write.expected, write.version);
+                            results[at] = Written::Done;
+                        }
+                        if prelude == NO_WAIT {
+                            locked.remove(&write.key);
+                        }
+                    }
+                }
+                Err(failure) => {
+                    if failure.is_lock() {
+                        let mut locked = self.locked();
+                        if locked.len() > LOCKED {
+                            locked.clear();
+                        }
+                        locked.extend(group.iter().map(|at| batch[*at].0.key.clone()));
+                    }
+                    if failure.is_lock() && group.len() > 1 {
+                        groups.extend([(group.split_off(group.len() / 2), NO_WAIT), (group, NO_WAIT)]);
+                    } else {
+                        group.iter().for_each(|at| results[*at] = Written::Unknown(failure.error.clone()));
+                    }
+                    last_failure = Some((last_failure.map_or_else(Instant::now, |(since, _)| since), failure));
+                }
+            }
+        }
+        results
+    }
+
+    /// Sends writes as one statement. Returns the versions of those that have succeeded.
+    pub(super) async fn send(&self, prelude: &str, writes: &[Change<'_>]) -> Result<BTreeSet<Vec<u8>>, Failure> {
+        let mut heads = column(writes.iter().map(|(head, _)| *head));
+        let changes = column(writes.iter().filter_map(|(_, rows)| *rows).flat_map(|write| {
             let puts = write.puts.iter().map(|put| (&put.key, Some(put)));
             puts.chain(write.removals.iter().map(|key| (key, None))).map(|(key, put)| (&write.head, key, put))
         }));
@@ -75,16 +133,14 @@ impl Postgres {
             (&heads[..], &changes[..])
         {
             let (space, id, due) = (key.space.as_str(), key.id.as_str(), row.due_ms.map(signed));
-            self.query(
-                UPDATE_ONE,
-                &[&space, &id, &bytes(expected), &bytes(version), &due, &row.is_deleted, &&row.body[..]],
-            )
-            .await?
+            let parameters: [&dyn Parameter; 7] =
+                [&space, &id, &bytes(expected), &bytes(version), &due, &row.is_deleted, &&row.body[..]];
+            self.query(prelude, (UPDATE_ONE, &parameters)).await?
         } else {
             // Sort by key: concurrent batches rarely deadlock if they all lock their rows in the same order.
             heads.sort_by_key(|write| &write.key);
             let contents = || heads.iter().map(|write| write.row.as_ref());
-            let columns: [&(dyn ToSql + Sync); 14] = [
+            let columns: [&dyn Parameter; 14] = [
                 &column(heads.iter().map(|write| write.key.space.as_str())),
                 &column(heads.iter().map(|write| write.key.id.as_str())),
                 &column(heads.iter().map(|write| write.expected.as_ref().map(bytes))),
@@ -101,8 +157,8 @@ impl Postgres {
                 &column(changes.iter().map(|(.., put)| put.map(|put| &put.value[..]))),
             ];
             let (sql, len) = if changes.is_empty() { (WRITE, 8) } else { (WRITE_WITH_ROWS, 14) };
-            self.query(sql, &columns[..len]).await?
+            self.query(prelude, (sql, &columns[..len])).await?
         };
-        won.iter().map(|row| self.get(row, 0)).collect()
+        won.iter().map(|row| Ok(self.get(row, 0)?)).collect()
     }
 }
