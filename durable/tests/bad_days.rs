@@ -69,9 +69,14 @@ fn bad_urls_are_refused_without_their_passwords() {
         "s3://key:secret@b",
         "postgres://u:secret@h:x/d",
     ];
-    for url in
-        urls.into_iter().chain(["postgres://u:a@secret@h/d", "postgres://u:a/secret@h/d", "postgres://h/d?a=secret"])
-    {
+    for url in urls.into_iter().chain([
+        "postgres://u:a@secret@h/d",
+        "postgres://u:a/secret@h/d",
+        "postgres://h/d?a=secret",
+        "host=h password=a secret",
+        "sqlite: secret",
+        "sqlite:f # secret",
+    ]) {
         let error = AnyStore::from_url(url).unwrap_err().to_string();
         assert!(error.contains("the URL is invalid") && !error.contains("secret"), "{url}: {error}");
     }

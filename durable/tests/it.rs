@@ -9,5 +9,6 @@ mod children;
 mod postgres;
 #[cfg(feature = "s3")]
 mod s3;
+mod sqlite;
 mod support;
 mod traces;

@@ -1,6 +1,6 @@
 //! The connections to an SQLite file, the threads that use them, and the classes of their errors.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock, mpsc};
 use std::time::{Duration, Instant};
 use std::{fmt, fs, thread};
@@ -13,6 +13,8 @@ use crate::store::{StoreError, StoreTrouble, Written};
 
 /// How long a request waits for another process's lock.
 const BUSY: Duration = Duration::from_secs(5);
+/// After this long without a write, the log is moved into the file, so that a copy of the file is complete.
+const IDLE: Duration = Duration::from_secs(1);
 
 pub(super) struct Database {
     pub(super) file: Arc<File>,
@@ -24,8 +26,8 @@ pub(super) struct Database {
 pub(super) struct File {
     pub(super) path: PathBuf,
     pub(super) known: Known,
-    /// The file's inode number when it was opened, used to detect that the file was deleted or replaced.
-    inode: OnceLock<u64>,
+    /// The inode numbers of the file, its log and the log's index, to detect that one was deleted or replaced.
+    inodes: [OnceLock<u64>; 3],
 }
 
 type Job = Box<dyn FnOnce(&mut Option<Connection>) + Send>;
@@ -33,13 +35,56 @@ type Job = Box<dyn FnOnce(&mut Option<Connection>) + Send>;
 /// A thread that owns an SQLite connection. The thread starts with its first job, and ends when the `Worker` is
 /// dropped.
 #[derive(Default)]
-struct Worker(OnceLock<(mpsc::Sender<Job>, Option<thread::JoinHandle<()>>)>);
+struct Worker {
+    thread: OnceLock<(mpsc::Sender<Job>, Option<thread::JoinHandle<()>>)>,
+    checkpoints: bool,
+}
+
+fn serve(queue: &mpsc::Receiver<Job>, checkpoints: bool) {
+    let (mut connection, mut has_log) = (None, false);
+    loop {
+        match if has_log { queue.recv_timeout(IDLE) } else { queue.recv().map_err(Into::into) } {
+            Ok(job) => {
+                job(&mut connection);
+                has_log = checkpoints;
+            }
+            Err(mpsc::RecvTimeoutError::Timeout) => has_log = connection.as_ref().is_some_and(|it| !checkpoint(it)),
+            Err(mpsc::RecvTimeoutError::Disconnected) => return,
+        }
+    }
+}
+
+/// Moves the log into the file, without waiting for other connections. Returns whether all of it was moved.
+fn checkpoint(connection: &Connection) -> bool {
+    let is_done =
+        |row: &rusqlite::Row<'_>| Ok(row.get::<_, i64>(0)? == 0 && row.get::<_, i64>(1)? == row.get::<_, i64>(2)?);
+    connection.query_row("PRAGMA wal_checkpoint(PASSIVE)", [], is_done).unwrap_or(false)
+}
+
+/// Creates the file, if it is missing, for its owner alone. SQLite gives the log the same mode.
+#[cfg(unix)]
+fn create_private(path: &Path) {
+    use std::os::unix::fs::OpenOptionsExt;
+
+    // Closing a file drops all of the process's locks on it, so no other thread may connect before it is closed.
+    static CREATING: std::sync::Mutex<()> = std::sync::Mutex::new(());
+    let _guard = CREATING.lock();
+    // If this fails, SQLite reports the reason.
+    drop(fs::File::options().write(true).create_new(true).mode(0o600).open(path));
+}
+
+fn inode(path: &Path) -> Option<u64> {
+    #[cfg(unix)]
+    return fs::metadata(path).map(|file| std::os::unix::fs::MetadataExt::ino(&file)).ok();
+    #[cfg(not(unix))]
+    return fs::metadata(path).map(|_| 0).ok();
+}
 
 impl Drop for Worker {
     /// Waits for the connection to close. The last connection to close moves the write-ahead log into the file, so that
     /// a copy of the file is complete.
     fn drop(&mut self) {
-        if let Some((jobs, Some(thread))) = self.0.take() {
+        if let Some((jobs, Some(thread))) = self.thread.take() {
             drop(jobs);
             let _ = thread.join();
         }
@@ -48,8 +93,8 @@ impl Drop for Worker {
 
 impl Database {
     pub(super) fn new(path: PathBuf) -> Self {
-        let file = Arc::new(File { path, known: Known::default(), inode: OnceLock::new() });
-        Self { file, reader: Worker::default(), writer: Worker::default() }
+        let file = Arc::new(File { path, known: Known::default(), inodes: Default::default() });
+        Self { file, reader: Worker::default(), writer: Worker { thread: OnceLock::new(), checkpoints: true } }
     }
 
     /// Runs `work` on the thread for reads.
@@ -58,6 +103,14 @@ impl Database {
         work: impl FnOnce(&mut Connection) -> rusqlite::Result<T> + Send + 'static,
     ) -> Result<T, StoreError> {
         self.run(&self.reader, work).await
+    }
+
+    /// Checks that the file can be written. The writer then also checkpoints a log that a crash has left.
+    pub(super) async fn check_writable(&self) -> Result<(), StoreError> {
+        match self.run(&self.writer, |connection| connection.is_readonly(rusqlite::MAIN_DB)).await? {
+            true => Err(StoreError::new(StoreTrouble::ReadOnly, format!("{}: this user may not write it", self.file))),
+            false => Ok(()),
+        }
     }
 
     /// Runs `work` in a write transaction, and commits it.
@@ -96,16 +149,15 @@ impl Database {
             }
             let result =
                 slot.take().map_or_else(|| file.connect(), Ok).and_then(|connection| work(slot.insert(connection)));
-            // Check that the file still exists: SQLite keeps writing to a deleted file, and a restart would lose those
+            // Check that the files still exist: SQLite keeps writing to a deleted file, and a restart would lose those
             // writes.
-            let _ = answer.send(file.check_inode().and(result.map_err(|error| file.error(&error))));
+            let _ = answer.send(file.check_inodes(slot.as_ref()).and(result.map_err(|error| file.error(&error))));
         });
-        let (jobs, _) = worker.0.get_or_init(|| {
+        let (jobs, _) = worker.thread.get_or_init(|| {
             let (jobs, queue) = mpsc::channel::<Job>();
-            let serve =
-                move || queue.into_iter().fold(None, |mut connection, job| (job(&mut connection), connection).1);
+            let checkpoints = worker.checkpoints;
             // If the thread cannot be spawned, the channel closes and each request fails.
-            (jobs, thread::Builder::new().name("sqlite".to_owned()).spawn(move || drop(serve())).ok())
+            (jobs, thread::Builder::new().name("sqlite".to_owned()).spawn(move || serve(&queue, checkpoints)).ok())
         });
         let _ = jobs.send(job);
         result.await.unwrap_or_else(|_| {
@@ -116,6 +168,10 @@ impl Database {
 
 impl File {
     fn connect(&self) -> rusqlite::Result<Connection> {
+        #[cfg(unix)]
+        if !self.known.is_opened() {
+            create_private(&self.path);
+        }
         let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
         let mut connection = Connection::open_with_flags(&self.path, flags)?;
@@ -135,20 +191,25 @@ impl File {
             }
             thread::sleep(Duration::from_millis(5));
         }
+        // The first read opens the log. From then on, no other connection removes it.
+        connection.prepare("SELECT 1 FROM sqlite_master")?.exists([])?;
         Ok(connection)
     }
 
-    fn check_inode(&self) -> Result<(), StoreError> {
-        #[cfg(unix)]
-        let inode = fs::metadata(&self.path).map(|file| std::os::unix::fs::MetadataExt::ino(&file)).ok();
-        #[cfg(not(unix))]
-        let inode = fs::metadata(&self.path).map(|_| 0).ok();
-        match (inode, self.inode.get()) {
-            (Some(inode), None) => drop(self.inode.set(inode)),
-            (inode, known) if inode.as_ref() != known => {
-                return Err(StoreError::new(StoreTrouble::Replaced, format!("{self}: the file was moved or deleted")));
+    fn check_inodes(&self, connection: Option<&Connection>) -> Result<(), StoreError> {
+        // The log lies beside the target of a symbolic link. It can come and go until a connection holds it open.
+        let beside = |suffix| Some(PathBuf::from(format!("{}{suffix}", connection?.path()?)));
+        let files = [
+            (Some(self.path.clone()), "the file"),
+            (beside("-wal"), "its -wal file"),
+            (beside("-shm"), "its -shm file"),
+        ];
+        for ((path, name), known) in files.into_iter().zip(&self.inodes) {
+            let Some(path) = path else { continue };
+            let found = inode(&path);
+            if found.as_ref() != found.map(|found| known.get_or_init(|| found)).or(known.get()) {
+                return Err(StoreError::new(StoreTrouble::Replaced, format!("{self}: {name} was moved or deleted")));
             }
-            _ => {}
         }
         Ok(())
     }

@@ -33,7 +33,7 @@ pub struct Sqlite {
 }
 
 impl Sqlite {
-    /// The store in this file, which is created when the first hub starts.
+    /// The store in this file, which is created when the first hub starts, for its owner alone.
     pub fn open(path: impl AsRef<Path>) -> Self {
         let path = std::path::absolute(&path).unwrap_or_else(|_| path.as_ref().to_owned());
         Self { database: Arc::new(Database::new(path)), is_confirmed: false }
@@ -91,7 +91,11 @@ impl StateStore for Sqlite {
             };
             connection.query_row("SELECT format, identity, cluster FROM process_hub_store", [], describe).optional()
         });
-        self.database.file.known.open(&self.database.file.to_string(), cluster, found.await?)
+        let found = found.await?;
+        if may_create {
+            self.database.check_writable().await?;
+        }
+        self.database.file.known.open(&self.database.file.to_string(), cluster, found)
     }
 
     async fn load(&self, reads: &[Read]) -> Result<Vec<Loaded>, StoreError> {
