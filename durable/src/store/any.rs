@@ -6,7 +6,9 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use process_hub::ChildId;
 
-use super::{Due, Listing, Loaded, Profile, Read, RowStore, Scan, StateStore, StoreError, StoreId, Write, Written};
+use super::{
+    Due, ListPage, Listing, Loaded, Profile, Read, RowStore, Scan, StateStore, StoreError, StoreId, Write, Written,
+};
 
 /// A store of any type. Clones share the underlying store, so that several hubs can use one pool of connections.
 #[derive(Clone)]
@@ -25,6 +27,7 @@ trait Erased: Send + Sync {
     fn write<'a>(&'a self, writes: &'a [Write]) -> BoxFuture<'a, Vec<Written>>;
     fn due<'a>(&'a self, scan: &'a Scan) -> BoxFuture<'a, Result<Vec<Due>, StoreError>>;
     fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>>;
+    fn list_page<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<ListPage, StoreError>>;
     fn profile(&self) -> Profile;
     fn rows(&self) -> Option<Arc<dyn RowStore>>;
     fn lost_writes(&self) -> Option<StoreError>;
@@ -45,6 +48,9 @@ impl<S: StateStore> Erased for S {
     }
     fn list<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<Vec<ChildId>, StoreError>> {
         Box::pin(StateStore::list(self, listing))
+    }
+    fn list_page<'a>(&'a self, listing: &'a Listing) -> BoxFuture<'a, Result<ListPage, StoreError>> {
+        Box::pin(StateStore::list_page(self, listing))
     }
     fn profile(&self) -> Profile {
         StateStore::profile(self)
@@ -72,6 +78,9 @@ impl StateStore for AnyStore {
     }
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
         Erased::list(&*self.0, listing).await
+    }
+    async fn list_page(&self, listing: &Listing) -> Result<ListPage, StoreError> {
+        Erased::list_page(&*self.0, listing).await
     }
     fn profile(&self) -> Profile {
         Erased::profile(&*self.0)

@@ -76,6 +76,19 @@ pub trait StateStore: Send + Sync + 'static {
     /// When the store fails.
     fn list(&self, listing: &Listing) -> impl Future<Output = Result<Vec<ChildId>, StoreError>> + Send;
 
+    /// Like [`StateStore::list`], but may stop early and say where to go on. A store overrides this if it must pass
+    /// over any number of entries to fill a page. A store that wraps another should forward this method.
+    ///
+    /// # Errors
+    /// When the store fails.
+    fn list_page(&self, listing: &Listing) -> impl Future<Output = Result<ListPage, StoreError>> + Send {
+        async move {
+            let ids = self.list(listing).await?;
+            let next = ids.last().filter(|_| ids.len() >= listing.limit).cloned();
+            Ok(ListPage { ids, next })
+        }
+    }
+
     /// How the hub should use the store.
     fn profile(&self) -> Profile {
         Profile::default()
@@ -249,6 +262,16 @@ pub struct Listing {
     pub limit: usize,
     /// Whether to include tombstones (the records of deleted children).
     pub with_deleted: bool,
+}
+
+/// The result of [`StateStore::list_page`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ListPage {
+    /// The first ids that match. There may be none although more follow.
+    pub ids: Vec<ChildId>,
+    /// The [`Listing::after`] of the next page. `None` if there are no more ids.
+    pub next: Option<ChildId>,
 }
 
 /// A failure of a store. The error text never contains a password.

@@ -152,7 +152,19 @@ impl Space {
                 );
             }
             let wanted = ids.iter().enumerate().filter(|(at, _)| with_deleted || !is_deleted(*at));
-            equal("pages list each id once, in order", listed, wanted.map(|(_, id)| self.key(id).id).collect())?;
+            let wanted: Vec<_> = wanted.map(|(_, id)| self.key(id).id).collect();
+            equal("pages list each id once, in order", &listed, &wanted)?;
+            let (mut listing, mut listed) =
+                (Listing { space: self.0.clone(), after: None, limit: 5, with_deleted }, Vec::new());
+            for _ in 0..=writes.len() + 1 {
+                let page = store.list_page(&listing).await?;
+                listed.extend(page.ids);
+                listing.after = page.next;
+                if listing.after.is_none() {
+                    break;
+                }
+            }
+            equal("pages with a cursor list each id once, and end", (listed, listing.after), (wanted, None))?;
         }
         let page = store.list(&Listing { space: self.0.clone(), after: None, limit: 3, with_deleted: false }).await?;
         equal("a page has the size of its limit", page.len(), 3)

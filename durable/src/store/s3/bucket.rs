@@ -1,19 +1,31 @@
 //! Requests for the objects under one prefix of an S3 bucket, and the classification of their errors.
 
-use std::time::Duration;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::AmazonS3;
 use object_store::path::Path;
-use object_store::{Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, UpdateVersion};
-use tokio_rustls::rustls;
+use object_store::{Error, GetOptions, GetRange, ObjectStore, ObjectStoreExt, PutMode, UpdateVersion};
 
-use crate::store::url::{bad_url, decoded};
+use super::settings;
+use crate::store::url::bad_url;
 use crate::store::{StoreError, StoreTrouble};
 
 /// How many times a conditional write is resent immediately after an error such as a closed connection.
 const RESENDS: usize = 3;
+
+/// The words of errors that do not pass by themselves.
+const PERMANENT: [&str; 8] = [
+    "status code: 301",
+    "status code: 400",
+    "status code: 403",
+    "status code: 404",
+    "status code: 405",
+    "status code: 501",
+    "invalid peer certificate",
+    "received corrupt message",
+];
 
 /// An ETag: the server's identifier for one version of an object's content.
 pub(super) type Tag = String;
@@ -24,41 +36,14 @@ pub(super) struct Bucket {
     client: AmazonS3,
     /// The prefix of all object names. It is either empty or ends with a slash.
     prefix: String,
+    /// Whether the permissions must be tested: at the start, and after a deletion was refused.
+    pub(super) is_untested: AtomicBool,
 }
 
 impl Bucket {
     pub(super) fn new(url: &str) -> Result<Self, StoreError> {
-        let rest = url.strip_prefix("s3://").ok_or_else(|| bad_url("write `s3://BUCKET/PREFIX`"))?;
-        let (place, query) = rest.split_once('?').unwrap_or((rest, ""));
-        if place.contains(['@', ':']) {
-            return Err(bad_url(
-                "give the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and a server in `?endpoint=URL`",
-            ));
-        }
-        let (bucket, prefix) = place.split_once('/').unwrap_or((place, ""));
-        if bucket.is_empty() {
-            return Err(bad_url("it names no bucket; write `s3://BUCKET/PREFIX`"));
-        }
-        let prefix = Path::from_url_path(prefix).map_err(|_| bad_url("its prefix is no valid path"))?.to_string();
-        // Keep the client's retries short, because the hub retries requests itself and knows their deadlines.
-        let retry = RetryConfig { max_retries: 1, retry_timeout: Duration::from_secs(2), ..RetryConfig::default() };
-        let mut builder = AmazonS3Builder::from_env().with_bucket_name(bucket).with_retry(retry);
-        for pair in query.split('&').filter(|pair| !pair.is_empty()) {
-            let (key, value) = pair.split_once('=').unwrap_or((pair, "true"));
-            let key =
-                key.parse().map_err(|_| bad_url("an option is unknown; the usual ones are `endpoint` and `region`"))?;
-            let value = decoded(value);
-            if value.starts_with("http://") {
-                builder = builder.with_allow_http(true);
-            }
-            builder = builder.with_config(key, value);
-        }
-        // The HTTP client uses the process's default TLS crypto provider. Installing one fails if the program has
-        // already chosen a provider, which is then used.
-        #[allow(deprecated, reason = "the one that has post-quantum key exchange takes a minute of C to build")]
-        let _ = rustls::crypto::ring::default_provider().install_default();
-        let (name, prefix) = (format!("S3 at {place}"), if prefix.is_empty() { prefix } else { prefix + "/" });
-        Ok(Self { client: builder.build().map_err(bad_url)?, name, prefix })
+        let (client, name, prefix) = settings::parse(url)?;
+        Ok(Self { name, client, prefix, is_untested: AtomicBool::new(true) })
     }
 
     fn path(&self, name: &str) -> Result<Path, StoreError> {
@@ -67,12 +52,24 @@ impl Bucket {
 
     /// An object, or its first `len` bytes. `None` if it does not exist.
     pub(super) async fn get(&self, name: &str, len: usize) -> Result<Option<(Tag, Bytes)>, StoreError> {
-        let options = GetOptions { range: Some(GetRange::Bounded(0..len as u64)), ..GetOptions::default() };
+        self.get_unless(name, len, None).await
+    }
+
+    /// Like [`Bucket::get`], but returns no bytes if the object still has the tag `known`.
+    pub(super) async fn get_unless(
+        &self,
+        name: &str,
+        len: usize,
+        known: Option<Tag>,
+    ) -> Result<Option<(Tag, Bytes)>, StoreError> {
+        let range = Some(GetRange::Bounded(0..len as u64));
+        let options = GetOptions { range, if_none_match: known.clone(), ..GetOptions::default() };
         match self.client.get_opts(&self.path(name)?, options).await {
             Ok(found) => {
                 let tag = found.meta.e_tag.clone().ok_or_else(|| self.unfit("it gives no ETag"))?;
                 Ok(Some((tag, found.bytes().await.map_err(|error| self.error(&error))?)))
             }
+            Err(Error::NotModified { .. }) if known.is_some() => Ok(known.map(|tag| (tag, Bytes::new()))),
             Err(error @ Error::NotFound { .. }) if !error.to_string().contains("NoSuchBucket") => Ok(None),
             Err(error) => Err(self.error(&error)),
         }
@@ -109,19 +106,28 @@ impl Bucket {
         self.client.put(&self.path(name)?, Bytes::new().into()).await.map(drop).map_err(|error| self.error(&error))
     }
 
-    /// Deletes an object that is no longer needed. Errors are ignored, because a leftover object only wastes space.
-    pub(super) async fn discard(&self, name: &str) {
-        if let Ok(path) = self.path(name) {
-            let _ = self.client.delete(&path).await;
+    pub(super) async fn delete(&self, name: &str) -> Result<(), StoreError> {
+        match self.client.delete(&self.path(name)?).await {
+            Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
+            Err(error) => Err(self.error(&error)),
         }
     }
 
-    /// Lists the object names in `folder` that sort after `after`. They come in order, with the folder prefix removed.
+    /// Deletes a marker that is no longer needed. If that fails, a later scan tries again. Markers that can never be
+    /// deleted would slow every scan, so a refusal makes the next probe test the permissions.
+    pub(super) async fn discard(&self, name: &str) {
+        if self.delete(name).await.is_err_and(|error| error.trouble() != StoreTrouble::Unreachable) {
+            self.is_untested.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Lists the names and sizes of the objects in `folder` that sort after `after`. They come in order, with the
+    /// folder prefix removed.
     pub(super) fn list(
         &self,
         folder: &str,
         after: Option<String>,
-    ) -> Result<impl Stream<Item = Result<String, StoreError>> + Send + use<'_>, StoreError> {
+    ) -> Result<impl Stream<Item = Result<(String, u64), StoreError>> + Send + use<'_>, StoreError> {
         let folder = self.path(folder)?;
         let objects = match after {
             Some(after) => self.client.list_with_offset(Some(&folder), &self.path(&after)?),
@@ -129,11 +135,12 @@ impl Bucket {
         };
         let mut last = String::new();
         Ok(objects.map(move |object| {
-            let name = object.map_err(|error| self.error(&error))?.location.to_string();
+            let object = object.map_err(|error| self.error(&error))?;
+            let name = object.location.to_string();
             if name < std::mem::replace(&mut last, name.clone()) {
                 return Err(self.unfit("it does not list names in order, as a directory bucket does not"));
             }
-            Ok(name.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned())
+            Ok((name.get(folder.as_ref().len() + 1..).unwrap_or_default().to_owned(), object.size))
         }))
     }
 
@@ -147,16 +154,34 @@ impl Bucket {
         // code.
         let text = error.to_string();
         let code = text.split_once("<Code>").and_then(|(_, rest)| rest.split_once('<')).map(|(code, _)| code);
-        let trouble = match (error, code) {
-            (_, Some("XMinioStorageFull" | "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded")) => StoreTrouble::Full,
+        let causes = std::iter::successors(Some(error as &dyn std::error::Error), |error| error.source());
+        let cause = causes.last().map(ToString::to_string).unwrap_or_default();
+        // The client exposes neither the status nor the kind of these errors, so match on their text.
+        let has = |words: &str| text.contains(words) || cause.contains(words);
+        let (trouble, hint) = match (error, code) {
+            (_, Some("XMinioStorageFull" | "QuotaExceeded" | "XMinioAdminBucketQuotaExceeded")) => {
+                (StoreTrouble::Full, "")
+            }
+            (_, Some("RequestTimeout" | "IncompleteBody" | "BadDigest" | "KMS.ThrottlingException")) => {
+                (StoreTrouble::Unreachable, "")
+            }
+            (_, Some("AccessDenied")) => (
+                StoreTrouble::Misconfigured,
+                "; the store needs s3:GetObject, s3:PutObject, s3:DeleteObject and s3:ListBucket",
+            ),
+            _ if has("redirect without LOCATION") || has("AuthorizationHeaderMalformed") => {
+                (StoreTrouble::Misconfigured, "; name the bucket's region with `?region=NAME`")
+            }
             (Error::PermissionDenied { .. } | Error::Unauthenticated { .. } | Error::NotFound { .. }, _)
-            | (Error::NotImplemented { .. } | Error::NotSupported { .. }, _)
-            | (
-                _,
-                Some("NotImplemented" | "PermanentRedirect" | "AuthorizationHeaderMalformed" | "InvalidBucketName"),
-            ) => StoreTrouble::Misconfigured,
-            _ => StoreTrouble::Unreachable,
+            | (Error::NotImplemented { .. } | Error::NotSupported { .. }, _) => (StoreTrouble::Misconfigured, ""),
+            _ if PERMANENT.into_iter().any(has) => (StoreTrouble::Misconfigured, ""),
+            _ => (StoreTrouble::Unreachable, ""),
         };
-        StoreError::new(trouble, format!("{}: {}", self.name, code.unwrap_or(&text)))
+        let problem = match code {
+            Some(code) => code.to_owned(),
+            None if text.contains(&cause) => text.clone(),
+            None => format!("{text}: {cause}"),
+        };
+        StoreError::new(trouble, format!("{}: {problem}{hint}", self.name))
     }
 }

@@ -36,8 +36,8 @@ pub(super) struct Header {
 pub(super) enum Standing {
     Live,
     Deleted,
-    /// The record was removed. Its object remains as a placeholder, because deleting an object cannot be made
-    /// conditional.
+    /// The record was removed. Its object remains as a placeholder, because not every server can delete an
+    /// object conditionally.
     Removed,
 }
 

@@ -10,15 +10,17 @@
 
 mod bucket;
 mod layout;
+mod settings;
 
 use std::collections::HashMap;
 use std::fmt;
 use std::pin::pin;
 use std::sync::Mutex;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures_util::future::{join_all, try_join_all};
+use futures_util::future::{join_all, ready, try_join_all};
 use futures_util::{StreamExt, TryStreamExt};
 use process_hub::ChildId;
 
@@ -26,8 +28,8 @@ use self::bucket::{Bucket, Tag};
 use self::layout::{HEADER, Header, Marker, Standing};
 use super::identity::{Description, FORMAT, Known};
 use super::{
-    Due, Key, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write,
-    Written,
+    Due, Key, ListPage, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version,
+    Write, Written,
 };
 use crate::driver::lock;
 use crate::record::MAX_RECORD;
@@ -38,6 +40,8 @@ const DESCRIPTION: &str = "store";
 const WHOLE: usize = HEADER + 2 * MAX_RECORD + 1;
 /// How many objects a scan or a listing reads at once.
 const AT_ONCE: usize = 32;
+/// How many names one page of a listing examines at most.
+const NAMES: usize = 1_000;
 /// The maximum number of cached ETags. If an object's ETag is not cached, a write must read the object first.
 const TAGS: usize = 100_000;
 
@@ -53,11 +57,12 @@ pub struct S3 {
 }
 
 impl S3 {
-    /// The store at `s3://BUCKET/PREFIX`. The bucket must exist. Credentials and the region come from the usual `AWS_`
-    /// variables or from the machine's role. The options `endpoint=URL` and `region=NAME` name another server.
+    /// The store at `s3://BUCKET/PREFIX`. The bucket must exist. Credentials and the region come from `AWS_` variables
+    /// or from the machine's role; profiles and the files in `~/.aws` are not read. The options `endpoint=URL` and
+    /// `region=NAME` name another server, and override the variables.
     ///
     /// # Errors
-    /// When the URL is invalid.
+    /// When the URL or a variable is invalid.
     pub fn new(url: &str) -> Result<Self, StoreError> {
         Ok(Self { bucket: Bucket::new(url)?, known: Known::default(), seen: Mutex::default() })
     }
@@ -67,14 +72,18 @@ impl S3 {
         found.map(|(_, bytes)| layout::parse_description(&bytes).ok_or_else(|| self.damaged(DESCRIPTION))).transpose()
     }
 
-    /// Checks that the server enforces conditional writes. Some servers accept the conditions and ignore them.
-    async fn test_conditions(&self, fresh: StoreId) -> Result<(), StoreError> {
+    /// Checks that the server allows each kind of request, and enforces conditional writes. Some servers accept the
+    /// conditions and ignore them.
+    async fn test(&self, fresh: StoreId) -> Result<(), StoreError> {
         let name = format!("test-{fresh}");
+        // Try these first, so that a missing permission leaves no object behind.
+        self.bucket.delete(&name).await?;
+        pin!(self.bucket.list(&layout::markers(&name), None)?).try_next().await?;
         let put = |expected, text: &'static str| self.bucket.put_if(&name, expected, text.into());
         let first = put(None, "first").await?;
         let again = put(None, "again").await?;
         let (second, stale) = (put(first.clone(), "second").await?, put(first, "stale").await?);
-        self.bucket.discard(&name).await;
+        self.bucket.delete(&name).await?;
         match (again, second, stale) {
             (None, Some(_), None) => Ok(()),
             // A write that the client sent twice conflicts with itself. So report a temporary error, which makes the
@@ -94,6 +103,10 @@ impl S3 {
         Ok(Some((tag, header, body)))
     }
 
+    async fn is_live(&self, key: &Key) -> Result<bool, StoreError> {
+        Ok(self.get(key, HEADER).await?.is_some_and(|(_, header, _)| header.standing == Standing::Live))
+    }
+
     fn damaged(&self, name: &str) -> StoreError {
         StoreError::new(StoreTrouble::Damaged, format!("{}: the object {name} is malformed", self.bucket.name))
     }
@@ -107,10 +120,16 @@ impl S3 {
     }
 
     async fn load_one(&self, read: &Read) -> Result<Loaded, StoreError> {
-        let Some((tag, header, body)) = self.get(&read.key, WHOLE).await? else {
+        let name = layout::record(&read.key);
+        let known = read.known.and_then(|known| Some(lock(&self.seen).get(&known)?.0.clone()));
+        let Some((tag, bytes)) = self.bucket.get_unless(&name, WHOLE, known.clone()).await? else {
             // Check the store's identity first: in a bucket that was emptied, every record would seem absent.
             return self.known.check(&self.bucket.name, self.describe().await?).map(|()| Loaded::Absent);
         };
+        if known.as_ref() == Some(&tag) {
+            return Ok(Loaded::Unchanged);
+        }
+        let (header, body) = Header::decode(bytes).ok_or_else(|| self.damaged(&name))?;
         let loaded = match header.standing {
             Standing::Removed => return Ok(Loaded::Absent),
             _ if read.known == Some(header.version) => Loaded::Unchanged,
@@ -149,7 +168,9 @@ impl S3 {
         let Some(tag) = self.bucket.put_if(&layout::record(key), tag, bytes).await? else {
             return Ok(Written::Conflict);
         };
-        self.remember(tag, header);
+        if standing != Standing::Removed {
+            self.remember(tag, header);
+        }
         if let Some(old) = old_marker.filter(|_| marker != old_marker) {
             self.bucket.discard(&layout::marker(key, &old)).await;
         }
@@ -194,8 +215,12 @@ impl S3 {
 impl StateStore for S3 {
     async fn open(&self, cluster: &str, fresh: StoreId) -> Result<StoreId, StoreError> {
         let mut found = self.describe().await?;
-        if found.is_none() && !self.known.is_opened() {
-            self.test_conditions(fresh).await?;
+        let is_new = found.is_none() && !self.known.is_opened();
+        if is_new || self.bucket.is_untested.load(Ordering::Relaxed) {
+            self.test(fresh).await?;
+            self.bucket.is_untested.store(false, Ordering::Relaxed);
+        }
+        if is_new {
             self.bucket.put_if(DESCRIPTION, None, format!("{FORMAT}\n{fresh}\n{cluster}").into()).await?;
             found = self.describe().await?;
         }
@@ -218,7 +243,7 @@ impl StateStore for S3 {
         while !has_ended && page.len() < scan.limit {
             let mut markers = Vec::new();
             while !has_ended && markers.len() < AT_ONCE {
-                match names.try_next().await?.map(|name| layout::parse_marker(&name)) {
+                match names.try_next().await?.map(|(name, _)| layout::parse_marker(&name)) {
                     Some(Some((id, marker))) if marker.due_ms <= scan.until_ms => {
                         let key = Key { space: scan.space.clone(), id };
                         markers.extend(scan.shards.contains(&key.shard()).then_some((key, marker)));
@@ -241,25 +266,36 @@ impl StateStore for S3 {
     }
 
     async fn list(&self, listing: &Listing) -> Result<Vec<ChildId>, StoreError> {
-        let key = |id| Key { space: listing.space.clone(), id };
-        let after = listing.after.clone().map(|id| layout::record(&key(id)));
-        let mut chunks = pin!(self.bucket.list(&layout::records(&listing.space), after)?.chunks(AT_ONCE));
-        let mut page = Vec::new();
-        while page.len() < listing.limit
-            && let Some(names) = chunks.next().await
-        {
-            let names = names.into_iter().collect::<Result<Vec<_>, _>>()?;
-            let keys: Vec<_> = names.iter().filter_map(|name| layout::parse_record(name)).map(key).collect();
-            let found = try_join_all(keys.iter().map(|key| self.get(key, HEADER))).await?;
-            for (key, found) in keys.into_iter().zip(found) {
-                match found.map(|(_, header, _)| header.standing) {
-                    Some(Standing::Live) => page.push(key.id),
-                    Some(Standing::Deleted) if listing.with_deleted => page.push(key.id),
-                    _ => {}
-                }
+        let (mut rest, mut ids) = (listing.clone(), Vec::new());
+        loop {
+            let page = self.list_page(&rest).await?;
+            (rest.after, rest.limit) = (page.next, rest.limit - page.ids.len());
+            ids.extend(page.ids);
+            if rest.after.is_none() || rest.limit == 0 {
+                return Ok(ids);
             }
         }
-        page.truncate(listing.limit);
+    }
+
+    async fn list_page(&self, listing: &Listing) -> Result<ListPage, StoreError> {
+        let key = |id| Key { space: listing.space.clone(), id };
+        let after = listing.after.clone().map(|id| layout::record(&key(id)));
+        let objects = self.bucket.list(&layout::records(&listing.space), after)?;
+        let records =
+            objects.try_filter_map(|(name, size)| ready(Ok(layout::parse_record(&name).map(|id| (id, size)))));
+        let examine = |record: Result<(ChildId, u64), StoreError>| async move {
+            let (id, size) = record?;
+            // The hub writes no empty record, so an object with only a header is a placeholder.
+            let matches = size != HEADER as u64 && (listing.with_deleted || self.is_live(&key(id.clone())).await?);
+            Ok::<_, StoreError>((id, matches))
+        };
+        let mut examined = records.take(NAMES).map(examine).buffered(AT_ONCE).boxed();
+        let (mut page, mut count) = (ListPage::default(), 0);
+        while page.ids.len() < listing.limit && count < NAMES {
+            let Some((id, matches)) = examined.try_next().await? else { return Ok(ListPage { next: None, ..page }) };
+            page.ids.extend(matches.then(|| id.clone()));
+            (page.next, count) = (Some(id), count + 1);
+        }
         Ok(page)
     }
 
