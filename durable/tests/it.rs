@@ -13,6 +13,7 @@ mod postgres;
 mod rows;
 #[cfg(feature = "s3")]
 mod s3;
+mod sqlite;
 mod support;
 mod traces;
 mod without_rows;
