@@ -7,12 +7,12 @@ use bytes::Bytes;
 use process_hub::core::Time;
 
 use super::draft::{Draft, Stored};
-use super::{Child, Step};
+use super::{Call, Child, Step};
 use crate::machine::{Effect, Note};
 use crate::record::rows::Area;
 use crate::record::{Keys, Record};
 use crate::store::{Loaded, Read, Row, RowWrite, StoreError, Version, Write, Written};
-use crate::wire::{Answer, Op, Refusal, Why};
+use crate::wire::{Answer, CallKey, Op, Refusal, Why};
 
 const FIRST_RETRY: Duration = Duration::from_millis(25);
 const LONGEST_RETRY: Duration = Duration::from_secs(1);
@@ -195,7 +195,8 @@ impl Child {
         match result {
             Written::Unknown(_) if sabotaged!(step, RefuseUnknownWrite) => {
                 let refusal = Refusal::new(Why::Full, "the write has failed");
-                for waiting in std::mem::take(&mut self.waiting) {
+                let is_numbered = |call: &Call| matches!(call.op.key(), Some(CallKey::Numbered { .. }));
+                for waiting in self.waiting.extract_if(.., |waiting| is_numbered(&waiting.call)) {
                     step.answer(&waiting.call, Answer::Refused { refusal: refusal.clone(), perhaps: false });
                 }
                 self.trip = None;
