@@ -5,10 +5,10 @@ use process_hub::ChildId;
 use process_hub::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 
-use super::{Archive, Found, invalid, refused};
+use super::{Archive, Found, invalid};
 use crate::driver::one_each;
 use crate::error::{DurableError, ErrorKind};
-use crate::handle::{BATCH, ExportPage, require_own_store};
+use crate::handle::{BATCH, ExportPage, read_head, require_own_store};
 use crate::record::export::{End, Mark, Part, after, is_counted};
 use crate::record::{ENTRY, Record, decode_value, encode_value};
 use crate::store::{RowRead, StateStore, Version};
@@ -54,14 +54,6 @@ fn digest(id: &ChildId, version: Version) -> u64 {
 
 fn changed() -> DurableError {
     DurableError::new(ErrorKind::Overloaded, "it has changed during its export: use `process-hub durable backup`")
-}
-
-fn exportable(body: &[u8]) -> Result<Record, DurableError> {
-    let head = Record::decode(body).map_err(refused)?;
-    if head.is_importing {
-        return Err(DurableError::new(ErrorKind::Unreadable, "its import has not finished: import it again"));
-    }
-    Ok(head)
 }
 
 impl Archive {
@@ -145,7 +137,7 @@ impl Archive {
     ) -> Result<Option<(Version, Bytes, Option<Mark>)>, DurableError> {
         for _ in 0..ATTEMPTS {
             let Some((version, body)) = found else { return if mark.is_some() { Err(changed()) } else { Ok(None) } };
-            let (head, first) = (exportable(&body)?, Mark::first(version));
+            let (head, first) = (read_head(&body)?, Mark::first(version));
             match &mark {
                 Some(mark) if mark.export != first.export && !sabotaged!(self.terms(), ExportMixesVersions) => break,
                 None if head.is_whole() => return Ok(Some((version, body, None))),
@@ -175,7 +167,7 @@ impl Archive {
             if Record::decode(&body).is_err() {
                 return Ok(Some(body));
             }
-            let (head, terms) = (exportable(&body)?, self.terms());
+            let (head, terms) = (read_head(&body)?, self.terms());
             let (mut whole, mut start) = (head.clone(), Mark::first(version));
             while let Some(Part { rows, end, .. }) = self.read_part(kind, id, (version, &head), start).await? {
                 if !whole.fold(&rows, terms.expiry_ms, terms.sizes.record) || whole.outbox.parked_len() > 0 {

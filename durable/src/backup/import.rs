@@ -67,10 +67,11 @@ impl Archive {
     /// When the hub does not hold [`Maintenance::Restore`], a child changes meanwhile, or the store fails.
     pub async fn erase(&self, kind: &str, ids: &[ChildId]) -> Result<(), DurableError> {
         self.require_kind(kind)?;
-        if self.node().is_some_and(|node| lock(&node.state.health).maintenance != Some(Maintenance::Restore)) {
+        let terms = self.terms();
+        let is_restore = self.node().is_none_or(|it| lock(&it.state.health).maintenance == Some(Maintenance::Restore));
+        if !is_restore && !sabotaged!(terms, HostInMaintenance) {
             return Err(invalid("only a restore erases children: delete them instead"));
         }
-        let terms = self.terms();
         for ids in Vec::from_iter(BTreeSet::from_iter(ids).into_iter().cloned()).chunks(BATCH) {
             let writes = ids.iter().zip(self.load(kind, ids).await?).map(|(id, found)| Writes {
                 id: id.clone(),

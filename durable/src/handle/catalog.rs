@@ -200,7 +200,7 @@ impl Durables {
         let ((node, _), (_, address)) = (self.with_store(kind)?, self.address(kind, id)?);
         require_own_store(node)?;
         let found = load(node, address.kind, &[address.id]).await?.pop().flatten();
-        found.map(|(_, body)| Record::decode(&body)).transpose().map_err(|refusal| unreadable(refusal).about(kind, id))
+        found.map(|(_, body)| read_head(&body)).transpose().map_err(|error| error.about(kind, id))
     }
 
     /// The node and the index of a kind, if the node's store is open.
@@ -226,6 +226,12 @@ fn require_open(node: &Node) -> Result<(), DurableError> {
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
 pub(crate) fn require_own_store(node: &Node) -> Result<(), DurableError> {
     lock(&node.state.other_store).clone().map_or(Ok(()), Err)
+}
+
+/// Decodes a stored head. One that is being imported does not describe its child yet.
+pub(crate) fn read_head(body: &[u8]) -> Result<Record, DurableError> {
+    let unfinished = || DurableError::new(ErrorKind::Unreadable, "its import has not finished: import it again");
+    Some(Record::decode(body).map_err(unreadable)?).filter(|head| !head.is_importing).ok_or_else(unfinished)
 }
 
 pub(crate) fn unreadable(refusal: Refusal) -> DurableError {

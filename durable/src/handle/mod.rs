@@ -12,7 +12,7 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 pub(crate) use calling::Numbers;
-pub(crate) use catalog::{BATCH, require_own_store, unreadable};
+pub(crate) use catalog::{BATCH, read_head, require_own_store, unreadable};
 pub use catalog::{Durables, ExportPage, Imported};
 pub use child_ref::DurableRef;
 pub use messages::{MessageBacklog, SenderPage};

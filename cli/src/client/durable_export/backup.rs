@@ -51,7 +51,8 @@ pub(crate) fn backup(args: &HubArgs, path: &Path) -> Outcome {
     }
     // An earlier backup stays until the new one is complete.
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(|error| unwritable(&error))?;
-    let create = || NamedTempFile::new_in(real.parent().unwrap_or(&real)).map_err(|error| unwritable(&error.kind()));
+    let (dir, name) = (real.parent().unwrap_or(&real), real.file_name().unwrap_or_default().to_string_lossy());
+    let create = || NamedTempFile::with_prefix_in(format!("{name}.partial-"), dir).map_err(|error| unwritable(&error));
     let hub = create().and_then(|_| at(args))?;
     let copy = |held: &Held<'_>| {
         let (mut file, mut progress, mut records) = (BufWriter::new(create()?), Progress::new("copied"), 0);

@@ -73,6 +73,7 @@ pub(super) fn read<E>(
                 let problem = format!("the export has format {format}, and this release reads {FORMAT}");
                 return Err(error(number, problem, "upgrade this program"));
             }
+            (Line::Record { kind, .. }, _) if kind.is_empty() => return Err(bad("its kind is empty".to_owned())),
             (Line::Record { kind, id, record }, Some(count)) => take(kind, id, record).map(|()| Some(count + 1))?,
             (Line::End { records, backup_of }, Some(count)) if records == count => {
                 ends.push(backup_of);
