@@ -27,6 +27,9 @@ pub(crate) enum DurableCommand {
         /// Exit after this many events
         #[arg(long, value_name = "N")]
         limit: Option<u64>,
+        /// Begin with the stored events after this number; 0 for all
+        #[arg(long, value_name = "NUMBER")]
+        after: Option<u64>,
     },
     /// Show the stored state and the alarms of a durable child, without waking it
     Show(DurableId),

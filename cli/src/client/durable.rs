@@ -20,7 +20,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
     match command {
         DurableCommand::Call { request, key } => ask(request, "call", key.as_deref()),
         DurableCommand::Query(request) => ask(request, "query", None),
-        DurableCommand::Subscribe { child, limit } => print_events(&child.at, &path(child), *limit),
+        DurableCommand::Subscribe { child, limit, after } => print_events(&child.at, &path(child), *limit, *after),
         DurableCommand::Show(child) => show(child),
         DurableCommand::List(args) => list(args),
         DurableCommand::Delete(child) => {

@@ -23,10 +23,9 @@ const GATHER: Duration = Duration::from_millis(100);
 struct Stream(Receiver<io::Result<String>>);
 
 impl Stream {
-    /// Opens the hub's event stream if `child` is empty. Otherwise opens a child's stream; `child` is then its URL
-    /// path, relative to the hub's.
-    fn open(hub: &At, child: &str) -> Outcome<Self> {
-        let body = hub.client.stream(&format!("{}{child}/events", hub.path))?;
+    /// Opens the stream at this URL path, which is relative to the hub's.
+    fn open(hub: &At, path: &str) -> Outcome<Self> {
+        let body = hub.client.stream(&format!("{}{path}", hub.path))?;
         let (sender, lines) = sync_channel(1_024);
         let read = move || BufReader::new(body).lines().try_for_each(|line| sender.send(line));
         thread::Builder::new().spawn(read).map_err(Failure::failed)?;
@@ -61,7 +60,7 @@ fn lost(why: impl std::fmt::Display) -> Failure {
 
 /// Runs `process-hub events`: prints a hub's events as they happen.
 pub(crate) fn events(args: &EventsArgs) -> Outcome {
-    let stream = Stream::open(&at(&args.at)?, "")?;
+    let stream = Stream::open(&at(&args.at)?, "/events")?;
     let mut left = args.limit.unwrap_or(u64::MAX);
     while left > 0
         && let Some(text) = stream.next()?
@@ -87,13 +86,14 @@ pub(crate) fn events(args: &EventsArgs) -> Outcome {
 
 /// Runs `process-hub subscribe`: prints the events that a child publishes.
 pub(crate) fn subscribe(args: &SubscribeArgs) -> Outcome {
-    print_events(&args.at, &format!("/children/{}", segment(&args.id)), args.limit)
+    print_events(&args.at, &format!("/children/{}", segment(&args.id)), args.limit, None)
 }
 
 /// Prints the events of the child at the URL path `child`, each preceded by its number. Prints the line `gap` where
 /// events may have been missed.
-pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>) -> Outcome {
-    let stream = Stream::open(&at(args)?, child)?;
+pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>, after: Option<u64>) -> Outcome {
+    let query = after.map_or_else(String::new, |after| format!("?after={after}"));
+    let stream = Stream::open(&at(args)?, &format!("{child}/events{query}"))?;
     let mut left = limit.unwrap_or(u64::MAX);
     while left > 0
         && let Some(text) = stream.next()?
@@ -116,7 +116,7 @@ pub(super) fn print_events(args: &HubArgs, child: &str, limit: Option<u64>) -> O
 /// reports a child that is declared (should exist) but runs nowhere.
 pub(crate) fn watch(args: &WatchArgs) -> Outcome {
     let hub = at(&args.at)?;
-    let stream = Stream::open(&hub, "")?;
+    let stream = Stream::open(&hub, "/events")?;
     let (mut shown, mut pause) = (BTreeMap::<String, _>::new(), Duration::ZERO);
     while stream.next()?.is_some() && stream.skip(pause)? {
         let began = Instant::now();

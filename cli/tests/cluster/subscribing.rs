@@ -19,6 +19,11 @@ fn the_events_of_a_durable_child_reach_every_node() {
     assert_eq!(plain.prints("2 "), ["gap", r#"1 {"value":3}"#, r#"2 {"value":7}"#]);
     assert_eq!(plain.status(), Some(0));
     json.prints(r#"{"event":{"value":7},"number":2}"#);
+    // A tally stores no events, so a subscriber that is behind gets a gap.
+    let behind = Follower::start(&n2, &["durable", "subscribe", "tally", "a/b", "--after", "1"]);
+    behind.prints("gap");
+    says(&n1, &["durable", "call", "tally", "a/b", r#"{"add":1}"#], r#"{"value":8}"#);
+    assert_eq!(behind.prints("3 "), ["gap", r#"3 {"value":8}"#]);
     refused(&n1.get("/v1/hubs/demo/durable/tally/a/events?after=last"), 400, "bad_event_id");
     refused(&n1.get("/v1/hubs/demo/durable/cart/a/events"), 404, "unknown_kind");
 }
