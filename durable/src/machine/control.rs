@@ -243,22 +243,4 @@ impl Controller {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_the_maintenance_of_a_backup_ends_by_itself() {
-        let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
-        for (reason, later) in [(Maintenance::Backup, None), (Maintenance::Restore, Some(Maintenance::Restore))] {
-            let (mut node, mut control) = (Controller::new("h", String::new()).unwrap(), Control::default());
-            control.begin_maintenance(1, reason);
-            node.written(at(0), Version([1; 16]), control.clone());
-            control.hold_maintenance(1, reason);
-            node.written(at(20), Version([2; 16]), control.clone());
-            node.written(at(40), Version([3; 16]), control);
-            assert_eq!((node.maintenance(at(49)), node.maintenance(at(50))), (Some(reason), later));
-            let (_, renewed) = node.write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason)).unwrap();
-            assert_eq!((renewed.reason(), node.is_due(at(50))), (later, later.is_none()));
-        }
-    }
-}
+mod tests;

@@ -1,0 +1,66 @@
+use super::*;
+
+#[test]
+fn only_the_maintenance_of_a_backup_ends_by_itself() {
+    let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
+    for (reason, later) in [(Maintenance::Backup, None), (Maintenance::Restore, Some(Maintenance::Restore))] {
+        let (mut node, mut control) = (Controller::new("h", String::new()).unwrap(), Control::default());
+        control.begin_maintenance(1, reason);
+        node.written(at(0), Version([1; 16]), control.clone());
+        control.hold_maintenance(1, reason);
+        node.written(at(20), Version([2; 16]), control.clone());
+        node.written(at(40), Version([3; 16]), control);
+        assert_eq!((node.maintenance(at(49)), node.maintenance(at(50))), (Some(reason), later));
+        let (_, renewed) = node.write(at(50), Version([4; 16]), |it| it.hold_maintenance(1, reason)).unwrap();
+        assert_eq!((renewed.reason(), node.is_due(at(50))), (later, later.is_none()));
+    }
+}
+
+const HOUR_MS: u64 = 3_600_000;
+
+/// A node that has read, at its start, a record with the clock at 100 hours.
+fn started() -> Controller {
+    let mut node = Controller::new("h", "me".to_owned()).unwrap();
+    let body = Control { clock_ms: 100 * HOUR_MS, ..Control::default() }.row().body;
+    node.loaded(Now { time: Time::ZERO, wall_ms: 0 }, Loaded::Found(Version([0; 16]), body), |_| true);
+    node
+}
+
+/// Stores the time each minute, with a wall clock that begins at this hour. Returns how far the store's clock is behind
+/// it after each hour, in hours.
+fn lags(hour: u64, hours: u64) -> Vec<u64> {
+    let mut node = started();
+    let mut beat = |minute: u64| {
+        let now = Now { time: Time::from_millis(minute * 60_000), wall_ms: hour * HOUR_MS + minute * 60_000 };
+        let (write, control) = node.write(now, Version([1; 16]), |_| {}).filter(|_| node.is_due(now)).unwrap();
+        node.written(now, write.version, control.clone());
+        (now.wall_ms - control.clock_ms) / HOUR_MS
+    };
+    (1..=60 * hours).map(&mut beat).skip(59).step_by(60).collect()
+}
+
+#[test]
+fn the_clock_catches_up_at_twice_the_speed_and_believes_a_jump_after_a_day() {
+    assert_eq!(lags(103, 4), [2, 1, 0, 0]);
+    assert_eq!(lags(10_100, 24)[22..], [9_977, 0]);
+    assert_eq!(lags(50, 1), [0], "a clock that is behind takes the store's back");
+}
+
+#[test]
+fn a_clock_that_differs_is_reported() {
+    let warning = |hour| started().warning(Now { time: Time::ZERO, wall_ms: hour * HOUR_MS });
+    let by = Duration::from_millis(HOUR_MS);
+    assert_eq!([99, 100, 101].map(warning), [Some(Warning::ClockBehind(by)), None, Some(Warning::ClockAhead(by))]);
+}
+
+#[test]
+fn a_control_record_keeps_its_bytes() {
+    let keep_keys = BTreeMap::from([("cart".to_owned(), 60_000)]);
+    let control =
+        Control { format: 3, clock_ms: 7, doubted_ms: 5, writer: "n1#9".to_owned(), keep_keys, ..Control::default() };
+    let (control, path) = (control.for_move(11), concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/control-1.bin"));
+    if std::env::var_os("PROCESS_HUB_WRITE_GOLDEN").is_some() {
+        std::fs::write(path, control.row().body).unwrap();
+    }
+    assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
+}
