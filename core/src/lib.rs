@@ -88,8 +88,6 @@ mod replication;
 mod requests;
 mod sabotage;
 mod settings;
-#[doc(hidden)]
-pub mod sorted;
 mod supervision;
 mod swim;
 mod view;

@@ -4,6 +4,7 @@ mod leave;
 mod parts;
 mod relay;
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use self::leave::Leaving;
@@ -20,7 +21,6 @@ use crate::peers::search::Search;
 use crate::protocol::{Attributes, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
@@ -55,7 +55,7 @@ pub struct MemberInfo {
 #[derive(Debug)]
 pub struct Node {
     membership: Membership,
-    hubs: SortedMap<HubId, Hub>,
+    hubs: BTreeMap<HubId, Hub>,
     /// The highest boot (incarnation number) that a peer has reported for another incarnation of this node.
     earlier_boot: Option<Boot>,
     /// The latest boots (incarnation numbers) that this process has used. A peer that reports one of them refers to
@@ -78,8 +78,8 @@ pub struct Node {
     /// nothing has changed. `None` if membership has changed since.
     forgotten: Option<u64>,
     /// Hubs that this node is leaving (`closing`) or has left (`closed`). This incarnation cannot rejoin them.
-    closing: SortedMap<HubId, Leaving>,
-    closed: SortedSet<HubId>,
+    closing: BTreeMap<HubId, Leaving>,
+    closed: BTreeSet<HubId>,
     /// A cap on [`HubOptions::max_protocol`], which only drivers of the deprecated interface (`compat`) lower.
     max_protocol: u16,
     stops: Stops,
@@ -104,7 +104,7 @@ impl Node {
         }
         Ok(Node {
             membership: Membership::new(&config, boot, seed),
-            hubs: SortedMap::new(),
+            hubs: BTreeMap::new(),
             earlier_boot: None,
             own_boots: [boot; 3],
             disk: None,
@@ -115,11 +115,11 @@ impl Node {
             leaving: None,
             attempts: Vec::new(),
             forgotten: None,
-            closing: SortedMap::new(),
-            closed: SortedSet::new(),
+            closing: BTreeMap::new(),
+            closed: BTreeSet::new(),
             max_protocol: version::PROTOCOL,
             stops: Stops::default(),
-            parts: SortedMap::new(),
+            parts: BTreeMap::new(),
             only_calls: false,
             now: Time::ZERO,
         })

@@ -1,13 +1,12 @@
 //! Detects a driver that does not answer an [`Effect::Stop`]. Without this check, the child would silently never
 //! restart.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use crate::driver::Effect;
 use crate::hub::Hub;
 use crate::id::{ChildId, HubId};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// One step checks this many earlier stops, and one more for each stop that it emits. The list of overdue stops is also
@@ -45,7 +44,7 @@ impl Stops {
         &mut self,
         now: Time,
         effects: impl Iterator<Item = &'a mut Effect>,
-        hubs: &SortedMap<HubId, Hub>,
+        hubs: &BTreeMap<HubId, Hub>,
     ) {
         let running = |hub: &HubId, sequence| {
             hubs.get(hub)?.supervisor.get(sequence).filter(|local| !local.is_idle()).map(|local| &local.key.id)

@@ -8,13 +8,12 @@
 #[cfg(test)]
 mod tests;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::Target;
 use crate::config::limits;
 use crate::id::{Member, NodeId};
 use crate::protocol::WireHistory;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// How many views (lists of members) the history remembers. Successive views with the same members count as one.
 const VIEWS: usize = 64;
@@ -30,18 +29,18 @@ pub(super) struct History {
     forgotten: u64,
     views: VecDeque<Confirmed>,
     /// The standbys that have accepted a state but have not served, each with the node that sent the state.
-    unserved: SortedMap<u64, NodeId>,
+    unserved: BTreeMap<u64, NodeId>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Confirmed {
     ballot: u64,
-    members: SortedSet<Member>,
+    members: BTreeSet<Member>,
     /// Whether this node saw all members acknowledge the view, which allowed it to start children.
     completed: bool,
     /// The hashes of the children that this node started in the view, each with the sequence of its first instance.
     /// `None` if there are too many, or if starts are not recorded.
-    started: Option<SortedMap<u64, u64>>,
+    started: Option<BTreeMap<u64, u64>>,
 }
 
 impl History {
@@ -53,18 +52,13 @@ impl History {
     /// Records a view (list of members) that a quorum is confirming under the sequence number `ballot`. Starts of
     /// children are recorded only if a known node is missing from the view (`lacks_names`): otherwise only an earlier
     /// process of a current member could ask about them.
-    pub(super) fn confirm(&mut self, ballot: u64, members: SortedSet<Member>, lacks_names: bool) {
+    pub(super) fn confirm(&mut self, ballot: u64, members: BTreeSet<Member>, lacks_names: bool) {
         self.first.get_or_insert(ballot);
         if let Some(last) = self.views.back_mut().filter(|last| last.members == members) {
             last.ballot = last.ballot.max(ballot);
             return;
         }
-        self.views.push_back(Confirmed {
-            ballot,
-            members,
-            completed: false,
-            started: lacks_names.then(SortedMap::new),
-        });
+        self.views.push_back(Confirmed { ballot, members, completed: false, started: lacks_names.then(BTreeMap::new) });
         if self.views.len() > VIEWS {
             self.forgotten = self.forgotten.max(self.views.pop_front().map_or(0, |oldest| oldest.ballot));
         }
@@ -98,7 +92,7 @@ impl History {
     /// The instances that this node started in views that lack `asker` and are newer than the ballot (view number)
     /// `since`.
     pub(super) fn instances(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
-        self.without(asker, since).flat_map(|view| view.started.iter().flat_map(SortedMap::values)).copied()
+        self.without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()
     }
 
     fn without(&self, asker: &Member, since: u64) -> impl Iterator<Item = &Confirmed> {
@@ -123,10 +117,10 @@ impl History {
     /// number) of the last view that was complete at `asker`. `reports` returns whether a given member also sends
     /// `asker` a report.
     pub(super) fn report(&self, asker: &Member, since: u64, reports: impl Fn(&Member) -> bool) -> WireHistory {
-        let (mut is_whole, mut started) = (self.forgotten <= since, SortedSet::new());
+        let (mut is_whole, mut started) = (self.forgotten <= since, BTreeSet::new());
         for view in self.without(asker, since) {
             is_whole &= view.started.is_some() && view.members.iter().all(&reports);
-            started.extend(view.started.iter().flat_map(SortedMap::keys).copied());
+            started.extend(view.started.iter().flat_map(BTreeMap::keys).copied());
         }
         is_whole &= started.len() <= limits::BATCH;
         WireHistory {
@@ -145,7 +139,7 @@ pub(super) struct Basis {
     pub(super) ballot: u64,
     pub(super) rule: Rule,
     /// The other members, each with its term (how often its hub has lost its quorum).
-    pub(super) others: SortedMap<Member, u32>,
+    pub(super) others: BTreeMap<Member, u32>,
 }
 
 /// The quorum that is in effect.
@@ -162,9 +156,9 @@ pub(super) struct Rule {
 pub(super) struct Finding {
     /// Whether `started` lists every child that any node started in a view without this node.
     is_whole: bool,
-    started: SortedSet<u64>,
+    started: BTreeSet<u64>,
     /// The standbys that never served, for each member that has reported.
-    unserved: SortedMap<Member, SortedSet<u64>>,
+    unserved: BTreeMap<Member, BTreeSet<u64>>,
 }
 
 /// Whether a state that this node kept while the hub had no quorum is still the newest.
@@ -184,7 +178,7 @@ pub(super) enum Judgement {
 
 impl Finding {
     /// Draws the conclusion from the reports of all members that are able to report. `rule` is the current quorum.
-    pub(super) fn of(basis: &Basis, rule: Rule, reports: &SortedMap<Member, WireHistory>) -> Self {
+    pub(super) fn of(basis: &Basis, rule: Rule, reports: &BTreeMap<Member, WireHistory>) -> Self {
         let is_witness = |member: &&Member| reports.get(*member).is_some_and(|report| report.reaches_back);
         let is_witnessed = if rule.epoch == basis.rule.epoch {
             // A quorum of witnesses (members whose history reaches back far enough) is needed. The 1 is this node,

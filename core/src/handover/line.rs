@@ -1,12 +1,13 @@
 //! A FIFO queue of children, without duplicates.
 
+use alloc::collections::BTreeMap;
+
 use crate::registry::Key;
-use crate::sorted::SortedMap;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Line {
-    places: SortedMap<Key, u64>,
-    order: SortedMap<u64, Key>,
+    places: BTreeMap<Key, u64>,
+    order: BTreeMap<u64, Key>,
 }
 
 impl Line {

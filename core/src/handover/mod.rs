@@ -16,6 +16,7 @@ mod taker;
 mod tests;
 mod way;
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -24,7 +25,6 @@ use smol_str::SmolStr;
 use crate::hashing::stable_hash;
 use crate::id::{Member, Token};
 use crate::registry::Key;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::{Time, earlier};
 
 use line::Line;
@@ -128,26 +128,26 @@ impl Room {
 pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
-    takers: SortedMap<u64, Taker>,
+    takers: BTreeMap<u64, Taker>,
     /// The children whose moves wait for room in a budget, with one queue for each `Room`.
     waiting: [Line; Room::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.
-    left: SortedMap<Key, Time>,
+    left: BTreeMap<Key, Time>,
     /// Replacements that start here (hot swap without handover), and until when each counts against the budget.
-    coming: SortedMap<u64, Time>,
+    coming: BTreeMap<u64, Time>,
     /// A decaying maximum of recent snapshot sizes.
     usual: Option<usize>,
     /// For each local copy, the standbys that it has aborted or presumed dead. It never sends them a state again.
-    abandoned: SortedMap<u64, SortedSet<Target>>,
+    abandoned: BTreeMap<u64, BTreeSet<Target>>,
     /// For each local copy, how many moves failed after a long freeze.
-    long_freezes: SortedMap<u64, u32>,
+    long_freezes: BTreeMap<u64, u32>,
     /// For each local copy, the states that it was given, with the results.
-    taken: SortedMap<u64, Vec<Given>>,
+    taken: BTreeMap<u64, Vec<Given>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
-    offers: SortedMap<u64, Vec<Offer>>,
+    offers: BTreeMap<u64, Vec<Offer>>,
     /// For each local copy, the ids of the states that were adopted or merged into its state. Filled only in hubs that
     /// merge states.
-    includes: SortedMap<u64, Vec<u64>>,
+    includes: BTreeMap<u64, Vec<u64>>,
     proof: Proof,
     outage: Outage,
     /// How many states this node has lost.

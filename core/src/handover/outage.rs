@@ -2,24 +2,25 @@
 //! for the others to return with their children's states, before taking over those children. The wait only preserves
 //! states; safety does not depend on it.
 
+use alloc::collections::BTreeMap;
+
 use super::history::Basis;
 use crate::hub::Hub;
 use crate::hub::work::Job;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Outage {
     /// The other members before the quorum was lost, each with its term (how often it had lost its quorum). Empty
     /// unless this node is waiting for members to return.
-    members: SortedMap<Member, u32>,
+    members: BTreeMap<Member, u32>,
     /// When the wait for missing members ends; `None` while the hub has no quorum.
     until: Option<Time>,
     /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
     /// and the id of the request that started the child.
-    children: SortedMap<Key, (NodeId, Dot)>,
+    children: BTreeMap<Key, (NodeId, Dot)>,
     /// Whether this wait has delayed the start of a child.
     delays: bool,
 }

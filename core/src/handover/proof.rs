@@ -2,6 +2,7 @@
 //! uses or drops each state that it has kept. A state is *unproven* until then. This node also answers the same
 //! question for other nodes.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -15,7 +16,6 @@ use crate::id::{Member, NodeId};
 use crate::protocol::{HubMessage, WireHistory};
 use crate::quorum::Verdict;
 use crate::registry::Key;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// The first protocol version in which members report their history.
@@ -38,18 +38,18 @@ pub(crate) struct Proof {
     basis: Option<Basis>,
     /// The instances whose states are not yet proven to be the newest, each with the standby that was sent `Commit`, if
     /// there was one.
-    unproven: SortedMap<u64, Option<Target>>,
+    unproven: BTreeMap<u64, Option<Target>>,
     inquiry: Option<Inquiry>,
     /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
     /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
-    asked: SortedMap<NodeId, ((u64, u64), u64)>,
+    asked: BTreeMap<NodeId, ((u64, u64), u64)>,
 }
 
 /// This node's question to the members of one view: which children did they start in its absence?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Inquiry {
     view: (u64, u64),
-    reports: SortedMap<Member, WireHistory>,
+    reports: BTreeMap<Member, WireHistory>,
     ask_at: Time,
     until: Time,
     finding: Option<Finding>,
@@ -169,7 +169,7 @@ impl Hub {
     }
 
     /// The members of the view that can report their history, this node included.
-    fn witnesses(&self) -> SortedSet<Member> {
+    fn witnesses(&self) -> BTreeSet<Member> {
         let speaks = |node: &&NodeId| self.protocol_of(node).min(self.max_protocol()) >= SINCE_VERSION;
         self.view.members().keys().filter(speaks).map(|node| self.process_of(node)).collect()
     }
@@ -234,7 +234,7 @@ impl Hub {
         let (view, now) = (self.view.name(), step.now);
         let begun = self.migrations.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + self.config.stop_timeout + REPORT_TIMEOUT;
-        let new = || Inquiry { view, reports: SortedMap::new(), ask_at: now, until, finding: None };
+        let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
         let mut inquiry = begun.unwrap_or_else(new);
         if inquiry.finding.is_none() {
             inquiry.finding = self.collect_reports(step, &mut inquiry);

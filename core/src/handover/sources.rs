@@ -1,17 +1,17 @@
 //! The collection of sources (copies and kept states that this node is handing over), with an index by deadline and
 //! running totals. A partition can leave thousands of sources, so no step may scan them all.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use super::{Source, Stage};
 use crate::id::Member;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Sources {
-    all: SortedMap<u64, Source>,
-    due: SortedSet<(Time, u64)>,
+    all: BTreeMap<u64, Source>,
+    due: BTreeSet<(Time, u64)>,
     /// The tally of the sources that are freezing or ending.
     ending: Tally,
     /// The totals over the sources that are not counted in `ending`, except those that have lost a conflict with a

@@ -188,7 +188,7 @@ fn snapshot_concurrency_follows_recent_sizes() {
 #[test]
 fn tallies_equal_the_sums_over_all_sources() {
     let mut moves = Migrations::default();
-    let mut all: SortedMap<u64, Source> = SortedMap::new();
+    let mut all: BTreeMap<u64, Source> = BTreeMap::new();
     for step in 0..5_000_u64 {
         let dice = stable_hash(&step.to_le_bytes());
         let (sequence, what) = (dice % 9, dice / 9 % 8);

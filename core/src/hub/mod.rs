@@ -7,6 +7,7 @@ mod step;
 mod timers;
 pub(crate) mod work;
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -35,7 +36,6 @@ use crate::requests::finishing::Finishing;
 use crate::requests::getters::Getters;
 use crate::sabotage::Injected;
 use crate::settings::Settings;
-use crate::sorted::SortedMap;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 use crate::view::View;
@@ -159,7 +159,7 @@ pub struct Hub {
     // The state of each subsystem. A subsystem's module holds both its state and the `Hub` methods that use it.
     pub(crate) part: Participation,
     pub(crate) settings: Settings,
-    pub(crate) peers: SortedMap<NodeId, Peer>,
+    pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) view: View,
     pub(crate) quorum: Quorum,
     pub(crate) registry: Registry,
@@ -249,7 +249,7 @@ impl Hub {
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
             part: Participation::new(&me, alone, is_ready, now),
             settings,
-            peers: SortedMap::new(),
+            peers: BTreeMap::new(),
             view,
             quorum,
             registry,

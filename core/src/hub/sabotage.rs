@@ -1,6 +1,7 @@
 //! The deliberate defects ([`Sabotage`]), which tests switch on to show that their checks catch them. This file has
 //! those that need more than a line or two.
 
+use alloc::collections::BTreeMap;
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::time::Duration;
 
@@ -13,16 +14,15 @@ use crate::protocol::{HubMessage, WireContext};
 use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
 use crate::sabotage::Sabotage;
-use crate::sorted::SortedMap;
 
 /// State that some of the deliberate defects need.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Defects {
     /// For `RetractInsteadOfFilter`: how far each lost member's stream of changes had been received.
-    pub(crate) retracted: SortedMap<Member, crate::replication::stream::Inbound>,
+    pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
     /// For `AcceptOldBoot`: each member's last batch of instance records (rows), which is replayed after the member
     /// restarts.
-    late: SortedMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
+    late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
     rests: u32,

@@ -1,10 +1,9 @@
 //! A hub's backlog: ranges of the registry, processed in bounded slices.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use crate::registry::{HostIx, Key, RangeStart};
-use crate::sorted::SortedSet;
 
 /// One pass over a range of the registry, which applies `job` to each child in the range.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -30,18 +29,18 @@ pub(crate) enum Job {
 pub(crate) struct Work {
     passes: VecDeque<Pass>,
     /// Children that must be reconciled again once the view is complete, that is, confirmed by all its members.
-    waiting: SortedSet<Key>,
+    waiting: BTreeSet<Key>,
     /// `waiting` has overflowed, so all children are reconciled.
     many_wait: bool,
     /// Children whose misplaced copies stay where they are until the view changes.
-    staying: SortedSet<Key>,
+    staying: BTreeSet<Key>,
     many_stay: bool,
 }
 
 /// The most children tracked individually in `waiting` or `staying`. After an overflow, all children are reconciled.
 const MAX_WAITING: usize = 4_096;
 
-fn ranges(keys: &mut SortedSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
+fn ranges(keys: &mut BTreeSet<Key>, many: &mut bool) -> Vec<(u64, u64)> {
     let keys = core::mem::take(keys);
     if core::mem::take(many) {
         return alloc::vec![(0, u64::MAX)];

@@ -3,7 +3,7 @@
 //!
 //! A call never overtakes an earlier call to the same child, and no message overtakes a small call or reply.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -11,7 +11,6 @@ use bytes::Bytes;
 use crate::driver::Packet;
 use crate::id::ChildId;
 use crate::protocol::{HubMessage, Message};
-use crate::sorted::SortedMap;
 use crate::wire::version::PARTS_SINCE;
 
 /// The maximum size in bytes of a message that may overtake others.
@@ -27,7 +26,7 @@ pub(super) struct Bulk {
     express: VecDeque<Entry>,
     rest: VecDeque<Entry>,
     /// How many calls to each child are in `rest`.
-    behind: SortedMap<ChildId, usize>,
+    behind: BTreeMap<ChildId, usize>,
     /// The encoded first message of `rest`, and how many of its bytes have been sent as parts.
     split: Option<(Bytes, usize)>,
     /// The position, among all pushed messages, of the last one that was put into `express`.

@@ -14,7 +14,7 @@ mod stream;
 mod table;
 mod weight;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -28,7 +28,6 @@ pub(crate) use weight::body_weight;
 
 use crate::driver::{DialFailure, Effect, Input, Lane, LinkEvent, Packet};
 use crate::id::{Addr, Member};
-use crate::sorted::SortedMap;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Time};
 use stream::{Stage, Stream};
@@ -60,7 +59,7 @@ pub struct Links {
     config: HandshakeConfig,
     nonces: ChaCha20Rng,
     next: u64,
-    streams: SortedMap<LinkId, Stream>,
+    streams: BTreeMap<LinkId, Stream>,
     table: Table<()>,
     events: VecDeque<Event>,
     jobs: VecDeque<Socket>,
@@ -88,7 +87,7 @@ impl Links {
             config,
             nonces: ChaCha20Rng::from_seed(seed),
             next: 0,
-            streams: SortedMap::new(),
+            streams: BTreeMap::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
         }

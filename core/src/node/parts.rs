@@ -1,5 +1,6 @@
 //! Reassembles large messages, which a link splits into parts so that small messages can be sent in between.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::Node;
@@ -7,11 +8,10 @@ use crate::config::limits;
 use crate::driver::{Effect, Effects};
 use crate::id::Member;
 use crate::protocol::Message;
-use crate::sorted::SortedMap;
 use crate::wire::codec;
 
 /// For each link, the bytes received so far of a message that arrives in parts. They are dropped with the link.
-pub(super) type Unfinished = SortedMap<Member, Vec<u8>>;
+pub(super) type Unfinished = BTreeMap<Member, Vec<u8>>;
 
 impl Node {
     /// Appends a part that begins at `offset` in the encoded message. After the last part, handles the whole message.

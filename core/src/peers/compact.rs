@@ -2,6 +2,7 @@
 //! node name. That is safe once all members have seen the same starts from those incarnations. This module also lets
 //! operators forget node names (`docs/ALGORITHM.md`, "Closing incarnations").
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::hook::HookEvent;
@@ -14,7 +15,6 @@ use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, WireContext, WireLife};
 use crate::registry::{ALL, Dot, digest_of_seen};
 use crate::requests::Open;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::steering::SteerError;
 
 /// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
@@ -71,8 +71,8 @@ impl Hub {
         if past.is_empty() {
             return;
         }
-        let upto: SortedMap<&NodeId, Boot> = past.iter().map(|(node, upto, _)| (node, *upto)).collect();
-        let mut received: SortedMap<&NodeId, (Option<Boot>, u64)> = SortedMap::new();
+        let upto: BTreeMap<&NodeId, Boot> = past.iter().map(|(node, upto, _)| (node, *upto)).collect();
+        let mut received: BTreeMap<&NodeId, (Option<Boot>, u64)> = BTreeMap::new();
         for seen in &theirs.seen {
             let of = received.entry(&seen.origin.node).or_default();
             if seen.upto == ALL {
@@ -103,7 +103,7 @@ impl Hub {
         // tracks more than `MANY` incarnations.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
         if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
-            let named: SortedSet<u16> = self
+            let named: BTreeSet<u16> = self
                 .requests
                 .dots()
                 .chain(self.placement.moves.on_the_way.dots())

@@ -6,6 +6,7 @@
 //! the last of several nodes to leave has counted none of the others. If every member wishes to leave, the hub is being
 //! stopped on purpose, and all leave.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
@@ -17,7 +18,6 @@ use crate::peers::apart::LastCopies;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::quorum::margin::list;
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// How often a node that waits to leave announces that again, since messages may be lost and members may join.
@@ -83,7 +83,7 @@ struct Wish {
     was_held: bool,
     /// The members that have answered, each with its ticket (its position in the order of leaving) if it also wishes to
     /// leave.
-    answers: SortedMap<Member, Option<u64>>,
+    answers: BTreeMap<Member, Option<u64>>,
 }
 
 impl Departure {
@@ -97,7 +97,7 @@ impl Hub {
     /// Announces that this node wishes to leave, with `ticket` as its position in the order of leaving. `None`
     /// withdraws the wish.
     pub(crate) fn wish_to_leave(&mut self, step: &mut Step<'_>, ticket: Option<u64>) {
-        let (ask_at, was_held, answers) = (step.now + REPEAT, self.has_enough_members(), SortedMap::new());
+        let (ask_at, was_held, answers) = (step.now + REPEAT, self.has_enough_members(), BTreeMap::new());
         let departure = &mut self.part.departure;
         departure.clock = departure.clock.max(ticket.unwrap_or(0));
         departure.wish = ticket.map(|ticket| Wish { ticket, ask_at, is_repeated: false, was_held, answers });

@@ -5,14 +5,13 @@
 //! that may still return. So the table keeps such names for good, but messages carry only a bounded part of the table,
 //! and no routine work scans it.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::WireLife;
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The newest known incarnation of one node name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -39,7 +38,7 @@ struct Acks {
     /// The two digests that were acknowledged: of the table of all incarnations, and of the child starts issued by this
     /// name's past incarnations.
     of: (u64, u64),
-    by: SortedSet<NodeId>,
+    by: BTreeSet<NodeId>,
 }
 
 /// The newest incarnation of each name, and the acknowledgements collected so far.
@@ -47,14 +46,14 @@ struct Acks {
 pub(crate) struct Incarnations {
     /// The node names that no operator has forgotten. Each of these nodes must acknowledge before a past incarnation is
     /// compacted (closed).
-    names: SortedMap<NodeId, Incarnation>,
-    forgotten: SortedMap<NodeId, Incarnation>,
+    names: BTreeMap<NodeId, Incarnation>,
+    forgotten: BTreeMap<NodeId, Incarnation>,
     /// The forgotten node names that other members are most likely to be out of date on, oldest first.
     recent: VecDeque<NodeId>,
     /// This node has forgotten a name, and has yet to announce that.
     has_news: bool,
     print: u64,
-    acks: SortedMap<NodeId, Acks>,
+    acks: BTreeMap<NodeId, Acks>,
 }
 
 /// The most node names in the table, including those that an operator has marked as forgotten. This limits the memory
@@ -73,7 +72,7 @@ const OTHERS: usize = limits::BATCH - RECENT - WINDOW;
 
 /// The window of `size` entries to list in this round, or all entries if there are at most `size`.
 fn window(
-    names: &SortedMap<NodeId, Incarnation>,
+    names: &BTreeMap<NodeId, Incarnation>,
     round: u32,
     size: usize,
 ) -> impl Iterator<Item = (&NodeId, &Incarnation)> {
@@ -213,7 +212,7 @@ impl Incarnations {
     pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
         let recent = self.recent.iter().filter_map(|node| self.forgotten.get_key_value(node));
         let listed = window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, WINDOW)).chain(recent);
-        listed.collect::<SortedMap<_, _>>().into_iter().map(to_wire).collect()
+        listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
 
     /// Records that the member `by` knows the same incarnations as this node, and has the same digest, `seen`, of the
@@ -222,7 +221,7 @@ impl Incarnations {
         let of = (self.print, seen);
         let acks = self.acks.entry(node.clone()).or_default();
         if acks.of != of {
-            *acks = Acks { of, by: SortedSet::new() };
+            *acks = Acks { of, by: BTreeSet::new() };
         }
         acks.by.insert(by.clone());
     }
@@ -313,7 +312,7 @@ mod tests {
         }
         let lists: Vec<Vec<WireLife>> = (7..12).map(|round| incarnations.list(round)).collect();
         assert!(lists.iter().all(|list| list.len() <= limits::BATCH));
-        assert_eq!(lists.iter().flatten().map(|life| &life.member).collect::<SortedSet<_>>().len(), 8_000);
+        assert_eq!(lists.iter().flatten().map(|life| &life.member).collect::<BTreeSet<_>>().len(), 8_000);
 
         // A peer lists a forgotten name as not forgotten, so every list must include the correction.
         incarnations.meet(&node("n7"), incarnation(1, 1));

@@ -16,10 +16,10 @@ mod protocol;
 pub(crate) mod readiness;
 pub(crate) mod search;
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::id::{Boot, Member, NodeId};
-use crate::sorted::SortedSet;
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
 
@@ -38,7 +38,7 @@ pub(crate) struct Participation {
     outlived: Option<Boot>,
     /// The members that report this incarnation as forgotten by an operator. `forgotten_at` is the time of the first
     /// report.
-    forgotten_by: SortedSet<NodeId>,
+    forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
     /// Whether this node has withdrawn from the hub because most members report that an operator has forgotten it.
     has_withdrawn: bool,
@@ -77,7 +77,7 @@ impl Participation {
             start_boot: me.boot,
             incarnations,
             outlived: None,
-            forgotten_by: SortedSet::new(),
+            forgotten_by: BTreeSet::new(),
             forgotten_at: now,
             has_withdrawn: false,
             leave_deferred: false,

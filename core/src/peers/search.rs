@@ -1,13 +1,13 @@
 //! A node's search for its cluster. Finding no member does not prove that there is none: a node that was rejected, or
 //! could not look a name up, must not found a second cluster.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use super::readiness::NotReady;
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent, SearchEvent};
 use crate::id::Addr;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// How long a rejected handshake keeps this node from founding a cluster, unless the rejection is repeated. This is
@@ -22,18 +22,18 @@ const MAX_REJECTIONS: usize = 64;
 #[derive(Debug)]
 pub(crate) struct Search {
     /// The join addresses, except this node's own.
-    seeds: SortedSet<Addr>,
+    seeds: BTreeSet<Addr>,
     /// The join addresses whose host names are not resolved, each with the reason.
-    unresolved: SortedMap<Addr, NotReady>,
+    unresolved: BTreeMap<Addr, NotReady>,
     /// The addresses of the processes with which a handshake has failed, each with the time at which that failure
     /// expires.
-    rejections: SortedMap<Addr, Time>,
+    rejections: BTreeMap<Addr, Time>,
 }
 
 impl Search {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let seeds = config.join.iter().filter(|addr| **addr != config.advertise).cloned().collect();
-        Self { seeds, unresolved: SortedMap::new(), rejections: SortedMap::new() }
+        Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
     }
 
     /// Applies the driver's report about the search. `is_up` returns whether a member is up at an address; failures at

@@ -12,7 +12,6 @@ use crate::driver::StopReason;
 use crate::id::{Boot, NodeId};
 use crate::protocol::RowState::{self, Kept, Running, Standby, Starting, Stopping};
 use crate::protocol::{Act, Stamp};
-use crate::sorted::sort_short_by_key;
 use crate::spec::Role;
 
 /// A short list, typically with one element for each copy of a child.
@@ -133,14 +132,14 @@ impl<'a> Child<'a> {
         let mut serving = self.all(Running);
         // Prefer the cluster's copy to a copy that a node started before it found the cluster, even if the cluster's
         // copy must then move to that node.
-        sort_short_by_key(&mut serving, |claim| claim.alone);
+        serving.sort_by_key(|claim| claim.alone);
         if self.how.hot && !self.how.merges {
             // At the end of a hot move both copies are reported as `Running`, but only the later copy has the state.
             // Keep that copy, even if the child has since been assigned back to the old node.
-            sort_short_by_key(&mut serving, |claim| Reverse(claim.rank()));
+            serving.sort_by_key(|claim| Reverse(claim.rank()));
         }
         let mut kept = self.all(Kept);
-        sort_short_by_key(&mut kept, |claim| Reverse(claim.rank()));
+        kept.sort_by_key(|claim| Reverse(claim.rank()));
 
         self.end(self.misplaced(Starting), self.why());
         match (&serving[..], &kept[..]) {
@@ -265,7 +264,7 @@ impl<'a> Child<'a> {
     fn all(&self, state: RowState) -> Several<&'a Claim<'a>> {
         let mut claims: Several<_> = self.claims.iter().filter(|claim| claim.is(state)).collect();
         let place = |claim: &Claim<'_>| self.targets.iter().position(|node| *node == claim.node).unwrap_or(usize::MAX);
-        sort_short_by_key(&mut claims, |claim| (place(claim), Reverse(claim.rank())));
+        claims.sort_by_key(|claim| (place(claim), Reverse(claim.rank())));
         claims
     }
 

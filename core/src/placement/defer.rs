@@ -1,6 +1,7 @@
 //! Lets a busy instance defer its move, up to a limit. The order to move (the grant) stays valid meanwhile, as it does
 //! when a move waits because too many others are in progress (rule M4 in `docs/placement.md`).
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
 use smol_str::SmolStr;
@@ -11,15 +12,14 @@ use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState};
 use crate::registry::Key;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::spec::Role;
 use crate::time::Time;
 
 /// The instances that have asked to defer their moves, by sequence.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Deferrals {
-    asked: SortedMap<u64, Deferral>,
-    due: SortedSet<(Time, u64)>,
+    asked: BTreeMap<u64, Deferral>,
+    due: BTreeSet<(Time, u64)>,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]

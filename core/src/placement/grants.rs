@@ -4,7 +4,7 @@
 //! Sender and receiver drop a grant by the same rule: when the state of the instance that it refers to changes, when it
 //! is withdrawn, or when the view changes.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
@@ -14,7 +14,6 @@ use crate::config::limits;
 use crate::id::NodeId;
 use crate::protocol::{Act, Stamp};
 use crate::registry::{Dot, Key};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// A placement order (grant) that this node has sent. The receiver may still carry it out, or may have done so without
 /// this node knowing yet.
@@ -45,11 +44,11 @@ struct Party {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Grants {
-    pending: SortedMap<Key, SmallVec<[Pending; 1]>>,
-    received: SortedMap<Key, Received>,
-    parties: SortedMap<NodeId, Party>,
+    pending: BTreeMap<Key, SmallVec<[Pending; 1]>>,
+    received: BTreeMap<Key, Received>,
+    parties: BTreeMap<NodeId, Party>,
     /// Local children that must move in this view, but for which the deciding member (home) has not sent the order yet.
-    expected: SortedSet<Key>,
+    expected: BTreeSet<Key>,
 }
 
 impl Grants {

@@ -1,12 +1,12 @@
 //! Operator requests in progress: moves of children, and this node's drain.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Bound;
 
 use crate::id::{NodeId, RequestId};
 use crate::protocol::Assignment;
 use crate::registry::{Dot, Key};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// The progress of an operator's move.
@@ -34,8 +34,8 @@ pub(crate) struct Moving {
 /// of them, round-robin.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct PendingMoves {
-    moving: SortedMap<Dot, Moving>,
-    deadlines: SortedSet<(Time, Dot)>,
+    moving: BTreeMap<Dot, Moving>,
+    deadlines: BTreeSet<(Time, Dot)>,
     /// The round-robin cursor, and how many moves are left to check since the last input.
     last: Option<Dot>,
     left: usize,

@@ -13,7 +13,6 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
-use crate::sorted::sort_short_by_key;
 
 impl Hub {
     /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
@@ -115,7 +114,7 @@ impl Hub {
         let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.substitutes(key, &subject, &claims);
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
-        sort_short_by_key(&mut others, |node| claims.iter().all(|claim| claim.node != *node));
+        others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
         // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
         // to that owner as soon as the owner can read the spec.

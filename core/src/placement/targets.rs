@@ -13,7 +13,6 @@ use core::cmp::Reverse;
 use super::decide::{Claim, Several};
 use crate::id::NodeId;
 use crate::protocol::{Phase, RowState};
-use crate::sorted::sort_short_by_key;
 use crate::view::{Members, Owners, Seat};
 
 /// The inputs that determine which nodes should run a child (its targets), apart from its existing instances (claims).
@@ -41,7 +40,7 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
     // A starting copy may be a standby, so it ranks behind all serving copies.
     let runs = |claim: &&Claim<'a>| claim.is(RowState::Running) || claim.is(RowState::Starting);
     let mut running: Several<&Claim<'a>> = claims.iter().filter(runs).collect();
-    sort_short_by_key(&mut running, |claim| Reverse(claim.rank()));
+    running.sort_by_key(|claim| Reverse(claim.rank()));
     let keeps = |seat: &Seat| {
         let is_emptied = seat.attributes.draining || seat.attributes.weight == 0;
         wanted.paused && seat.owns() || seat.phase == Phase::Ready && (barred || unowned && is_emptied)
@@ -64,7 +63,7 @@ pub(super) fn targets<'a>(wanted: &Wanted<'a>, claims: &[Claim<'a>]) -> Owners<'
         // an owner that could start a copy.
         let drains = |node: &NodeId| !wanted.members.get(node).is_some_and(Seat::owns);
         let standing = |claim: &&Claim<'a>| (claim.is(RowState::Running), Reverse(claim.alone));
-        sort_short_by_key(&mut targets, |node| (drains(node), Reverse(claim(node).map(standing))));
+        targets.sort_by_key(|node| (drains(node), Reverse(claim(node).map(standing))));
     }
     targets.truncate(wanted.copies);
     targets

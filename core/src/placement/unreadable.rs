@@ -4,6 +4,7 @@
 //! child's placement then skips that member, provided that another node can run the child. If no node can, the member
 //! tries to start the child anyway, so that the failure is visible.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::ops::Bound;
 
@@ -16,16 +17,15 @@ use crate::hub::{Hub, Step, bounded};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Phase, RowState};
 use crate::registry::{Dot, Key, Record};
-use crate::sorted::SortedMap;
 use crate::steering::SteerError;
 use crate::view::Owners;
 
 /// The children whose specs this node or other members cannot read, with the reasons.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Unreadable {
-    mine: SortedMap<Key, (Dot, SmolStr)>,
+    mine: BTreeMap<Key, (Dot, SmolStr)>,
     /// Other members' reports for each child, at most one for each node.
-    theirs: SortedMap<Key, Vec<(Member, Dot, SmolStr)>>,
+    theirs: BTreeMap<Key, Vec<(Member, Dot, SmolStr)>>,
     /// The key in `mine` at which this view's announcements continue; `None` once all are sent.
     unannounced: Option<Bound<Key>>,
 }

@@ -6,7 +6,7 @@
 //! its ballot (the part of fencing tokens that grows with each view). A node whose disk fails keeps answering, so it
 //! delays no view, and its votes still count for the members already saved on the disk.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -17,7 +17,6 @@ use super::Quorum;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Known, Phase, Standing};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 use crate::wire::bounded;
 
@@ -64,7 +63,7 @@ pub(crate) struct Disk {
     held: Option<Promises>,
     /// For each member whose lease request depends on a pending write, the round to answer again once a write is
     /// confirmed.
-    owed: SortedMap<Member, u64>,
+    owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
     /// The ballot (a part of fencing tokens) in the restored promises, until `take_restored_ballot` takes it.

@@ -5,14 +5,13 @@
 //! *fence*, by the end of which all instances that relied on the grant have ended. Until then it does not agree to a
 //! view without that node.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::id::{Member, NodeId};
 use crate::protocol::{Known, Standing};
 use crate::replication::stream::RETRANSMIT;
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// The durations that govern leases.
@@ -92,7 +91,7 @@ impl Answer {
 pub(crate) struct Lease {
     spans: Spans,
     /// The time and round of this node's last grant to each member.
-    given: SortedMap<Member, (Time, u64)>,
+    given: BTreeMap<Member, (Time, u64)>,
     round: u64,
     /// The start times of the rounds within the last lease duration. The last entry is that of `round`.
     asked: VecDeque<Time>,
@@ -102,9 +101,9 @@ pub(crate) struct Lease {
     /// Whether a view still awaits confirmation. If so, rounds repeat sooner, in case an answer is lost.
     unconfirmed: bool,
     /// Each member's latest answer to a round from `since` on.
-    answers: SortedMap<NodeId, Answer>,
+    answers: BTreeMap<NodeId, Answer>,
     /// For each member, the start time of the latest round in which it voted for this node's lease.
-    votes: SortedMap<Member, Time>,
+    votes: BTreeMap<Member, Time>,
     until: Option<Time>,
     /// This node has released its lease for good.
     released: bool,
@@ -114,14 +113,14 @@ impl Lease {
     pub(crate) fn new(spans: Spans) -> Self {
         Self {
             spans,
-            given: SortedMap::new(),
+            given: BTreeMap::new(),
             round: 0,
             asked: VecDeque::new(),
             purpose: Purpose::Renew,
             since: 0,
             unconfirmed: false,
-            answers: SortedMap::new(),
-            votes: SortedMap::new(),
+            answers: BTreeMap::new(),
+            votes: BTreeMap::new(),
             until: None,
             released: false,
         }
@@ -200,7 +199,7 @@ impl Lease {
     }
 
     /// Each member's latest answer to the rounds with the current purpose.
-    pub(crate) fn answers(&self) -> &SortedMap<NodeId, Answer> {
+    pub(crate) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
         &self.answers
     }
 

@@ -1,13 +1,13 @@
 //! The cluster history that a quorum depends on, and how nodes merge it: the cluster's size, its node names, its lost
 //! members, and the highest ballot (the part of a fencing token that grows with each confirmed view).
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::shrink::Shrinking;
 use crate::id::{Boot, Member, NodeId};
 use crate::protocol::Known;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
@@ -17,15 +17,15 @@ use crate::time::Time;
 pub(crate) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
-    names: SortedSet<NodeId>,
+    names: BTreeSet<NodeId>,
     /// The number of node names can be limited. These are the newcomers to which this node has promised a place within
     /// that limit, each with its boot and the last lease round in which it asked.
-    promised: SortedMap<NodeId, (Boot, u64)>,
+    promised: BTreeMap<NodeId, (Boot, u64)>,
     /// The names of lost members, each with the time at which its loss stops counting. The time of the loss itself is
     /// not stored, since it may lie before this node's clock began.
-    lost: SortedMap<NodeId, Time>,
+    lost: BTreeMap<NodeId, Time>,
     /// The boot that each lost member had when it was lost.
-    lost_boots: SortedMap<NodeId, Boot>,
+    lost_boots: BTreeMap<NodeId, Boot>,
     /// The names that are to be removed, and the size that the cluster is to have then.
     pub(super) shrinking: Shrinking,
 }
@@ -39,7 +39,7 @@ impl Memory {
         self.known
     }
 
-    pub(crate) fn names(&self) -> &SortedSet<NodeId> {
+    pub(crate) fn names(&self) -> &BTreeSet<NodeId> {
         &self.names
     }
 
@@ -174,7 +174,7 @@ impl Memory {
     }
 
     /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
-    pub(crate) fn step_to(&mut self, epoch: u32, size: u32, names: SortedSet<NodeId>) {
+    pub(crate) fn step_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.promised.clear();
         self.lost.retain(|name, _| names.contains(name));

@@ -5,12 +5,13 @@
 //! quorum's `Memory`, and either drops names and keeps the size, or lowers the size by one. So the quorums before and
 //! after a step share a member. The next step waits until a quorum has recorded the previous one.
 
+use alloc::collections::{BTreeMap, BTreeSet};
+
 use super::Quorum;
 use super::switch::first_size;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.
@@ -18,7 +19,7 @@ use crate::sorted::{SortedMap, SortedSet};
 pub(crate) struct Shrinking {
     /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
     /// the other members.
-    names: SortedMap<NodeId, bool>,
+    names: BTreeMap<NodeId, bool>,
     /// The cluster size to shrink to. The size never falls below the number of names that remain.
     size: Option<u32>,
     /// The view's epoch and the `Memory`'s epoch at this node's last shrinking step.
@@ -132,7 +133,7 @@ impl Hub {
         let (memory, size) = (&self.quorum.memory, self.quorum.size());
         let Shrinking { names: dropped, size: goal, stepped } = &memory.shrinking;
         let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else { return };
-        let names: SortedSet<NodeId> =
+        let names: BTreeSet<NodeId> =
             memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
         // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
         // left unfinished.
@@ -148,7 +149,7 @@ impl Hub {
     /// Adopts the epoch, size and node names that result from one or more steps by which other members shrank the
     /// cluster.
     pub(super) fn follow_step(&mut self, step: &mut Step<'_>, theirs: Known, names: &[NodeId]) {
-        let names: SortedSet<NodeId> = names.iter().take(self.quorum.names_to_learn()).cloned().collect();
+        let names: BTreeSet<NodeId> = names.iter().take(self.quorum.names_to_learn()).cloned().collect();
         let mut size = theirs.size;
         if theirs.epoch - 1 == self.quorum.memory.known().epoch && self.quorum.grows() {
             // Keep the size large enough for both sets of names: the member that took the step may not have known of a
@@ -165,7 +166,7 @@ impl Hub {
         self.take_step(step, theirs.epoch, size, names);
     }
 
-    fn take_step(&mut self, step: &Step<'_>, epoch: u32, size: u32, names: SortedSet<NodeId>) {
+    fn take_step(&mut self, step: &Step<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         self.quorum.memory.step_to(epoch, size, names);
         self.quorum.lease.discard_votes();
         self.requests.recount();

@@ -5,6 +5,7 @@
 //! switch from a rule without leases, the same guarantee holds once all members have confirmed a view under the new
 //! rule.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::{Count, Quorum, Verdict, grants, most_names, verdict};
@@ -13,7 +14,6 @@ use crate::hub::Hub;
 use crate::id::{Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireMemory};
-use crate::sorted::SortedSet;
 use crate::steering::Hindrance;
 use crate::time::Time;
 
@@ -50,7 +50,7 @@ impl Hub {
 
     /// The names to carry over to the next rule. With leases these include absent nodes, which may be part of a quorum
     /// under the current rule.
-    fn names_that_stay(&self) -> SortedSet<NodeId> {
+    fn names_that_stay(&self) -> BTreeSet<NodeId> {
         if self.quorum.needed().is_some() {
             return self.quorum.memory.places().cloned().collect();
         }

@@ -4,13 +4,13 @@
 //! may write it, and the highest value wins. It is removed with its start, so it can never bring back a stopped child.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::declared::mix;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::protocol::Assignment;
-use crate::sorted::SortedMap;
 
 /// The result of applying an assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -33,7 +33,7 @@ const MAX_EARLY: usize = 4_096;
 /// Assignments that arrived before their starts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Early {
-    given: SortedMap<Dot, Given>,
+    given: BTreeMap<Dot, Given>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

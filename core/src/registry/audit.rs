@@ -1,12 +1,12 @@
 //! Recomputes the registry's counters and digests, so that simulations can check them.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Debug;
 
 use super::{Key, Record, Registry};
-use crate::sorted::SortedSet;
 
 fn same<T: PartialEq + Debug>(what: &str, kept: T, found: T) -> Result<(), String> {
     if kept == found { Ok(()) } else { Err(format!("{what}: {kept:?} are kept, {found:?} are there")) }
@@ -47,7 +47,7 @@ impl Registry {
     fn audit_record(&self, key: &Key, record: &Record) -> Result<(), String> {
         let starts: Vec<_> = record.starts().iter().map(|start| start.dot).collect();
         let ranks: Vec<_> = starts.iter().map(|dot| self.rank(*dot)).collect();
-        if !ranks.is_sorted() || ranks.len() != ranks.iter().collect::<SortedSet<_>>().len() {
+        if !ranks.is_sorted() || ranks.len() != ranks.iter().collect::<BTreeSet<_>>().len() {
             return Err(format!("{}: its starts are not in their order: {ranks:?}", key.id));
         }
         match starts.into_iter().find(|dot| !self.seen.covers(*dot)) {

@@ -2,13 +2,13 @@
 //! up to which all dots were seen, plus the few seen dots above that counter. A node's closed incarnations (past ones
 //! whose starts all count as seen) share one entry.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::counters::Counters;
 use super::declared::mix;
 use super::key::Dot;
 use crate::id::{Boot, NodeId};
-use crate::sorted::SortedMap;
 
 /// The counter value that covers all starts of an incarnation.
 pub(crate) const ALL: u64 = u64::MAX;
@@ -19,7 +19,7 @@ pub(crate) const ALL: u64 = u64::MAX;
 pub(crate) struct Context {
     seen: Vec<Seen>,
     /// For each node name, the last closed boot: all starts of incarnations up to and including it count as seen.
-    closed: SortedMap<NodeId, Boot>,
+    closed: BTreeMap<NodeId, Boot>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

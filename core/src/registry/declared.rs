@@ -2,6 +2,7 @@
 //! listings that anti-entropy exchanges.
 
 use alloc::boxed::Box;
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -161,7 +162,7 @@ impl Registry {
         listed: &[Dot],
         most: usize,
     ) -> (Vec<(Key, Dot)>, u64) {
-        let listed: crate::sorted::SortedSet<Dot> = listed.iter().copied().collect();
+        let listed: BTreeSet<Dot> = listed.iter().copied().collect();
         let (mut removed, mut last) = (Vec::new(), from);
         for (count, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             if count >= most && key.hash != last {

@@ -1,13 +1,13 @@
 //! Gives a small index to each origin (the node incarnation that accepted a start), for use in start ids. Reclaims the
 //! indices of closed incarnations: past ones whose starts all count as seen.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use super::context::ALL;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
-use crate::sorted::SortedMap;
 
 /// The maximum number of node incarnations that a registry tracks. Beyond it, the starts accepted by further
 /// incarnations are rejected, as are the records of their instances.
@@ -25,7 +25,7 @@ struct Origin {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Origins {
     slots: Vec<Origin>,
-    index: SortedMap<Member, u16>,
+    index: BTreeMap<Member, u16>,
     free: Vec<u16>,
 }
 

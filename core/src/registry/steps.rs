@@ -269,7 +269,7 @@ fn dots_pack_origin_and_counter() {
 
 #[test]
 fn different_contexts_have_different_digests() {
-    let (mut prints, mut count) = (crate::sorted::SortedSet::new(), 0);
+    let (mut prints, mut count) = (alloc::collections::BTreeSet::new(), 0);
     let mut note = |change: &dyn Fn(&mut Context)| {
         let mut context = Context::default();
         change(&mut context);

@@ -2,6 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -9,7 +10,6 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::id::{Kind, NodeId};
-use crate::sorted::{SortedMap, SortedSet};
 
 #[derive(Clone, Debug)]
 enum Op {
@@ -53,9 +53,9 @@ struct World {
     replicas: Vec<Registry>,
     counters: [u64; REPLICAS],
     changes: Vec<Change>,
-    started: SortedMap<Name, ChildId>,
-    stopped: SortedSet<Name>,
-    assigned: SortedMap<Name, Assignment>,
+    started: BTreeMap<Name, ChildId>,
+    stopped: BTreeSet<Name>,
+    assigned: BTreeMap<Name, Assignment>,
 }
 
 fn member(at: usize) -> Member {
@@ -77,9 +77,9 @@ impl World {
             replicas,
             counters: [0; REPLICAS],
             changes: Vec::new(),
-            started: SortedMap::new(),
-            stopped: SortedSet::new(),
-            assigned: SortedMap::new(),
+            started: BTreeMap::new(),
+            stopped: BTreeSet::new(),
+            assigned: BTreeMap::new(),
         }
     }
 
@@ -126,7 +126,7 @@ impl World {
     }
 
     /// The assignments that a replica knows, by start.
-    fn assignments(&mut self, at: usize) -> SortedMap<Name, Assignment> {
+    fn assignments(&mut self, at: usize) -> BTreeMap<Name, Assignment> {
         let declared = self.declared(at);
         let known = declared.into_iter().filter_map(|(id, name)| {
             let dot = self.dot(at, &name);
@@ -206,7 +206,7 @@ impl World {
 
     /// The start ids that replica `of` has seen, translated to the indices that replica `at` uses for incarnations.
     fn context(&mut self, of: usize, at: usize) -> Context {
-        let seen: Vec<(Member, u64, SortedSet<u64>)> = self.replicas[of]
+        let seen: Vec<(Member, u64, BTreeSet<u64>)> = self.replicas[of]
             .context()
             .iter()
             .map(|(origin, upto, beyond)| (self.replicas[of].origin_at(origin).clone(), upto, beyond.iter().collect()))
@@ -220,12 +220,12 @@ impl World {
         context
     }
 
-    fn alive(&self) -> SortedSet<(ChildId, Name)> {
+    fn alive(&self) -> BTreeSet<(ChildId, Name)> {
         let alive = self.started.iter().filter(|(name, _)| !self.stopped.contains(*name));
         alive.map(|(name, id)| (id.clone(), name.clone())).collect()
     }
 
-    fn declared(&self, at: usize) -> SortedSet<(ChildId, Name)> {
+    fn declared(&self, at: usize) -> BTreeSet<(ChildId, Name)> {
         (0..6).flat_map(|id| self.names(at, &child(id)).into_iter().map(move |name| (child(id), name))).collect()
     }
 }
@@ -268,7 +268,7 @@ proptest! {
             let mut assigned = world.assigned.clone();
             assigned.retain(|name, _| alive.iter().any(|(_, alive)| alive == name));
             prop_assert_eq!(world.assignments(at), assigned);
-            let ids: SortedSet<&ChildId> = alive.iter().map(|(id, _)| id).collect();
+            let ids: BTreeSet<&ChildId> = alive.iter().map(|(id, _)| id).collect();
             prop_assert_eq!(world.replicas[at].len(), ids.len());
         }
     }

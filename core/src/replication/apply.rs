@@ -1,5 +1,6 @@
 //! Applies the batches of changes that other members send.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -12,7 +13,6 @@ use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, Wir
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
 use crate::request::ChildFailure;
 use crate::requests::Outcome;
-use crate::sorted::SortedSet;
 use crate::spec::{ChildSpec, Restart, Role};
 use crate::time::Time;
 
@@ -22,7 +22,7 @@ impl Hub {
         self.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
-        let stopped: SortedSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
+        let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
@@ -36,7 +36,7 @@ impl Hub {
         let peer = self.peers.get(from).filter(|peer| runs(peer.phase.max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
         if let Some(host) = peer.and_then(|peer| peer.inb.host()) {
-            let restarted: SortedSet<u64> = batch.restarted.iter().copied().collect();
+            let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
             for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);

@@ -1,7 +1,7 @@
 //! Anti-entropy: two members compare their sets of declared children. The asker adds the starts that it lacks, and
 //! drops those that the answerer has removed. The asker drives the exchange, and the answerer keeps no state.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
@@ -16,7 +16,6 @@ use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::replication::apply::resolve;
 use crate::replication::outbox::Table;
 use crate::replication::recipients::choose;
-use crate::sorted::SortedSet;
 
 /// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
 /// [`limits::SPEC`].
@@ -356,7 +355,7 @@ impl Hub {
     fn seen<'a>(
         &'a self,
         most: usize,
-        only: Option<SortedSet<&'a NodeId>>,
+        only: Option<BTreeSet<&'a NodeId>>,
     ) -> impl Iterator<Item = (Option<u16>, WireSeen)> {
         let context = self.registry.context();
         let closed: Vec<(&NodeId, Boot)> = match only {

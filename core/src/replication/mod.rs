@@ -12,13 +12,13 @@ mod spread;
 pub(crate) mod stream;
 pub(crate) mod tombstones;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::config::HubConfig;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 use crate::protocol::WireSeen;
-use crate::sorted::SortedSet;
 use crate::time::Time;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
@@ -38,7 +38,7 @@ pub(crate) struct Replication {
     /// The members to acknowledge at the end of this step.
     acks: Vec<NodeId>,
     /// The members that have not yet been sent the whole listing of this node's instances.
-    listing: SortedSet<NodeId>,
+    listing: BTreeSet<NodeId>,
     sync_at: Time,
     /// While restoring saved children: the hash at which the next saved part begins. `restored_context` holds the seen
     /// starts that the parts so far have recorded.

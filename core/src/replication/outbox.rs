@@ -1,5 +1,6 @@
 //! Collects this node's changes, and packs them into as few batches as possible for broadcast.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
@@ -14,7 +15,6 @@ use crate::protocol::{
     WireGrant, WireRow, WireStop,
 };
 use crate::registry::{Dot, MAX_STARTS, Registry, Row};
-use crate::sorted::SortedMap;
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -27,7 +27,7 @@ const BATCHES: usize = 32;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Table {
     members: Vec<Member>,
-    index: SortedMap<u16, u16>,
+    index: BTreeMap<u16, u16>,
 }
 
 impl Table {

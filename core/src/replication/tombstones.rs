@@ -1,12 +1,11 @@
 //! Tombstones: the recently removed starts of jobs (children that can finish for good). A node that starts such a job
 //! again broadcasts those removals along with the new start.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::registry::{Dot, Key};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// How long a tombstone is kept. By then, any member that has missed the removal has been dropped from the hub.
@@ -16,7 +15,7 @@ const MOST: usize = 4_096;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Tombstones {
-    starts: SortedMap<Key, Vec<(Time, Dot)>>,
+    starts: BTreeMap<Key, Vec<(Time, Dot)>>,
     order: VecDeque<(Time, Key)>,
 }
 

@@ -1,7 +1,7 @@
 //! A node's record of the calls that it has received from other nodes: enough to drop a duplicate, and to repeat a
 //! reply that was lost.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -10,7 +10,6 @@ use bytes::Bytes;
 use crate::driver::CallKey;
 use crate::id::{Boot, Member, NodeId};
 use crate::request::CallError;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// How many message numbers are remembered for each caller. A message that arrives after more than this many later ones
@@ -50,7 +49,7 @@ struct Recent {
     /// The numbers above `floor` that have been seen, sorted. Nearly all arrive in order.
     numbers: VecDeque<u64>,
     /// The calls that have arrived, and have no reply yet.
-    open: SortedSet<u64>,
+    open: BTreeSet<u64>,
     /// The outcomes of the latest calls, oldest first. `bytes` is their total size.
     fates: VecDeque<(Time, u64, Fate)>,
     bytes: usize,
@@ -90,7 +89,7 @@ impl Recent {
 
 /// The recent messages of each calling node, for its latest incarnation that has called.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Callers(SortedMap<NodeId, Recent>);
+pub(crate) struct Callers(BTreeMap<NodeId, Recent>);
 
 impl Callers {
     fn of(&mut self, caller: &Member) -> &mut Recent {
@@ -127,7 +126,7 @@ impl Callers {
     pub(crate) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
         let recent = self.of(caller);
         let ended = numbers.iter().filter(|number| !recent.open.contains(number));
-        let mut fates: SortedMap<u64, Fate> = ended.map(|number| (*number, Fate::Unknown)).collect();
+        let mut fates: BTreeMap<u64, Fate> = ended.map(|number| (*number, Fate::Unknown)).collect();
         if fates.is_empty() {
             return Vec::new();
         }

@@ -1,7 +1,7 @@
 //! Tracks messages to children: those that local callers have sent, and those delivered to local instances.
 
 use alloc::boxed::Box;
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -13,7 +13,6 @@ use crate::driver::{CallKey, Trace};
 use crate::id::{Boot, Member, NodeId, Pid};
 use crate::registry::Key;
 use crate::requests::Caller;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// A local caller's message that has no answer yet.
@@ -73,10 +72,10 @@ pub(crate) struct Calls {
     next: u64,
     /// The open calls by number. They are boxed because a B-tree moves its values whenever a neighbouring entry is
     /// inserted or removed.
-    open: SortedMap<u64, Box<Call>>,
-    deadlines: SortedSet<(Time, u64)>,
-    waiting: SortedMap<Key, VecDeque<u64>>,
-    delivered: SortedSet<(u64, CallKey)>,
+    open: BTreeMap<u64, Box<Call>>,
+    deadlines: BTreeSet<(Time, u64)>,
+    waiting: BTreeMap<Key, VecDeque<u64>>,
+    delivered: BTreeSet<(u64, CallKey)>,
     /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
     inquiry: Option<(Time, u64)>,
 }

@@ -4,7 +4,7 @@
 //! node announces that it is finishing: to its callers before they get their replies, and to all members if the exit
 //! takes a while. A lost announcement only costs a caller a `NotFound`.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -14,7 +14,6 @@ use crate::hub::{Hub, Step};
 use crate::id::{Member, Pid};
 use crate::protocol::{HubMessage, RowState, WireGone};
 use crate::registry::{Key, Record, Row};
-use crate::sorted::SortedSet;
 use crate::time::Time;
 
 /// The delay before a finishing instance is announced to all members. Most exit sooner, and need no announcement.
@@ -23,7 +22,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 /// The finishing instances on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Finishing {
-    pids: SortedSet<Pid>,
+    pids: BTreeSet<Pid>,
     /// The sequence numbers of this node's finishing instances that are yet to be announced to all members. `due` is
     /// the time of that announcement.
     unannounced: VecDeque<u64>,
@@ -49,7 +48,7 @@ impl Hub {
         self.finishing.unannounced.push_back(sequence);
         self.finishing.due.get_or_insert(step.now + PAUSE);
         let instance = [WireGone { id: key.id, sequence }];
-        for caller in self.calls.callers_of(sequence).collect::<SortedSet<_>>() {
+        for caller in self.calls.callers_of(sequence).collect::<BTreeSet<_>>() {
             self.send_finishing(step, caller, &instance);
         }
     }

@@ -1,11 +1,11 @@
 //! The open get-or-starts of this node's callers, and the starts that it carries out for other members.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use crate::driver::CallKey;
 use crate::id::{ChildId, RequestId};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -31,14 +31,14 @@ pub(crate) struct Getter {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Getters {
     next: u64,
-    open: SortedMap<u64, Getter>,
-    by_caller: SortedMap<RequestId, u64>,
+    open: BTreeMap<u64, Getter>,
+    by_caller: BTreeMap<RequestId, u64>,
     /// The open get-or-starts that are backing off, ordered by the end of the back-off. `by_child` indexes them by
     /// child.
-    due: SortedSet<(Time, u64)>,
-    by_child: SortedMap<ChildId, SortedSet<u64>>,
+    due: BTreeSet<(Time, u64)>,
+    by_child: BTreeMap<ChildId, BTreeSet<u64>>,
     /// The starts that other members have forwarded to this node, and that await its decision.
-    forwarded: SortedMap<u64, CallKey>,
+    forwarded: BTreeMap<u64, CallKey>,
 }
 
 impl Getters {

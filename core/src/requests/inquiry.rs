@@ -5,6 +5,7 @@
 //! to handle the original. It asks for a reply again only if a report shows that the reply was sent before it, yet the
 //! reply has not arrived. So a slow link carries nothing twice.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::config::limits;
@@ -14,7 +15,6 @@ use crate::protocol::{CallInquiry, CallReport, HubMessage};
 use crate::request::CallError;
 use crate::requests::Caller;
 use crate::requests::callers::Fate;
-use crate::sorted::SortedMap;
 
 /// The first protocol version in which a node can ask about its unanswered calls.
 const SINCE: u16 = 4;
@@ -39,7 +39,7 @@ impl Hub {
     /// Asks each called node about the calls that have been unanswered for a whole inquiry interval.
     pub(crate) fn inquire_slow(&mut self, step: &mut Step<'_>) {
         let upto = self.calls.next_inquiry(step.now);
-        let mut by_host: SortedMap<&Member, Vec<u64>> = SortedMap::new();
+        let mut by_host: BTreeMap<&Member, Vec<u64>> = BTreeMap::new();
         for (number, host) in self.calls.in_doubt(upto) {
             by_host.entry(host).or_default().push(number);
         }

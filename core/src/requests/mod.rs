@@ -14,7 +14,7 @@ mod open;
 mod start;
 mod stop;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
@@ -22,7 +22,6 @@ use smallvec::SmallVec;
 use crate::id::{NodeId, Pid, RequestId};
 use crate::registry::{Dot, Key};
 use crate::request::{ChildFailure, OnFailure};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 pub(crate) use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
 
@@ -42,25 +41,25 @@ pub(crate) enum Caller {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Requests {
     next: Number,
-    open: SortedMap<Number, Open>,
-    deadlines: SortedSet<(Time, Number)>,
+    open: BTreeMap<Number, Open>,
+    deadlines: BTreeSet<(Time, Number)>,
     /// The requests with unprocessed children, in arrival order.
     busy: VecDeque<Number>,
     /// For each start of this node that a request waits for, by the counter in the start's id: the request's number,
     /// and the child's index in its `slots`.
-    by_dot: SortedMap<u64, (Number, usize)>,
+    by_dot: BTreeMap<u64, (Number, usize)>,
     /// Like `by_dot`, for the starts that look stopped, but may be jobs that have finished.
-    doubted: SortedMap<u64, (Number, usize)>,
+    doubted: BTreeMap<u64, (Number, usize)>,
     /// The counters of this node's starts that were answered with `Superseded`, but are still declared and have not
     /// come up.
-    pub(crate) superseded: SortedSet<u64>,
+    pub(crate) superseded: BTreeSet<u64>,
     /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
     /// in its `slots`.
-    by_key: SortedMap<Key, SmallVec<[(Number, usize); 1]>>,
+    by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
     /// The requests that have changed, and may be ready for an answer.
-    touched: SortedSet<Number>,
+    touched: BTreeSet<Number>,
     /// The requests that wait only for acknowledgements, by the operation to be acknowledged.
-    unacked: SortedSet<(u64, Number)>,
+    unacked: BTreeSet<(u64, Number)>,
 }
 
 impl Requests {

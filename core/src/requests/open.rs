@@ -1,6 +1,6 @@
 //! One open start or stop request: its children, their progress, and its result.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
@@ -9,7 +9,6 @@ use crate::id::{ChildId, NodeId, Pid};
 use crate::registry::Dot;
 use crate::request::{ChildFailure, ChildMapping, Failure, OnFailure, StartResult, Status, StopResult};
 use crate::requests::Caller;
-use crate::sorted::SortedMap;
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -37,7 +36,7 @@ pub(crate) struct StartRequest {
     pub(super) existing: Vec<ChildId>,
     pub(super) slots: Vec<(ChildId, Option<Dot>, Outcome)>,
     /// For replicated children, the copies that failed to start, by the child's index in `slots`.
-    pub(super) failed: SortedMap<usize, Vec<(NodeId, ChildFailure)>>,
+    pub(super) failed: BTreeMap<usize, Vec<(NodeId, ChildFailure)>>,
     pub(super) pending: usize,
     /// How many children look stopped, but may be jobs that have finished.
     pub(super) doubts: usize,
@@ -62,7 +61,7 @@ impl StartRequest {
             mapping: ChildMapping::new(),
             checked: check.then_some(0),
             existing: Vec::new(),
-            failed: SortedMap::new(),
+            failed: BTreeMap::new(),
             doubts: 0,
             pending: 0,
             op: 0,

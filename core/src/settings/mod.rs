@@ -22,6 +22,7 @@ mod report;
 mod switch;
 pub(crate) mod terms;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
@@ -30,7 +31,6 @@ use self::orders::Orders;
 pub(crate) use self::orders::SavedSettings;
 use crate::config::{HubConfig, Shared};
 use crate::id::NodeId;
-use crate::sorted::SortedSet;
 
 /// A setting that differs: its name, this node's value, and the other side's value.
 pub type Difference = (SmolStr, SmolStr, SmolStr);
@@ -90,7 +90,7 @@ pub(crate) struct Settings {
     /// The fields of the effective configuration, and their digest, for hellos.
     all: (Vec<(SmolStr, SmolStr)>, u64),
     /// The peers, present or lost, that cannot change their settings.
-    fixed: SortedSet<NodeId>,
+    fixed: BTreeSet<NodeId>,
 }
 
 impl Settings {
@@ -119,7 +119,7 @@ impl Settings {
             restored,
             agreed,
             version: 0,
-            fixed: SortedSet::new(),
+            fixed: BTreeSet::new(),
         }
     }
 

@@ -1,10 +1,10 @@
 //! Instances that wait for the user's handlers to alter their specs.
 
+use alloc::collections::BTreeMap;
 use alloc::sync::Arc;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::sorted::SortedMap;
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -22,7 +22,7 @@ struct Asked {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Alters {
     wanted: bool,
-    asked: SortedMap<u64, Asked>,
+    asked: BTreeMap<u64, Asked>,
 }
 
 impl Alters {

@@ -1,17 +1,18 @@
 //! Recent failure reasons of children. They are kept only for operators, and affect no decision.
 
+use alloc::collections::BTreeMap;
+
 use smol_str::SmolStr;
 
 use crate::id::NodeId;
 use crate::registry::Key;
-use crate::sorted::SortedMap;
 
 /// The maximum number of remembered failures. Each reason takes up to 1 KiB.
 const MOST: usize = 1_024;
 
 /// The last failure of each child that has not come up since. Equality and hashing ignore the contents.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Failing(SortedMap<Key, (NodeId, SmolStr)>);
+pub(crate) struct Failing(BTreeMap<Key, (NodeId, SmolStr)>);
 
 impl Failing {
     /// Records a child's failure on a node. A full table evicts another child, which is recorded again at its next

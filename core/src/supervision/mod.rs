@@ -10,14 +10,13 @@ pub(crate) mod looks;
 mod restart;
 mod role;
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
 
 use smallvec::SmallVec;
 
 use crate::driver::StopReason;
 use crate::registry::{Dot, Key};
-use crate::sorted::{SortedMap, SortedSet};
 use crate::supervision::looks::Looks;
 use crate::time::Time;
 
@@ -61,14 +60,14 @@ struct Restarts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Supervisor {
     sequence: u64,
-    instances: SortedMap<u64, Local>,
+    instances: BTreeMap<u64, Local>,
     /// The instances that are not up yet.
-    starting: SortedSet<u64>,
+    starting: BTreeSet<u64>,
     /// How many entries of `instances` are only kept states or pending restarts, for which the driver runs nothing.
     idle: usize,
-    restarts: SortedMap<Key, Restarts>,
-    held: SortedMap<Key, Time>,
-    due: SortedSet<(Time, Key)>,
+    restarts: BTreeMap<Key, Restarts>,
+    held: BTreeMap<Key, Time>,
+    due: BTreeSet<(Time, Key)>,
     pub(crate) failing: failing::Failing,
     pub(crate) alters: alters::Alters,
     /// Counts visited instances, so that simulations can bound the work of a step.

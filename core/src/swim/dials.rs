@@ -1,5 +1,6 @@
 //! Schedules dials: at most one in flight for each address, with exponential back-off after failures.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -10,7 +11,6 @@ use super::Due;
 use super::queue::{Queue, Ticket};
 use crate::config::MembershipConfig;
 use crate::id::{Addr, NodeId};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// The timeout of a dial.
@@ -31,7 +31,7 @@ struct Dial {
 
 #[derive(Debug)]
 pub(super) struct Dials {
-    dials: SortedMap<Addr, Dial>,
+    dials: BTreeMap<Addr, Dial>,
     shortest: Duration,
     longest: Duration,
     rng: ChaCha8Rng,
@@ -40,7 +40,7 @@ pub(super) struct Dials {
 impl Dials {
     pub(super) fn new(config: &MembershipConfig, seed: u64) -> Self {
         Self {
-            dials: SortedMap::new(),
+            dials: BTreeMap::new(),
             shortest: config.redial_min,
             longest: config.redial_max,
             rng: ChaCha8Rng::seed_from_u64(seed),

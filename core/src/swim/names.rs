@@ -1,5 +1,6 @@
 //! The bounded table of other nodes, by name. When it is full, a node that is down is evicted.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -8,7 +9,6 @@ use super::identity::Id;
 use crate::config::limits;
 use crate::hashing::stable_hash;
 use crate::id::{Boot, Member, NodeId};
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// An open link.
@@ -53,7 +53,7 @@ pub(super) struct Name {
     /// When the recorded node's machine last refused a connection from the local node.
     pub(super) refused: Option<Time>,
     /// The members that have reported a refused dial of the node since its last link opened, and when.
-    pub(super) reports: SortedMap<NodeId, Time>,
+    pub(super) reports: BTreeMap<NodeId, Time>,
     /// Whether the loss of the last link has already caused a suspicion. Also true if there never was a link.
     pub(super) suspected: bool,
     /// The member that last probed the recorded node successfully on the local node's behalf, and when.
@@ -64,7 +64,7 @@ pub(super) struct Name {
     /// messages.
     pub(super) contested: Option<Time>,
     /// The relays that failed to reach the node, and when.
-    pub(super) dead_ends: SortedMap<NodeId, Time>,
+    pub(super) dead_ends: BTreeMap<NodeId, Time>,
     /// A relay that has reached the node after another relay failed to. It is used until it fails too.
     pub(super) proven_relay: Option<NodeId>,
     /// The incarnation of the recorded node that the local hubs have forgotten. While absent, it is neither listed nor
@@ -85,12 +85,12 @@ impl Name {
             fell_silent: false,
             probes: Vec::new(),
             refused: None,
-            reports: SortedMap::new(),
+            reports: BTreeMap::new(),
             suspected: true,
             vouched: None,
             called: false,
             contested: None,
-            dead_ends: SortedMap::new(),
+            dead_ends: BTreeMap::new(),
             proven_relay: None,
             forgotten: None,
         }
@@ -153,12 +153,12 @@ impl Name {
 /// The records of all other nodes, by name.
 #[derive(Debug)]
 pub(super) struct Names {
-    names: SortedMap<NodeId, Name>,
+    names: BTreeMap<NodeId, Name>,
 }
 
 impl Names {
     pub(super) fn new() -> Self {
-        Self { names: SortedMap::new() }
+        Self { names: BTreeMap::new() }
     }
 
     pub(super) fn get(&self, node: &NodeId) -> Option<&Name> {

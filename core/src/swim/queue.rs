@@ -1,8 +1,8 @@
 //! The timer queue of membership. Its order is deterministic.
 
+use alloc::collections::BTreeMap;
 use core::time::Duration;
 
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// Identifies an entry, so that it can be cancelled.
@@ -11,13 +11,13 @@ pub(super) type Ticket = (Time, u64);
 /// Entries ordered by deadline. Entries with the same deadline keep their insertion order.
 #[derive(Debug)]
 pub(super) struct Queue<T> {
-    due: SortedMap<Ticket, T>,
+    due: BTreeMap<Ticket, T>,
     last: u64,
 }
 
 impl<T> Queue<T> {
     pub(super) fn new() -> Self {
-        Self { due: SortedMap::new(), last: 0 }
+        Self { due: BTreeMap::new(), last: 0 }
     }
 
     pub(super) fn push(&mut self, at: Time, what: T) -> Ticket {
@@ -33,7 +33,7 @@ impl<T> Queue<T> {
 
     /// Removes and returns the first entry, if it is due at `now`.
     pub(super) fn pop(&mut self, now: Time) -> Option<T> {
-        Some(self.due.pop_first_if(|(at, _)| *at <= now)?.1)
+        Some(self.due.first_entry().filter(|first| first.key().0 <= now)?.remove())
     }
 
     pub(super) fn next(&self) -> Option<Time> {

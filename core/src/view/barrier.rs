@@ -6,6 +6,7 @@
 //! its earlier messages: if no mark was among them, the member is late. Until the acknowledgement arrives, the member
 //! stays in the view as long as its link makes progress.
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::hub::{Hub, Step};
@@ -13,7 +14,6 @@ use crate::id::NodeId;
 use crate::links::body_weight;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
-use crate::sorted::SortedSet;
 use crate::time::{Time, earlier};
 
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
@@ -39,7 +39,7 @@ struct Probe {
     op: u64,
     /// The members that had not marked the view (announced that they installed it) at the timeout. Only they can be
     /// late: a member that has marked this view and then moves on to the next view is not.
-    awaited: SortedSet<NodeId>,
+    awaited: BTreeSet<NodeId>,
     /// The time after which a member's progress no longer keeps it in the view.
     until: Time,
 }
@@ -62,7 +62,7 @@ impl Hub {
         let probe = core::mem::replace(&mut self.view.barrier, next_round).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
         let silent: Vec<NodeId> = self.silent().filter(is_due).cloned().collect();
-        let (mut awaited, mut next) = (SortedSet::new(), None);
+        let (mut awaited, mut next) = (BTreeSet::new(), None);
         for node in silent {
             let until = self.peers.get(&node).and_then(|peer| self.spared_until(peer, probe.as_ref()));
             if until.is_some_and(|until| until > step.now) {

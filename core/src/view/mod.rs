@@ -4,6 +4,7 @@
 mod barrier;
 mod install;
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt::Write as _;
@@ -17,7 +18,6 @@ use crate::id::{Boot, Member, NodeId};
 use crate::protocol::{Attributes, Mark, Pause, Phase};
 use crate::registry::Key;
 use crate::sabotage::Injected;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::spec::Labels;
 use crate::strategy::Candidate;
 use crate::time::Time;
@@ -35,7 +35,7 @@ pub(crate) struct Marked {
 pub(crate) const LAST_EPOCH: u64 = u64::MAX / 2;
 
 /// The members of a view, by name. A view has one incarnation of each name.
-pub(crate) type Members = SortedMap<NodeId, Seat>;
+pub(crate) type Members = BTreeMap<NodeId, Seat>;
 
 /// One member's entry in a view.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -105,7 +105,7 @@ pub(crate) struct View {
     doubted: bool,
     /// Children that may be running although the registry does not show it. The set is cleared when the view is
     /// complete.
-    left_behind: SortedSet<Key>,
+    left_behind: BTreeSet<Key>,
     barrier: Barrier,
     /// Set while this node publishes its starting instances before it announces the view: those with a sequence above
     /// this value are still unpublished.
@@ -141,7 +141,7 @@ impl View {
             complete: false,
             continuous: false,
             doubted: false,
-            left_behind: SortedSet::new(),
+            left_behind: BTreeSet::new(),
             barrier: Barrier::until(Time::ZERO),
             claiming: None,
             came: Vec::new(),

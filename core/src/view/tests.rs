@@ -257,7 +257,7 @@ fn view_hash_covers_member_attributes() {
         |seat| seat.attributes.labels = ["x"].into_iter().collect(),
     ];
     let hash = |special: fn(&mut Seat)| view(&config(), Members::from([(name("a"), seat(special))])).hash();
-    let hashes: SortedSet<u64> = specials.iter().map(|special| hash(*special)).collect();
+    let hashes: BTreeSet<u64> = specials.iter().map(|special| hash(*special)).collect();
     assert_eq!(hashes.len(), specials.len());
     assert_eq!(hash(specials[0]), view(&config(), plain(&["a"])).hash());
 }

@@ -1,7 +1,8 @@
 //! Instances that did not end when they were killed: a task cannot be interrupted while it blocks its thread.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::steering::{Explanation, Obstacle, Rule, SteerError};
 use smol_str::format_smolstr;
 
@@ -13,7 +14,7 @@ const LOGGED: usize = 64;
 
 /// The instances of one hub that block their threads, keyed by the instance's sequence number.
 #[derive(Debug, Default)]
-pub(super) struct Blocked(SortedMap<u64, ChildId>);
+pub(super) struct Blocked(BTreeMap<u64, ChildId>);
 
 impl Blocked {
     pub(super) fn insert(&mut self, hub: &Hub, sequence: u64, id: ChildId) {

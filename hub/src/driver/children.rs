@@ -1,12 +1,12 @@
 //! The driver's table of the instances on this node.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::driver::{ChildEvent, QueuedMessage};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::steering::{Explanation, SteerError};
 use process_hub_core::{CallKey, ExitReason, StopReason, Time, invariant};
@@ -27,8 +27,8 @@ use crate::shared::{Hub, OnBlocked};
 /// stopping.
 #[derive(Debug)]
 pub(crate) struct Children {
-    hubs: SortedMap<HubId, Local>,
-    deadlines: SortedMap<(Time, HubId, u64), ChildId>,
+    hubs: BTreeMap<HubId, Local>,
+    deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
     pub(super) wakeups: Wakeups,
 }
 
@@ -96,7 +96,7 @@ impl Local {
         }
         let stats = &self.hub.shared().node.stats;
         // Sort the instances, so that callers wake in the same order in every run of a simulation.
-        for instance in self.instances.iter().collect::<SortedMap<_, _>>().into_values() {
+        for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
             instance.mailbox.kill();
             instance.mailbox.close();
             if instance.started {
@@ -108,7 +108,7 @@ impl Local {
 
 impl Children {
     pub(crate) fn new(runtime: AnyRuntime) -> Self {
-        Self { hubs: SortedMap::new(), deadlines: SortedMap::new(), wakeups: Wakeups::new(runtime) }
+        Self { hubs: BTreeMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
     }
 
     pub(crate) fn open(&mut self, hub: Hub) {

@@ -170,7 +170,7 @@ impl Driver {
         {
             sheet.show_count("process_hub_children", Some(("state", state)), count);
         }
-        let mut instances = process_hub_core::sorted::SortedMap::<&str, usize>::new();
+        let mut instances = std::collections::BTreeMap::<&str, usize>::new();
         for (node, count) in hub.registry().instances() {
             *instances.entry(node.as_str()).or_default() += count;
         }

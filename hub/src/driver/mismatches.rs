@@ -1,10 +1,10 @@
 //! Finds members that cannot share a hub because their settings differ. Logs them while the conflict lasts, and
 //! publishes them in the read view.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{Mismatch, Time};
 
 use crate::driver::Driver;
@@ -16,7 +16,7 @@ const EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(super) struct Mismatches {
     next: Time,
-    troubles: SortedMap<(HubId, NodeId), Trouble>,
+    troubles: BTreeMap<(HubId, NodeId), Trouble>,
 }
 
 impl Mismatches {

@@ -1,13 +1,13 @@
 //! Passes each hub's durable state (a small record of operators' decisions and the like) to the store. Repeats failed
 //! writes, and confirms successful ones to the core.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::Time;
 use process_hub_core::driver::Input;
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::saved::DurableState;
-use process_hub_core::sorted::SortedMap;
 use tokio::sync::mpsc;
 
 use crate::driver::inbox::Inbox;
@@ -27,8 +27,8 @@ pub(super) struct Persister {
     store: Store,
     results: mpsc::UnboundedSender<WriteResult>,
     /// The latest write of each hub, until the store confirms it. An entry stays even if its hub closes.
-    unconfirmed: SortedMap<HubId, Unconfirmed>,
-    troubles: SortedMap<HubId, Trouble>,
+    unconfirmed: BTreeMap<HubId, Unconfirmed>,
+    troubles: BTreeMap<HubId, Trouble>,
 }
 
 struct Unconfirmed {
@@ -43,7 +43,7 @@ impl Persister {
     /// Creates a persister. Returns `None` if the store cannot keep the hubs' states.
     pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
-        Some(Self { store, results, unconfirmed: SortedMap::new(), troubles: SortedMap::new() })
+        Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })
     }
 
     /// Loads the saved state of a hub that the node `me` is about to open, as an `Input::Disk` for the core.

@@ -1,10 +1,10 @@
 //! Publishes to handles how many more nodes each hub's quorum can lose, and why a hub is locked (has no quorum). Logs
 //! when a hub stays locked, when a leave must wait to preserve a quorum, and when a hub remembers too many nodes.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::id::HubId;
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{Hub, Time};
 
 use crate::driver::Driver;
@@ -23,7 +23,7 @@ const LASTING: Duration = Duration::from_secs(4);
 pub(super) struct QuorumMonitor {
     next: Time,
     next_history: Time,
-    hubs: SortedMap<HubId, Troubles>,
+    hubs: BTreeMap<HubId, Troubles>,
 }
 
 #[derive(Debug, Default)]

@@ -1,21 +1,20 @@
 //! Restores newly opened hubs from the store, one part of the saved data in each pass of the driver's loop. The node
 //! serves its links and its other hubs in between. A hub is saved again only once it is completely restored.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 
 use process_hub_core::Time;
 use process_hub_core::driver::Request;
 use process_hub_core::id::HubId;
 use process_hub_core::saved::SavedPart;
-use process_hub_core::sorted::SortedMap;
 
 use crate::driver::saving::Answer;
 use crate::driver::{Caller, Driver};
 use crate::error::SaveError;
 
 /// The restores under way.
-pub(super) type Restores = SortedMap<HubId, Restore>;
+pub(super) type Restores = BTreeMap<HubId, Restore>;
 
 pub(super) struct Restore {
     parts: VecDeque<SavedPart>,

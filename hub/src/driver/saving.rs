@@ -1,10 +1,10 @@
 //! Saves the list of children that each hub should run to the store, part by part, between the driver's other work.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::id::HubId;
 use process_hub_core::saved::{SavedPart, Saving};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::{Hub, Node, Time};
 use tokio::sync::oneshot;
 
@@ -27,9 +27,9 @@ pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
 /// Saves the hubs of one node.
 pub(super) struct Saver {
     store: Store,
-    hubs: SortedMap<HubId, HubSaveState>,
+    hubs: BTreeMap<HubId, HubSaveState>,
     /// Hubs that were not restored completely. Their saved data must not be overwritten.
-    unrestored: SortedSet<HubId>,
+    unrestored: BTreeSet<HubId>,
 }
 
 #[derive(Default)]
@@ -86,7 +86,7 @@ enum Offered {
 
 impl Saver {
     pub(super) fn new(store: Store) -> Self {
-        Self { store, hubs: SortedMap::new(), unrestored: SortedSet::new() }
+        Self { store, hubs: BTreeMap::new(), unrestored: BTreeSet::new() }
     }
 
     /// Statistics on the saves of `hub`; `None` if it is not being saved.

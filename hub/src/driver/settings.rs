@@ -1,11 +1,11 @@
 //! Publishes to handles the settings that all members of a hub share. Logs while a change that this node proposes is
 //! pending, and when operators' decisions override this node's configuration.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::driver::Request;
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::Labels;
 use process_hub_core::steering::{SharedSettings, Steer};
 use process_hub_core::{Difference, Hub, Time};
@@ -24,12 +24,12 @@ pub(super) struct SettingsMonitor {
     pub(super) configured: (u32, Labels),
     /// The labels that crates built on the hub have added to this node through `Steer::Offer`. They are not logged as
     /// an operator's override.
-    offered: SortedSet<SmolStr>,
-    waiting: SortedMap<HubId, Trouble>,
+    offered: BTreeSet<SmolStr>,
+    waiting: BTreeMap<HubId, Trouble>,
     /// The overrides of this node's configuration that were logged last.
-    overrides: SortedMap<HubId, String>,
+    overrides: BTreeMap<HubId, String>,
     /// The hubs for which the operators' decisions that were restored from disk have been logged.
-    reported: SortedSet<HubId>,
+    reported: BTreeSet<HubId>,
 }
 
 impl SettingsMonitor {

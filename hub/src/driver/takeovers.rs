@@ -4,11 +4,11 @@
 //! instance, as it stops any instance on the wrong node, and the child starts on the returned node. So the wait needs
 //! no agreement between nodes.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::config::Model;
 use process_hub_core::id::{HubId, Member, NodeId};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::{Explanation, Obstacle};
 use process_hub_core::{Time, invariant};
@@ -21,9 +21,9 @@ use crate::instance::Job;
 #[derive(Debug, Default)]
 pub(super) struct Takeovers {
     members: Vec<Member>,
-    lost: SortedMap<NodeId, Loss>,
-    waiting: SortedMap<u64, Waiting>,
-    due: SortedSet<(Time, u64)>,
+    lost: BTreeMap<NodeId, Loss>,
+    waiting: BTreeMap<u64, Waiting>,
+    due: BTreeSet<(Time, u64)>,
 }
 
 #[derive(Debug)]

@@ -1,8 +1,6 @@
 //! Decides which member of a group gets its message next.
 
-use std::collections::VecDeque;
-
-use process_hub_core::sorted::SortedMap;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Items that wait for one of a limited number of slots, in several queues called lanes. A free slot goes to the lane
 /// that holds the fewest slots, so a stalled lane gets more than its share only once the other lanes are empty.
@@ -18,7 +16,7 @@ struct Lane<T> {
 
 impl<T> Lanes<T> {
     pub(super) fn new<K: Ord>(items: impl IntoIterator<Item = (K, T)>, slots: usize) -> Self {
-        let mut queues: SortedMap<K, VecDeque<T>> = SortedMap::new();
+        let mut queues: BTreeMap<K, VecDeque<T>> = BTreeMap::new();
         items.into_iter().for_each(|(lane, item)| queues.entry(lane).or_default().push_back(item));
         Self { lanes: queues.into_values().map(|waiting| Lane { waiting, open: 0 }).collect(), free: slots }
     }

@@ -1,13 +1,13 @@
 //! Opening a hub on a node.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::hook::HookKind;
 use process_hub_core::request::{ChildFailure, Failure};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot};
@@ -44,7 +44,7 @@ pub struct HubBuilder {
     min_nodes: usize,
     direct: bool,
     on_blocked: OnBlocked,
-    takeover_delays: SortedMap<&'static str, Duration>,
+    takeover_delays: BTreeMap<&'static str, Duration>,
     extensions: Extensions,
     stateless: Vec<&'static str>,
 }
@@ -63,7 +63,7 @@ impl HubBuilder {
             min_nodes: 1,
             direct: true,
             on_blocked: OnBlocked::default(),
-            takeover_delays: SortedMap::new(),
+            takeover_delays: BTreeMap::new(),
             extensions: Extensions::default(),
             stateless: Vec::new(),
         }

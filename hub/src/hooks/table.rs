@@ -1,11 +1,11 @@
 //! The table of registered handlers. Only the driver writes it, or the hub's builder before the hub is opened.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use process_hub_core::hook::HookKind;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
 use crate::instance::caught;
@@ -14,7 +14,7 @@ use crate::instance::caught;
 #[derive(Default)]
 pub(crate) struct Hooks {
     /// The handlers of each kind, in the order in which they run.
-    handlers: RwLock<SortedMap<HookKind, Arc<[HookHandler]>>>,
+    handlers: RwLock<BTreeMap<HookKind, Arc<[HookHandler]>>>,
     /// One bit for each kind that has handlers.
     wanted: AtomicU64,
 }
@@ -61,7 +61,7 @@ impl Hooks {
             return Err(HookError::WrongKind { kind, id: wrong.id.clone() });
         }
         let mut all = self.of(kind).to_vec();
-        let mut taken: SortedSet<_> = all.iter().map(|handler| handler.id.clone()).collect();
+        let mut taken: BTreeSet<_> = all.iter().map(|handler| handler.id.clone()).collect();
         let ids: Vec<_> = group.iter().map(|handler| &handler.id).filter(|id| !taken.insert((*id).clone())).collect();
         if !ids.is_empty() {
             return Err(HookError::AlreadyRegistered { kind, ids: ids.into_iter().cloned().collect() });

@@ -1,12 +1,12 @@
 //! Replies to calls: when `handle` returns, or later.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Waker};
 
 use process_hub_core::CallKey;
 use process_hub_core::driver::ChildEvent;
-use process_hub_core::sorted::SortedMap;
 use smol_str::SmolStr;
 
 use crate::child::{Child, ChildError, shortened};
@@ -101,14 +101,14 @@ struct State<C: Child> {
     /// `Some` while the newest responder is not yet bound to its caller, which happens when `handle` returns. The inner
     /// value is the reply, if the responder has already sent one.
     unbound: Option<Option<Outcome<C::Reply>>>,
-    callers: SortedMap<u64, Caller<C>>,
+    callers: BTreeMap<u64, Caller<C>>,
     /// The waker to wake when all callers have been answered.
     waker: Option<Waker>,
 }
 
 impl<C: Child> Deferred<C> {
     pub(crate) fn new(hub: Hub, sequence: u64) -> Self {
-        let state = State { last: 0, unbound: None, callers: SortedMap::new(), waker: None };
+        let state = State { last: 0, unbound: None, callers: BTreeMap::new(), waker: None };
         Self { hub, sequence, state: Mutex::new(state) }
     }
 

@@ -1,12 +1,12 @@
 //! The timers of one instance: messages to itself, kept in its own task.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use process_hub_core::Time;
-use process_hub_core::sorted::SortedMap;
 
 use crate::runtime::{AnyRuntime, BoxFuture};
 
@@ -25,14 +25,14 @@ enum Due<M> {
 
 /// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
-    due: SortedMap<(Time, u64), Due<M>>,
+    due: BTreeMap<(Time, u64), Due<M>>,
     next: u64,
     sleep: Option<(Time, BoxFuture<()>)>,
 }
 
 impl<M> Default for Timers<M> {
     fn default() -> Self {
-        Self { due: SortedMap::new(), next: 0, sleep: None }
+        Self { due: BTreeMap::new(), next: 0, sleep: None }
     }
 }
 

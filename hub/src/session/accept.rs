@@ -1,5 +1,6 @@
 //! Accepts connections from other nodes, and turns them into authenticated links.
 
+use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +10,6 @@ use process_hub_core::Time;
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::oneshot;
@@ -47,7 +47,7 @@ pub(crate) struct Links<R, T> {
     next: AtomicU64,
     // Limits the log rate for each pair of address and failure reason: connection attempts repeat forever, and must not
     // flood the log.
-    complaints: Mutex<SortedMap<(Addr, String), Trouble>>,
+    complaints: Mutex<BTreeMap<(Addr, String), Trouble>>,
 }
 
 /// Dropping this stops the accept loop.

@@ -1,10 +1,10 @@
 //! Tracks which member listens at which address, so that when a host name is resolved again, this node dials only the
 //! nodes to which it has no link yet.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use process_hub_core::id::{Addr, Member, NodeId};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use crate::session::LinkId;
 
@@ -17,9 +17,9 @@ pub(crate) struct Addresses {
 
 #[derive(Debug, Default)]
 struct State {
-    links: SortedMap<LinkId, Member>,
-    listeners: SortedMap<Addr, Member>,
-    looked_up: SortedSet<Addr>,
+    links: BTreeMap<LinkId, Member>,
+    listeners: BTreeMap<Addr, Member>,
+    looked_up: BTreeSet<Addr>,
 }
 
 /// Why an address need not be dialled.

@@ -1,11 +1,11 @@
 //! Urgent incoming messages of a link, such as probes, which bypass the driver's input queue.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 
 use process_hub_core::driver::Packet;
 use process_hub_core::id::Member;
-use process_hub_core::sorted::SortedSet;
 
 /// The most urgent messages queued per link. Further ones go through the normal queue.
 const MAX_QUEUED: usize = 256;
@@ -77,14 +77,14 @@ impl Urgent {
 /// The members whose links have urgent messages, so that the driver need not check every link in every iteration of its
 /// loop.
 #[derive(Debug, Default)]
-pub(crate) struct UrgentMembers(Mutex<SortedSet<Member>>);
+pub(crate) struct UrgentMembers(Mutex<BTreeSet<Member>>);
 
 impl UrgentMembers {
     pub(crate) fn add(&self, member: &Member) {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(member.clone());
     }
 
-    pub(crate) fn take(&self) -> Option<SortedSet<Member>> {
+    pub(crate) fn take(&self) -> Option<BTreeSet<Member>> {
         let mut members = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         (!members.is_empty()).then(|| std::mem::take(&mut *members))
     }

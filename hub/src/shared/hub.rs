@@ -1,6 +1,7 @@
 //! The state of one hub that handles, children and the driver share. `handle` adds the operations to [`Hub`].
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{Ordering, fence};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -8,7 +9,6 @@ use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
 use process_hub_core::id::{HubId, Member};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, mpsc};
 
@@ -53,7 +53,7 @@ pub(crate) struct HubShared {
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
-    pub(crate) takeover_delays: SortedMap<&'static str, Duration>,
+    pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,
@@ -181,7 +181,7 @@ impl fmt::Debug for Hub {
 
 /// The hubs of a node by name.
 #[derive(Debug, Default)]
-pub(crate) struct HubSlot(SortedMap<HubId, Hub>);
+pub(crate) struct HubSlot(BTreeMap<HubId, Hub>);
 
 impl HubSlot {
     pub(crate) fn get(&self, id: &HubId) -> Option<&Hub> {

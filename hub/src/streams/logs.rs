@@ -1,12 +1,11 @@
 //! The publishers' side of subscriptions, as a state machine: the recent events of each child on this node, and the
 //! fetches that wait for more. A publisher never waits for a subscriber.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::Time;
-use process_hub_core::sorted::SortedMap;
 
 use super::wire::{Address, Batch, MAX_EVENT, Position, Topic};
 
@@ -28,10 +27,10 @@ pub(super) type Answers = Vec<(Address, Batch)>;
 
 #[derive(Debug, Default)]
 pub(super) struct Logs {
-    logs: SortedMap<Topic, Log>,
+    logs: BTreeMap<Topic, Log>,
     /// The number of the last event of each running instance that has published. The key is the instance's epoch (the
     /// id of its event numbering).
-    instances: SortedMap<u64, u64>,
+    instances: BTreeMap<u64, u64>,
     bytes: usize,
 }
 
@@ -42,7 +41,7 @@ struct Log {
     events: VecDeque<(Bytes, Time)>,
     bytes: usize,
     has_ended: bool,
-    fetches: SortedMap<Address, (Option<Position>, Time)>,
+    fetches: BTreeMap<Address, (Option<Position>, Time)>,
 }
 
 impl Logs {

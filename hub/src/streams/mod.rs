@@ -26,11 +26,11 @@ mod subscription;
 mod tests;
 mod wire;
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use process_hub_core::Time;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::SortedMap;
 
 use self::logs::{Answers, Logs, RETENTION};
 use self::observer::Observer;
@@ -55,7 +55,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 pub(crate) struct Streams {
     /// The logs of recent events, and whether the task that removes old events from them is running.
     logs: Mutex<(Logs, bool)>,
-    feeds: Mutex<SortedMap<feed::Key, feed::Listed>>,
+    feeds: Mutex<BTreeMap<feed::Key, feed::Listed>>,
     ports: Mutex<Ports>,
     observer: Option<Arc<dyn Observer>>,
 }

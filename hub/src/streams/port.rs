@@ -1,11 +1,11 @@
 //! Ports: the addresses under which the tasks of streams exchange datagrams, on one node or between two.
 
+use std::collections::BTreeMap;
 use std::task::{Context, Poll};
 
 use bytes::Bytes;
 use process_hub_core::config::limits;
 use process_hub_core::id::NodeId;
-use process_hub_core::sorted::SortedMap;
 use tokio::sync::mpsc;
 
 use super::lock;
@@ -23,7 +23,7 @@ pub(super) enum Mail {
 /// The open ports. The channels need no bound, because a peer sends only when it is asked, or every few seconds.
 #[derive(Debug, Default)]
 pub(super) struct Ports {
-    open: SortedMap<u64, mpsc::UnboundedSender<Mail>>,
+    open: BTreeMap<u64, mpsc::UnboundedSender<Mail>>,
     is_closed: bool,
 }
 
@@ -34,7 +34,7 @@ impl Ports {
     }
 
     pub(super) fn close(&mut self) {
-        *self = Self { open: SortedMap::new(), is_closed: true };
+        *self = Self { open: BTreeMap::new(), is_closed: true };
     }
 }
 

@@ -2,12 +2,11 @@
 //! falls behind by more than the capacity gets a gap (a notice that it has missed events).
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
-use process_hub_core::sorted::SortedMap;
 
 use super::lock;
 use super::logs::{CAPACITY, CAPACITY_BYTES};
@@ -51,7 +50,7 @@ struct State {
     bytes: usize,
     readers: usize,
     last_reader: u64,
-    waiting: SortedMap<u64, Waker>,
+    waiting: BTreeMap<u64, Waker>,
     has_begun: bool,
     is_closed: bool,
 }

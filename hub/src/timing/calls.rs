@@ -1,11 +1,11 @@
 //! The metrics of calls, by kind and error. Each series is registered once, so that a call builds no labels.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use metrics::{Counter, Histogram, Label};
 use process_hub_core::request::CallError as Refusal;
-use process_hub_core::sorted::SortedMap;
 use smol_str::SmolStr;
 
 use super::label;
@@ -26,7 +26,7 @@ pub(super) struct Calls {
     registered: Box<[(SmolStr, Series)]>,
     /// The series of the kinds that this node calls but has not registered. Each is added at the first call of its
     /// kind.
-    others: RwLock<SortedMap<SmolStr, Arc<Series>>>,
+    others: RwLock<BTreeMap<SmolStr, Arc<Series>>>,
 }
 
 struct Series {

@@ -1,10 +1,11 @@
 //! Checks that a message is handled at most once, by the right child, and its caller gets a true answer: invariant AMO
 //! of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::Target;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::payload::{operation_of, replied};
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -15,12 +16,12 @@ use crate::base::HostId;
 /// applied and gets its own reply. A call that is reported as not handled is never applied.
 #[derive(Debug, Default)]
 pub(super) struct AtMostOnce {
-    applied: SortedMap<u64, u32>,
-    open: SortedMap<(HostId, RequestId), u64>,
+    applied: BTreeMap<u64, u32>,
+    open: BTreeMap<(HostId, RequestId), u64>,
     /// The target child of each operation.
-    meant: SortedMap<u64, ChildId>,
+    meant: BTreeMap<u64, ChildId>,
     /// Operations that were reported to their caller as not handled.
-    refused: SortedSet<u64>,
+    refused: BTreeSet<u64>,
 }
 
 impl AtMostOnce {

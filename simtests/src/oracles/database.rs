@@ -1,9 +1,10 @@
 //! Checks that a standby (a copy started ahead of a move) never serves with stale data from the child's database:
 //! invariant READ of `simtests/README.md`.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::SortedMap;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -15,9 +16,9 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct NoStaleRead {
     /// The number of writes of each child, and the copy that wrote last.
-    written: SortedMap<ChildId, (u64, Key)>,
+    written: BTreeMap<ChildId, (u64, Key)>,
     /// The number of writes that each standby saw at its start; `None` once it has received a handed-over state.
-    read: SortedMap<Key, Option<u64>>,
+    read: BTreeMap<Key, Option<u64>>,
 }
 
 impl Oracle for NoStaleRead {

@@ -1,9 +1,10 @@
 //! Checks that a node does not silently drop messages for its children: invariant HEARD of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Message};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -15,13 +16,13 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct NoSilentDrop {
     /// The messages that have arrived: receiving host, its incarnation, sender and message number.
-    came: SortedSet<(HostId, u32, Member, u64)>,
+    came: BTreeSet<(HostId, u32, Member, u64)>,
     /// When each message was sent.
-    sent: SortedMap<(HostId, u32, u64), u64>,
+    sent: BTreeMap<(HostId, u32, u64), u64>,
     /// The message that arrived in this step: host, number, target copy, and whether the caller awaits a reply.
     now: Option<(HostId, u64, Key, bool)>,
     /// Copies that were asked for their state for a handover, and have not been ordered to serve since.
-    asked: SortedSet<Key>,
+    asked: BTreeSet<Key>,
 }
 
 impl Oracle for NoSilentDrop {

@@ -1,12 +1,12 @@
 //! Checks that a handover is not abandoned without a reason: invariant DROP of `simtests/README.md`.
 
+use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 use process_hub_core::driver::{ChildEvent, Effect, Input, Packet};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member};
 use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::sorted::SortedMap;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{Key, Truth};
@@ -21,19 +21,19 @@ const RETRY_INTERVAL: u64 = 600_000;
 #[derive(Debug, Default)]
 pub(super) struct Dropped {
     /// Instances that were asked for their state and have not returned it.
-    asked: SortedMap<Key, ChildId>,
+    asked: BTreeMap<Key, ChildId>,
     /// When each instance was frozen (paused for a handover). `ready` holds when each instance's node learned that it
     /// is up.
-    frozen: SortedMap<Key, u64>,
-    ready: SortedMap<Key, u64>,
+    frozen: BTreeMap<Key, u64>,
+    ready: BTreeMap<Key, u64>,
     /// Instances that were given a state and have not accepted it yet. The node may then abandon the handover, since
     /// the child may be slow or refuse the state.
-    giving: SortedMap<Key, ChildId>,
+    giving: BTreeMap<Key, ChildId>,
     /// When each instance was last given a state while the previous one was still pending.
-    slow: SortedMap<Key, u64>,
+    slow: BTreeMap<Key, u64>,
     /// For each source instance, the targets that its state was offered to, with the time of the first offer.
-    offered: SortedMap<Key, SortedMap<Key, u64>>,
-    said: SortedMap<ChildId, Vec<SentMessage>>,
+    offered: BTreeMap<Key, BTreeMap<Key, u64>>,
+    said: BTreeMap<ChildId, Vec<SentMessage>>,
 }
 
 /// A handover message that was sent.

@@ -1,9 +1,10 @@
 //! Get-or-start (guarantee 23 in `docs/guarantees.md`): invariants ONCE and GOT of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
 use process_hub_core::request::GetOrStartOutcome;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::ChildSpec;
 
 use super::ledger::{self, LifeKey, Start};
@@ -17,15 +18,15 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct DeclaredOnce {
     /// For each child, the versions (the unique numbers of its starts) that any registry has listed.
-    shown: SortedMap<ChildId, SortedSet<u64>>,
+    shown: BTreeMap<ChildId, BTreeSet<u64>>,
     /// For each start that a get-or-start declared, keyed by its version (unique number): when the declaring node's
     /// registry first listed it.
-    declared: SortedMap<u64, u64>,
+    declared: BTreeMap<u64, u64>,
     /// For each pair of node incarnations: since when the first has continuously seen the second as a member, and
     /// whether the first was ready before then.
-    together: SortedMap<(LifeKey, LifeKey), (u64, bool)>,
+    together: BTreeMap<(LifeKey, LifeKey), (u64, bool)>,
     /// The nodes that have become ready.
-    ready: SortedSet<LifeKey>,
+    ready: BTreeSet<LifeKey>,
 }
 
 impl DeclaredOnce {
@@ -109,14 +110,14 @@ impl Oracle for DeclaredOnce {
 /// caller's own spec. After `Found`, the caller's node lists an instance that has run with the caller's kind.
 #[derive(Debug, Default)]
 pub(super) struct Ran {
-    open: SortedMap<(HostId, RequestId), ChildSpec>,
+    open: BTreeMap<(HostId, RequestId), ChildSpec>,
     /// The kind of each instance.
-    kinds: SortedMap<Pid, Kind>,
+    kinds: BTreeMap<Pid, Kind>,
     /// The starts made by get-or-start requests, identified by version (unique number), of which an instance has
     /// served.
-    served: SortedSet<u64>,
+    served: BTreeSet<u64>,
     /// The instances that each host's registry lists.
-    listed: SortedMap<(HostId, ChildId), Vec<Pid>>,
+    listed: BTreeMap<(HostId, ChildId), Vec<Pid>>,
     /// The `Found` replies to check at the end of this step. They may rely on a registry change that the oracles see
     /// only after the step's effects.
     found: Vec<(HostId, ChildSpec)>,

@@ -1,11 +1,12 @@
 //! Moves of children: invariants S15, S16, S17 and S18 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, Pid};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::registry::Lookup;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::Steer;
 use process_hub_core::{Phase, StopReason};
 
@@ -33,7 +34,7 @@ fn key_of(truth: &Truth, host: HostId, sequence: u64) -> Key {
 #[derive(Debug, Default)]
 pub(super) struct Continuity {
     /// The copies of a child that the registry of a host shows.
-    shown: SortedMap<(HostId, ChildId), Vec<Pid>>,
+    shown: BTreeMap<(HostId, ChildId), Vec<Pid>>,
 }
 
 impl Oracle for Continuity {
@@ -96,7 +97,7 @@ impl Oracle for Continuity {
 #[derive(Debug, Default)]
 pub(super) struct Last {
     /// Children that require labels. They are exempt: once their node loses a label, no node may qualify.
-    ask: SortedSet<ChildId>,
+    ask: BTreeSet<ChildId>,
 }
 
 impl Oracle for Last {
@@ -127,17 +128,17 @@ impl Oracle for Last {
 #[derive(Debug, Default)]
 pub(super) struct StateMoves {
     /// The number of operations that each instance has applied, including those of its predecessors.
-    values: SortedMap<Key, u64>,
+    values: BTreeMap<Key, u64>,
     /// The state that each instance has adopted. `merged` holds, for each instance, the instances whose states it has
     /// merged.
-    taken: SortedMap<Key, SimState>,
-    merged: SortedMap<Key, SortedSet<Key>>,
+    taken: BTreeMap<Key, SimState>,
+    merged: BTreeMap<Key, BTreeSet<Key>>,
     /// For each child, the state that its ended copy left behind for a successor.
-    left: SortedMap<ChildId, Left>,
+    left: BTreeMap<ChildId, Left>,
     /// Copies whose nodes reported the loss of their state while they were ending.
-    dropped: SortedSet<Key>,
+    dropped: BTreeSet<Key>,
     /// The deadline of each leaving host.
-    leaving: SortedMap<HostId, u64>,
+    leaving: BTreeMap<HostId, u64>,
     owed: Owed,
     newest: Newest,
 }
@@ -389,9 +390,9 @@ impl Oracle for StateMoves {
 /// stays frozen once its node's members are all connected and agree on the membership.
 #[derive(Debug, Default)]
 pub(super) struct Abort {
-    frozen: SortedMap<Key, u64>,
+    frozen: BTreeMap<Key, u64>,
     /// When a copy of each child was last ordered to serve. That copy may have failed without its node knowing.
-    let_serve: SortedMap<ChildId, u64>,
+    let_serve: BTreeMap<ChildId, u64>,
 }
 
 impl Oracle for Abort {
@@ -450,10 +451,10 @@ impl Oracle for Abort {
 #[derive(Debug, Default)]
 pub(super) struct Autonomous {
     /// For each host and child: the hash of the host's member list when it last ended its copy of the child for a move.
-    ended: SortedMap<(HostId, u32, ChildId), u64>,
+    ended: BTreeMap<(HostId, u32, ChildId), u64>,
     /// Children that are exempt from the check, because an operator moved them or a node cannot decode their spec.
     /// `all_given` exempts all children.
-    given: SortedSet<ChildId>,
+    given: BTreeSet<ChildId>,
     all_given: bool,
 }
 

@@ -1,9 +1,10 @@
 //! Hook events: invariants S23 and S24 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::Effect;
 use process_hub_core::hook::{HookEvent, StartedChild, TopologyChange};
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::seen::{Census, Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -16,15 +17,15 @@ const STAGES: [&str; 4] = ["pre_node", "pre_redistribution", "post_redistributio
 #[derive(Debug, Default)]
 struct HookLog {
     /// Starts announced by `pre_children_start` and not yet carried out.
-    announced: SortedMap<ChildId, u32>,
+    announced: BTreeMap<ChildId, u32>,
     /// Instances whose spec was passed to the `child_data_alter` hook handlers, and which have not started yet.
-    asked: SortedSet<u64>,
-    given: SortedSet<u64>,
-    posted: SortedSet<u64>,
+    asked: BTreeSet<u64>,
+    given: BTreeSet<u64>,
+    posted: BTreeSet<u64>,
     /// Announced starts that have had no `post_children_start` yet.
-    open: SortedMap<ChildId, u32>,
+    open: BTreeMap<ChildId, u32>,
     /// How often each stage was emitted for a node's join (`true`) or leave (`false`).
-    stages: SortedMap<(NodeId, bool), [u32; 4]>,
+    stages: BTreeMap<(NodeId, bool), [u32; 4]>,
 }
 
 /// S23: hooks fire in order. For a start: pre_children_start, child_data_alter, post_children_start, child_registered.
@@ -32,7 +33,7 @@ struct HookLog {
 /// sequence that began has finished.
 #[derive(Debug, Default)]
 pub(super) struct Order {
-    told: SortedMap<HostId, HookLog>,
+    told: BTreeMap<HostId, HookLog>,
 }
 
 impl Order {
@@ -159,10 +160,10 @@ impl Oracle for Order {
 /// The state that results from applying all hook events of one incarnation of a host.
 #[derive(Debug, Default)]
 struct Folded {
-    registered: SortedSet<(ChildId, Pid)>,
-    posted: SortedSet<Pid>,
-    updated: SortedSet<Pid>,
-    present: SortedSet<Member>,
+    registered: BTreeSet<(ChildId, Pid)>,
+    posted: BTreeSet<Pid>,
+    updated: BTreeSet<Pid>,
+    present: BTreeSet<Member>,
     /// Whether any `ChildRegistered` was emitted. Hand-written traces may omit these events.
     any: bool,
 }
@@ -171,9 +172,9 @@ struct Folded {
 /// adopted it. At the end, the events add up to the contents of the registry.
 #[derive(Debug, Default)]
 pub(super) struct Once {
-    told: SortedMap<HostId, Folded>,
+    told: BTreeMap<HostId, Folded>,
     /// The children whose copies on a node have taken over a state.
-    taken: SortedSet<(NodeId, ChildId)>,
+    taken: BTreeSet<(NodeId, ChildId)>,
 }
 
 impl Once {
@@ -212,7 +213,7 @@ impl Once {
 
     fn census(&self, host: HostId, census: &Census, verdict: &mut Verdict<'_>) {
         let Some(told) = self.told.get(&host).filter(|told| told.any) else { return };
-        let listed: SortedSet<(ChildId, Pid)> = census
+        let listed: BTreeSet<(ChildId, Pid)> = census
             .rows
             .iter()
             .flat_map(|(id, lookup, _)| lookup.placements.iter().map(|placed| (id.clone(), placed.pid.clone())))

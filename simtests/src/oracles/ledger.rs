@@ -4,6 +4,7 @@
 //! entries and acknowledgements to their start. A get-or-start has a range of versions, one for each attempt, and its
 //! starts are recorded here when a node declares them.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -12,7 +13,6 @@ use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message, WireEntry};
 use process_hub_core::request::{ChildFailure, GetOrStartOutcome, OnFailure, StartOutcome, StopOutcome};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::spec::ChildSpec;
 
 use super::seen::Seen;
@@ -121,19 +121,19 @@ struct OpenStop {
 #[derive(Clone, Debug, Default)]
 struct LifeLedger {
     /// Stops requested while the node was joining. It applies them once it knows the declared children.
-    early_stops: SortedSet<ChildId>,
-    known: SortedMap<ChildId, Vec<u64>>,
-    shown: SortedMap<ChildId, u64>,
-    starts: SortedMap<RequestId, OpenStart>,
-    stops: SortedMap<RequestId, OpenStop>,
-    getters: SortedMap<RequestId, ChildSpec>,
+    early_stops: BTreeSet<ChildId>,
+    known: BTreeMap<ChildId, Vec<u64>>,
+    shown: BTreeMap<ChildId, u64>,
+    starts: BTreeMap<RequestId, OpenStart>,
+    stops: BTreeMap<RequestId, OpenStop>,
+    getters: BTreeMap<RequestId, ChildSpec>,
 }
 
 /// All starts and stops.
 #[derive(Debug, Default)]
 pub(crate) struct Ledger {
     /// Every start, keyed by its version (its unique number).
-    pub(crate) starts: SortedMap<u64, Start>,
+    pub(crate) starts: BTreeMap<u64, Start>,
     /// The number of node deaths so far.
     pub(crate) deaths: u32,
     /// The versions (unique numbers) of the starts that the latest reply to a start request acknowledged.

@@ -1,8 +1,9 @@
 //! Checks that apply once the faults have ended: invariants L6, L7, L8, L9 and L10 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Packet};
 use process_hub_core::internals::{HubMessage, Message};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -37,9 +38,9 @@ impl Oracle for NothingOpen {
                 verdict.fails(Some(*host), None, format!("{} moves are under way", census.moves));
             }
             let real = truth.live.iter().flat_map(|(id, keys)| keys.iter().map(move |key| (id, key)));
-            let real: SortedSet<_> =
+            let real: BTreeSet<_> =
                 real.filter(|(_, key)| key.0 == *host).map(|(id, key)| (id.clone(), key.2)).collect();
-            let told: SortedSet<_> = census.local.iter().cloned().collect();
+            let told: BTreeSet<_> = census.local.iter().cloned().collect();
             if real != told {
                 let odd: Vec<_> = real.symmetric_difference(&told).take(5).collect();
                 verdict.fails(Some(*host), None, format!("its own list of instances is wrong in {odd:?}"));
@@ -93,8 +94,8 @@ impl Oracle for NoOscillation {
 #[derive(Debug, Default)]
 pub(super) struct Quiet {
     since: Option<u64>,
-    sent: SortedMap<HostId, u64>,
-    changes: SortedMap<HostId, u64>,
+    sent: BTreeMap<HostId, u64>,
+    changes: BTreeMap<HostId, u64>,
 }
 
 impl Oracle for Quiet {

@@ -39,7 +39,8 @@ mod transit;
 pub(crate) mod truth;
 mod waits;
 
-use process_hub_core::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use seen::{Oracle, Seen, Verdict, Violation, kind};
 use truth::{Bounds, Truth};
 
@@ -179,7 +180,7 @@ impl Watch {
 
     /// The number of checks that each oracle has made.
     #[must_use]
-    pub(crate) fn checked(&self) -> SortedMap<&'static str, u64> {
+    pub(crate) fn checked(&self) -> BTreeMap<&'static str, u64> {
         self.oracles.iter().map(|watcher| (watcher.id, watcher.checked)).collect()
     }
 }

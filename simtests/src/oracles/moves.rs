@@ -1,8 +1,9 @@
 //! Placement of children: invariants S14, S19 and S20 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::id::{ChildId, NodeId};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::Steer;
 
 use super::ledger::version;
@@ -73,11 +74,11 @@ impl Oracle for ColdOrder {
 pub(super) struct PureOwner {
     /// The children that are exempt from the check: those that an operator has moved, those whose spec some node cannot
     /// decode, and those that require labels.
-    given: SortedSet<ChildId>,
+    given: BTreeSet<ChildId>,
     /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
     /// choice of nodes, a cordon, a drain or a changed weight.
     all_given: bool,
-    owners: SortedMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
+    owners: BTreeMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
     /// The generation of the settings under which `owners` was recorded.
     settings: u32,
 }
@@ -117,8 +118,8 @@ impl PureOwner {
 #[derive(Debug, Default)]
 pub(super) struct Guided {
     /// The nodes that the caller chose for each start, keyed by the start's version (its unique number).
-    mapped: SortedMap<u64, Vec<NodeId>>,
-    migrated: SortedMap<ChildId, SortedSet<NodeId>>,
+    mapped: BTreeMap<u64, Vec<NodeId>>,
+    migrated: BTreeMap<ChildId, BTreeSet<NodeId>>,
 }
 
 impl Guided {
@@ -133,7 +134,7 @@ impl Guided {
         for (id, row, _) in &census.rows {
             let Some(spec) = &row.spec else { continue };
             let Some(mapped) = self.mapped.get(&version(spec)) else { continue };
-            let nodes: SortedSet<&NodeId> = mapped.iter().chain(self.migrated.get(id).into_iter().flatten()).collect();
+            let nodes: BTreeSet<&NodeId> = mapped.iter().chain(self.migrated.get(id).into_iter().flatten()).collect();
             let takes = |node: &NodeId| {
                 let said = census.steering.nodes.get(node);
                 said.is_some_and(|node| {

@@ -1,10 +1,11 @@
 //! Checks that connected nodes that form a quorum do not keep refusing to serve: invariant LOCK of
 //! `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::Phase;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::RequestId;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -20,18 +21,18 @@ use crate::base::names::node_name;
 /// nodes could learn of it.
 #[derive(Debug, Default)]
 pub(super) struct MajorityServes {
-    names: SortedSet<HostId>,
+    names: BTreeSet<HostId>,
     /// The largest cluster size that an operator has set and that some node may still use.
     size: usize,
     /// The hosts that have served, and have kept their quorum state since.
-    remember: SortedSet<HostId>,
+    remember: BTreeSet<HostId>,
     /// The hosts whose current or last incarnation has served.
-    served: SortedSet<HostId>,
+    served: BTreeSet<HostId>,
     /// The hosts that an operator has asked the cluster to forget. Members need not count them towards a quorum.
-    forgotten: SortedSet<HostId>,
-    forgets: SortedMap<(HostId, RequestId), HostId>,
+    forgotten: BTreeSet<HostId>,
+    forgets: BTreeMap<(HostId, RequestId), HostId>,
     /// The hosts that were asked to leave in their current incarnation.
-    leaving: SortedSet<HostId>,
+    leaving: BTreeSet<HostId>,
     /// When an operator last removed a node with `forget`, or reset the cluster size.
     changed: u64,
 }

@@ -1,10 +1,11 @@
 //! Checks that no child or state is lost needlessly under a quorum: invariants CUT and KEPT of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::StopReason;
 use process_hub_core::driver::{Effect, Packet};
 use process_hub_core::id::ChildId;
 use process_hub_core::internals::{HubMessage, Message};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::outage::Outage;
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -56,12 +57,12 @@ impl Oracle for RidesOut {
 pub(super) struct KeepsState {
     outage: Outage,
     /// For each child, the last instance that served until its hub lost the quorum.
-    ended: SortedMap<ChildId, Key>,
+    ended: BTreeMap<ChildId, Key>,
     /// The instances that have adopted a state during the outage.
-    heirs: SortedSet<Key>,
+    heirs: BTreeSet<Key>,
     /// The hosts that another node did not see as members when, during the outage, it asked for a quorum's permission
     /// to serve. Such a host cannot rule out that another node has run its children.
-    passed_over: SortedSet<HostId>,
+    passed_over: BTreeSet<HostId>,
 }
 
 impl KeepsState {

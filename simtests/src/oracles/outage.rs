@@ -1,8 +1,9 @@
 //! Recognises an outage: network cuts and process stalls that strike a healthy cluster with a quorum, while nothing
 //! else goes wrong. Only then can the loss of a child be blamed on the outage.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::driver::{Input, Request};
-use process_hub_core::sorted::SortedSet;
 
 use super::seen::{Seen, kind};
 use super::truth::{HostTruth, Truth};
@@ -19,7 +20,7 @@ pub(super) struct Outage {
     is_healthy: bool,
     began: Option<u64>,
     /// The links that are currently cut, as (from, to) pairs of hosts. A stalled host is recorded as cut from itself.
-    open: SortedSet<(HostId, HostId)>,
+    open: BTreeSet<(HostId, HostId)>,
     /// When the last cut or stall ended.
     ended: u64,
 }
@@ -59,7 +60,7 @@ impl Outage {
 
     fn fault(&mut self, what: (HostId, HostId), on: bool, truth: &Truth) {
         if on && std::mem::take(&mut self.is_healthy) {
-            (self.began, self.open) = (Some(truth.now), SortedSet::new());
+            (self.began, self.open) = (Some(truth.now), BTreeSet::new());
         }
         if on {
             self.open.insert(what);

@@ -1,9 +1,10 @@
 //! The state after convergence: invariants L1, L2, L3, S8 and R6 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Reply};
 use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::registry::Lookup;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::NodeSteering;
 
 use super::ledger::LifeKey;
@@ -18,8 +19,8 @@ fn reference(truth: &Truth) -> Option<(&HostId, &Census)> {
 }
 
 /// For each child that the surviving hosts declare, the version (unique number) of its start.
-fn declared(truth: &Truth) -> SortedMap<ChildId, u64> {
-    let Some((_, census)) = reference(truth) else { return SortedMap::new() };
+fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
+    let Some((_, census)) = reference(truth) else { return BTreeMap::new() };
     let version =
         |(id, row, _): &(ChildId, Lookup, _)| Some((id.clone(), super::ledger::version(row.spec.as_deref()?)));
     census.rows.iter().filter_map(version).collect()
@@ -83,13 +84,12 @@ impl Oracle for Agreement {
                 verdict.fails(Some(*host), None, text);
             }
             // Compare as sets: the member list is sorted by name, so n10 comes before n2, unlike in the list of hosts.
-            let view: SortedSet<_> =
-                truth.hosts[*host].view.iter().filter_map(|member| truth.host_of(member)).collect();
+            let view: BTreeSet<_> = truth.hosts[*host].view.iter().filter_map(|member| truth.host_of(member)).collect();
             if view != truth.core.iter().copied().collect() {
                 verdict.fails(Some(*host), None, format!("its view is {:?}", truth.hosts[*host].view));
             }
         }
-        let placed: SortedMap<&Pid, &ChildId> =
+        let placed: BTreeMap<&Pid, &ChildId> =
             one.rows.iter().flat_map(|(id, row, _)| row.placements.iter().map(move |place| (&place.pid, id))).collect();
         for (id, keys) in &truth.live {
             for key in keys.iter().filter(|key| truth.core.contains(&key.0)) {
@@ -98,7 +98,7 @@ impl Oracle for Agreement {
                     .check(placed.get(pid) == Some(&id), key.0, id, || format!("{pid} runs and no registry says so"));
             }
         }
-        let rows: SortedMap<&ChildId, &Lookup> = one.rows.iter().map(|(id, row, _)| (id, row)).collect();
+        let rows: BTreeMap<&ChildId, &Lookup> = one.rows.iter().map(|(id, row, _)| (id, row)).collect();
         for (pid, id) in placed {
             let real = truth.pids.get(pid).filter(|key| truth.live(id).contains(key));
             let real = real.map(|key| &truth.instances[key]);
@@ -309,7 +309,7 @@ impl Oracle for StopScope {
             return;
         }
         let declared = declared(truth);
-        let mut stopped: SortedMap<&ChildId, bool> = SortedMap::new();
+        let mut stopped: BTreeMap<&ChildId, bool> = BTreeMap::new();
         for start in truth.ledger.starts.values() {
             if let (Some(id), false) = (&start.id, start.stopped.is_empty()) {
                 stopped.insert(id, true);

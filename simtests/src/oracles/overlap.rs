@@ -1,8 +1,9 @@
 //! Limits on the number of copies: invariants S2, S3 and S12 of `simtests/README.md`.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::SortedSet;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{HostTruth, Instance, Key, Truth};
@@ -93,7 +94,7 @@ fn surplus<'a>(truth: &'a Truth, copies: &'a [(Key, &'a Instance)]) -> Vec<(u64,
 /// limit.
 #[derive(Debug, Default)]
 pub(super) struct DuplicateWindow {
-    twice: SortedSet<ChildId>,
+    twice: BTreeSet<ChildId>,
 }
 
 impl Oracle for DuplicateWindow {
@@ -137,7 +138,7 @@ impl Oracle for DuplicateWindow {
 /// start takes.
 #[derive(Debug, Default)]
 pub(super) struct Copies {
-    suspects: SortedSet<ChildId>,
+    suspects: BTreeSet<ChildId>,
 }
 
 impl Oracle for Copies {
@@ -155,7 +156,7 @@ impl Oracle for Copies {
                 self.suspects.insert(spec.id.clone());
             }
             Seen::Row { host, id, lookup: Some(row), .. } if row.placements.len() > 1 => {
-                let nodes: SortedSet<_> = row.placements.iter().map(|placement| &placement.pid.node).collect();
+                let nodes: BTreeSet<_> = row.placements.iter().map(|placement| &placement.pid.node).collect();
                 let distinct = nodes.len() == row.placements.len();
                 verdict.check(distinct, host, id, || format!("two placements on one node: {:?}", row.placements));
             }

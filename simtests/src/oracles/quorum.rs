@@ -1,8 +1,9 @@
 //! Quorums and fencing tokens: invariants S4, S5, S6 and L5 of `simtests/README.md`.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::driver::Effect;
 use process_hub_core::id::{ChildId, Token};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::Role;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -90,9 +91,9 @@ impl Oracle for Mutex {
 #[derive(Debug, Default)]
 pub(super) struct TokenOrder {
     /// For each host and child, the highest token that the host's registry has listed for a copy on another node.
-    known: SortedMap<(HostId, ChildId), Token>,
-    handed: SortedMap<ChildId, Token>,
-    shown: SortedMap<ChildId, Token>,
+    known: BTreeMap<(HostId, ChildId), Token>,
+    handed: BTreeMap<ChildId, Token>,
+    shown: BTreeMap<ChildId, Token>,
 }
 
 /// Whether `token` is later than `before` in both ways of comparing: with `<`, as a Rust program would, and by the two
@@ -219,7 +220,7 @@ impl Oracle for TokenOrder {
 #[derive(Debug, Default)]
 pub(super) struct NoStartWhenLocked {
     /// For each host whose hub is locked, when the lock began. A pause of the host's process restarts this time.
-    locked: SortedMap<HostId, u64>,
+    locked: BTreeMap<HostId, u64>,
 }
 
 impl NoStartWhenLocked {

@@ -1,8 +1,9 @@
 //! Checks that a node is ready only after it has joined: invariant READY of `simtests/README.md`.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::driver::{Effect, Input, LinkEvent, SearchEvent};
 use process_hub_core::id::Addr;
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{DialFailure, Phase};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -20,7 +21,7 @@ const REJECTION: u64 = 19 * SECOND;
 pub(super) struct Joined {
     /// For each joining host: the addresses at which its cluster may still exist, each with the reason why it was not
     /// reached and the time at which that reason expires.
-    joining: SortedMap<HostId, SortedMap<(Addr, Doubt), u64>>,
+    joining: BTreeMap<HostId, BTreeMap<(Addr, Doubt), u64>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -41,7 +42,7 @@ impl Oracle for Joined {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Booted { host, .. } if truth.hosts[host].lives > 1 => {
-                drop(self.joining.insert(host, SortedMap::new()))
+                drop(self.joining.insert(host, BTreeMap::new()))
             }
             Seen::Input { host, input: Input::Link(event) } => {
                 let Some(doubts) = self.joining.get_mut(&host) else { return };

@@ -1,11 +1,11 @@
 //! Replies to requests: invariants S21 and S22 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::{StartOutcome, StartResult, Status, StopOutcome, StopResult};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use process_hub_core::steering::Steer;
 
@@ -17,9 +17,9 @@ use crate::base::HostId;
 /// S21: each request is answered exactly once, by its deadline.
 #[derive(Debug, Default)]
 pub(super) struct Once {
-    open: SortedMap<(HostId, RequestId), Due>,
+    open: BTreeMap<(HostId, RequestId), Due>,
     /// For each host, the total time of its past stalls, and the start of the current stall.
-    stalled: SortedMap<HostId, (u64, Option<u64>)>,
+    stalled: BTreeMap<HostId, (u64, Option<u64>)>,
 }
 
 #[derive(Debug)]
@@ -140,9 +140,9 @@ impl Oracle for Once {
 /// ended the instance, and a rolled-back batch leaves nothing behind.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
-    starts: SortedMap<(HostId, RequestId), (u64, SortedMap<ChildId, u64>)>,
-    stops: SortedMap<(HostId, RequestId), (u64, SortedMap<ChildId, u64>)>,
-    refused: SortedSet<u64>,
+    starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
+    stops: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
+    refused: BTreeSet<u64>,
     confirmed: Confirmed,
 }
 

@@ -1,10 +1,11 @@
 //! Checks the restarts of instances that exit by themselves: invariant S25 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::ExitReason;
 use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger;
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -16,9 +17,9 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct RestartRule {
     /// For each host, the starts that have ended there and must not restart.
-    done: SortedMap<HostId, SortedSet<u64>>,
+    done: BTreeMap<HostId, BTreeSet<u64>>,
     /// The failures of each start, by host, child and version.
-    failed: SortedMap<(HostId, ChildId, u64), Failed>,
+    failed: BTreeMap<(HostId, ChildId, u64), Failed>,
 }
 
 /// The times of the failure that awaits a restart, of earlier failures, and of recent restarts.

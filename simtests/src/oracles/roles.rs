@@ -1,8 +1,9 @@
 //! Active and passive copies: invariants S13 and L4 of `simtests/README.md`.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::SortedSet;
 use process_hub_core::spec::Role;
 
 use super::moves::mutual;
@@ -20,7 +21,7 @@ fn active<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
 /// still being stopped, an old copy may overlap with a new one.
 #[derive(Debug, Default)]
 pub(super) struct OneActive {
-    twice: SortedSet<ChildId>,
+    twice: BTreeSet<ChildId>,
 }
 
 impl Oracle for OneActive {

@@ -1,11 +1,12 @@
 //! Checks on the contents of registries and views (each node's list of members): invariants S9, S10, S11, MIR and CFG
 //! of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, Member, NodeId, Pid};
 use process_hub_core::internals::{Batch, HubMessage, Message, RowState};
 use process_hub_core::registry::Lookup;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -17,11 +18,11 @@ use crate::base::HostId;
 /// after a node has left.
 #[derive(Debug, Default)]
 pub(super) struct Monotonic {
-    newest: SortedMap<HostId, SortedMap<(ChildId, NodeId), Pid>>,
-    sizes: SortedMap<HostId, u32>,
+    newest: BTreeMap<HostId, BTreeMap<(ChildId, NodeId), Pid>>,
+    sizes: BTreeMap<HostId, u32>,
     /// Whether an operator has reset the cluster size, made the hub forget a node, or made a node leave.
     told: bool,
-    views: SortedMap<HostId, u64>,
+    views: BTreeMap<HostId, u64>,
 }
 
 impl Oracle for Monotonic {
@@ -84,7 +85,7 @@ impl Oracle for Monotonic {
 /// S10: only a node itself reports that it runs a child, and only for instances that it really started.
 #[derive(Debug, Default)]
 pub(super) struct OwnRows {
-    relayed: SortedMap<HostId, SortedSet<Member>>,
+    relayed: BTreeMap<HostId, BTreeSet<Member>>,
 }
 
 impl OwnRows {
@@ -181,7 +182,7 @@ fn raised(truth: &Truth, host: HostId, pid: &Pid) -> bool {
 /// MIR: a copy of the registry that is updated only from the changes that the node reports equals the real registry.
 #[derive(Debug, Default)]
 pub(super) struct Mirror {
-    hosts: SortedMap<HostId, SortedMap<ChildId, Lookup>>,
+    hosts: BTreeMap<HostId, BTreeMap<ChildId, Lookup>>,
 }
 
 impl Oracle for Mirror {
@@ -208,7 +209,7 @@ impl Oracle for Mirror {
             }
             Seen::Census { host, census } => {
                 let mirror = self.hosts.entry(host).or_default();
-                let rows: SortedMap<_, _> = census.rows.iter().map(|(id, row, _)| (id, row)).collect();
+                let rows: BTreeMap<_, _> = census.rows.iter().map(|(id, row, _)| (id, row)).collect();
                 for (id, row) in &rows {
                     let same = mirror.get(*id) == Some(*row);
                     verdict.check(same, host, id, || "the registry changed and no effect said so".to_owned());

@@ -1,9 +1,10 @@
 //! Checks that a child's state, kept while its node was locked (without a quorum), is adopted only if it is still the
 //! newest: a part of invariant S16 of `simtests/README.md`.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
-use process_hub_core::sorted::SortedMap;
 
 use super::seen::{Seen, Verdict};
 use super::truth::{Instance, Key, Truth};
@@ -15,12 +16,12 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Newest {
     /// The times at which the hub lost its quorum, by host and incarnation.
-    locks: SortedMap<(HostId, u32), Vec<u64>>,
+    locks: BTreeMap<(HostId, u32), Vec<u64>>,
     /// For each instance, when its state was last known to be current: when the instance last began to serve, or when
     /// another copy began to serve with that state after a loss of quorum.
-    current: SortedMap<Key, u64>,
+    current: BTreeMap<Key, u64>,
     /// The instance whose state each copy adopted, and when.
-    adopted: SortedMap<Key, (Key, u64)>,
+    adopted: BTreeMap<Key, (Key, u64)>,
 }
 
 impl Newest {

@@ -1,9 +1,10 @@
 //! Checks on starting instances: invariants S1, S7 and PID of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Packet, Request};
 use process_hub_core::id::{ChildId, Member, Pid, Token};
 use process_hub_core::internals::{Batch, HubMessage, Message, WireDot};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger;
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -34,34 +35,34 @@ impl Oracle for OnePerNode {
 #[derive(Debug, Default)]
 pub(super) struct NoResurrection {
     /// For each host, the starts that its registry shows and those that it knows to be stopped.
-    hosts: SortedMap<usize, Known>,
+    hosts: BTreeMap<usize, Known>,
     /// The starts that each host knew to be stopped when its current save began. `saved` holds the same for the host's
     /// last complete save.
-    saving: SortedMap<usize, SortedSet<u64>>,
-    saved: SortedMap<usize, SortedSet<u64>>,
+    saving: BTreeMap<usize, BTreeSet<u64>>,
+    saved: BTreeMap<usize, BTreeSet<u64>>,
     names: Names,
 }
 
 #[derive(Debug, Default)]
 struct Known {
-    shown: SortedMap<ChildId, u64>,
-    gone: SortedSet<u64>,
+    shown: BTreeMap<ChildId, u64>,
+    gone: BTreeSet<u64>,
     /// Starts whose stop this host has acknowledged.
-    told: SortedSet<u64>,
+    told: BTreeSet<u64>,
     /// The stopped starts in each batch that this host has received but not yet acknowledged. The key is the batch's
     /// sender, epoch and number.
-    came: SortedMap<(Member, u32, u64), Vec<u64>>,
+    came: BTreeMap<(Member, u32, u64), Vec<u64>>,
 }
 
 /// Maps between a start's version (its unique number in the simulation) and its name on the wire (the declaring member
 /// and a counter).
 #[derive(Debug, Default)]
 struct Names {
-    versions: SortedMap<(Member, u64), u64>,
-    names: SortedMap<u64, (Member, u64)>,
+    versions: BTreeMap<(Member, u64), u64>,
+    names: BTreeMap<u64, (Member, u64)>,
     /// Starts that were declared again under another name on the wire. A stop of the old name no longer applies to
     /// them.
-    renamed: SortedSet<u64>,
+    renamed: BTreeSet<u64>,
 }
 
 impl Names {
@@ -187,8 +188,8 @@ impl Oracle for NoResurrection {
 /// PID: no pid and no token is ever used for two instances.
 #[derive(Debug, Default)]
 pub(super) struct Unique {
-    pids: SortedSet<Pid>,
-    tokens: SortedMap<Token, Pid>,
+    pids: BTreeSet<Pid>,
+    tokens: BTreeMap<Token, Pid>,
 }
 
 impl Oracle for Unique {

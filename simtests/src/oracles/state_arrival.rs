@@ -1,10 +1,11 @@
 //! Checks that a handed-over state is not lost silently: a part of invariant S16 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::StopReason;
 use process_hub_core::driver::Effect;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::ChildId;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger::version;
 use super::seen::{Seen, Verdict};
@@ -19,10 +20,10 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Owed {
     /// Copies that have ended and whose state has not been adopted.
-    states: SortedMap<Key, ChildId>,
-    taken: SortedSet<Key>,
+    states: BTreeMap<Key, ChildId>,
+    taken: BTreeSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
-    reported: SortedSet<Key>,
+    reported: BTreeSet<Key>,
 }
 
 impl Owed {

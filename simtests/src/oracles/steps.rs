@@ -1,11 +1,12 @@
 //! Limits on one step (S26, S27), the registry's counters (SELF), and needless retransmissions (TWICE).
 //! `simtests/README.md` lists the invariants by these ids.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::config::limits;
 use process_hub_core::driver::{Effect, Input, LinkEvent, Packet};
 use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::internals::{Batch, HubMessage, Message};
-use process_hub_core::sorted::SortedMap;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
@@ -148,7 +149,7 @@ const ACK_TIMEOUT: u64 = 499_000;
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessResend {
     /// The last batch that each host has sent to each member: epoch, number, and when.
-    last: SortedMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
+    last: BTreeMap<(HostId, NodeId, HubId), (u32, u64, u64)>,
     over: bool,
 }
 

@@ -1,9 +1,10 @@
 //! Checks that a successful stop has really ended the child: a part of invariant S22 of `simtests/README.md`.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::request::{StopOutcome, StopResult};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::ledger::{LifeKey, version};
 use super::seen::{Seen, Verdict};
@@ -14,9 +15,9 @@ use crate::base::HostId;
 /// of the view in which the stop was carried out.
 #[derive(Debug, Default)]
 pub(super) struct Confirmed {
-    open: SortedMap<(HostId, RequestId), Open>,
+    open: BTreeMap<(HostId, RequestId), Open>,
     /// The versions of stopped starts, with the nodes that must not run them.
-    ended: SortedSet<(u64, LifeKey)>,
+    ended: BTreeSet<(u64, LifeKey)>,
 }
 
 #[derive(Debug)]
@@ -27,7 +28,7 @@ struct Open {
     /// For each child, the version of the start in the node's registry, and whether the node removed that start at
     /// once. If the node queued the request instead, the start and the view may have changed before the stop was
     /// carried out.
-    starts: SortedMap<ChildId, (u64, bool)>,
+    starts: BTreeMap<ChildId, (u64, bool)>,
 }
 
 impl Confirmed {

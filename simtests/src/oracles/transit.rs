@@ -1,11 +1,11 @@
 //! Follows calls and their replies over the network, for the invariant WAIT.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::slice;
 
 use process_hub_core::driver::{Effect, Input, LinkEvent, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Message};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::payload::operation_of;
 use super::seen::Seen;
@@ -16,13 +16,13 @@ use crate::base::HostId;
 #[derive(Debug, Default)]
 pub(super) struct Transit {
     /// The pending calls, by caller and call number.
-    calls: SortedMap<(HostId, u64), Remote>,
+    calls: BTreeMap<(HostId, u64), Remote>,
     /// The call number under which each operation was last sent.
-    numbers: SortedMap<u64, u64>,
+    numbers: BTreeMap<u64, u64>,
     /// Since when each host has had an uncongested link to each peer.
-    links: SortedMap<(HostId, HostId), u64>,
+    links: BTreeMap<(HostId, HostId), u64>,
     /// The hosts whose protocol version is too old for inquiries about lost calls.
-    older: SortedSet<HostId>,
+    older: BTreeSet<HostId>,
 }
 
 #[derive(Debug)]

@@ -1,8 +1,9 @@
 //! The ground truth: which instances really run, which hosts are connected, and since when views are settled.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::id::{ChildId, Member, Pid, Token};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::{Restart, Role};
 use process_hub_core::{ExitReason, Phase, StopReason};
 
@@ -226,22 +227,22 @@ pub(crate) struct Truth {
     /// Every host.
     pub(crate) hosts: Vec<HostTruth>,
     /// Every instance there ever was.
-    pub(crate) instances: SortedMap<Key, Instance>,
+    pub(crate) instances: BTreeMap<Key, Instance>,
     /// The instances of each child whose end their node has not seen yet.
-    pub(crate) live: SortedMap<ChildId, Vec<Key>>,
+    pub(crate) live: BTreeMap<ChildId, Vec<Key>>,
     /// The host and incarnation of every member so far. One incarnation can appear as several members: a running node
     /// raises its boot number if its peers know a higher one for its name.
-    pub(crate) members: SortedMap<Member, (HostId, u32)>,
+    pub(crate) members: BTreeMap<Member, (HostId, u32)>,
     /// The child id of each instance whose spec was passed to the alter handlers, which may change it before the start.
-    pub(crate) claimed: SortedMap<Key, ChildId>,
+    pub(crate) claimed: BTreeMap<Key, ChildId>,
     /// Every pid there ever was.
-    pub(crate) pids: SortedMap<Pid, Key>,
+    pub(crate) pids: BTreeMap<Pid, Key>,
     /// Starts and stops, and who knows of them.
     pub(crate) ledger: Ledger,
     /// The surviving hosts, which must converge once the faults are over.
     pub(crate) core: Vec<HostId>,
     /// The state of each surviving host at the time when it should have converged.
-    pub(crate) census: SortedMap<HostId, Census>,
+    pub(crate) census: BTreeMap<HostId, Census>,
     cuts: Vec<bool>,
 }
 

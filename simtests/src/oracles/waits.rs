@@ -1,12 +1,12 @@
 //! Calls that wait for a child: invariant WAIT of `simtests/README.md`.
 
+use std::collections::BTreeMap;
 use std::slice;
 
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{CallError, Target};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::Role;
 
 use super::payload::operation_of as operation;
@@ -19,13 +19,13 @@ use crate::base::HostId;
 /// time out because it or its reply was lost, once the link between the two nodes has worked for long enough.
 #[derive(Debug, Default)]
 pub(super) struct NoNeedlessTimeout {
-    open: SortedMap<(HostId, RequestId), Asked>,
+    open: BTreeMap<(HostId, RequestId), Asked>,
     /// For each operation whose call is queued on its caller's node, the time at which the call was queued.
-    here: SortedMap<u64, u64>,
+    here: BTreeMap<u64, u64>,
     /// The operation of each call that was sent, by host and call number.
-    sent: SortedMap<(HostId, u64), u64>,
+    sent: BTreeMap<(HostId, u64), u64>,
     /// Since when each instance has served without a break.
-    serving: SortedMap<Key, u64>,
+    serving: BTreeMap<Key, u64>,
     transit: Transit,
 }
 

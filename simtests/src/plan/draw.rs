@@ -1,10 +1,10 @@
 //! Draws the plan of a simulated run from a random seed. Keep the order of the draws from each random stream: changing
 //! it changes every seed's run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, HubConfig, MembershipConfig, Synchronization};
-use process_hub_core::sorted::SortedMap;
 
 use super::focus::Focus;
 use super::profile::Profile;
@@ -92,7 +92,7 @@ impl Plan {
             faults_until: seconds * SECOND,
             net: NetFaults { jitter, codec: random.chance(300_000), ..NetFaults::default() },
             child_faults: ChildFaults::default(),
-            families: SortedMap::new(),
+            families: BTreeMap::new(),
             aim: 0,
             target: None,
             sequels: 0,

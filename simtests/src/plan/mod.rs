@@ -13,8 +13,9 @@ mod options;
 pub(crate) mod profile;
 pub(crate) mod strategies;
 
+use std::collections::BTreeMap;
+
 use process_hub_core::config::{HubConfig, MembershipConfig, NodeConfig};
-use process_hub_core::sorted::SortedMap;
 
 use self::drill::Drill;
 pub(crate) use self::family::Family;
@@ -93,7 +94,7 @@ pub(crate) struct Plan {
     pub(crate) net: NetFaults,
     pub(crate) child_faults: ChildFaults,
     /// The families that are on, with the mean wait between two faults in microseconds.
-    pub(crate) families: SortedMap<Family, u64>,
+    pub(crate) families: BTreeMap<Family, u64>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) aim: u32,
     /// The protocol step that all faults are timed to hit, if the run concentrates on a single step.

@@ -373,7 +373,8 @@ pub(crate) fn all_pairs() -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use process_hub_core::sorted::SortedSet;
+
+    use std::collections::BTreeSet;
 
     use super::*;
 
@@ -382,7 +383,7 @@ mod tests {
     #[test]
     fn strategy_names_are_unique() {
         let names: Vec<_> = AXES.iter().flat_map(Axis::all).map(|choice| choice.name).collect();
-        assert_eq!(names.iter().collect::<SortedSet<_>>().len(), names.len());
+        assert_eq!(names.iter().collect::<BTreeSet<_>>().len(), names.len());
         assert!(AXES.iter().all(|axis| axis.all().all(|choice| choice.weight > 0)));
     }
 
@@ -399,8 +400,8 @@ mod tests {
 
     #[test]
     fn a_few_hundred_seeds_see_every_pair() {
-        let all: SortedSet<String> = all_pairs().into_iter().collect();
-        let seen: SortedSet<String> = (0..400)
+        let all: BTreeSet<String> = all_pairs().into_iter().collect();
+        let seen: BTreeSet<String> = (0..400)
             .filter_map(|seed| draw(&mut HubConfig::new(hub_id()), seed, &Wanted::default(), FRAME).ok())
             .flat_map(|names| pairs_of(&names).collect::<Vec<_>>())
             .collect();
@@ -417,8 +418,8 @@ mod tests {
                 hub
             })
             .collect();
-        let (mut sizes, mut decays) = (SortedSet::new(), SortedSet::new());
-        let (mut tracked, mut confirmed) = (SortedSet::new(), SortedSet::new());
+        let (mut sizes, mut decays) = (BTreeSet::new(), BTreeSet::new());
+        let (mut tracked, mut confirmed) = (BTreeSet::new(), BTreeSet::new());
         for hub in &hubs {
             if let Distribution::CentralizedLoadBalancer(options) = &hub.distribution {
                 sizes.insert(options.max_history_size);

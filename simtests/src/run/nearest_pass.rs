@@ -1,7 +1,8 @@
 //! Finds the passing run that is closest to a failing one: it omits as few events as possible, as late as possible.
 //! Comparing the two shows where the failing run goes wrong.
 
-use process_hub_core::sorted::SortedMap;
+use std::collections::BTreeMap;
+
 use process_hub_viewer::{About, Beside, History};
 
 use super::{PROBE, Run, Stage};
@@ -116,7 +117,7 @@ impl Search {
     fn pieces(&self) -> Vec<Piece> {
         let (decisions, quirks) = (self.run.decisions.len(), self.run.quirks.len());
         let mut pieces: Vec<(usize, Piece)> = (0..quirks).map(|at| (at * decisions, vec![decisions + at])).collect();
-        let mut faults: SortedMap<u32, Piece> = SortedMap::new();
+        let mut faults: BTreeMap<u32, Piece> = BTreeMap::new();
         for (at, decision) in self.run.decisions.iter().enumerate().filter(|(_, decision)| !is_heal(&decision.act)) {
             // Fault number 0 marks decisions that belong to no fault.
             if decision.fault == 0 {

@@ -1,10 +1,10 @@
 //! The partition table: what each partition strategy does under each shape of a partition, found by simulating it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use super::scenario::Cluster;
 
@@ -65,8 +65,8 @@ fn strategies(nodes: usize) -> Vec<(String, Partition)> {
 
 /// The behaviour of one strategy under one shape of partition.
 struct Outcome {
-    serving: SortedSet<String>,
-    locked: SortedSet<String>,
+    serving: BTreeSet<String>,
+    locked: BTreeSet<String>,
     /// The longest time for which two copies of one child served simultaneously.
     twice: Duration,
     healed: Duration,
@@ -112,7 +112,7 @@ fn simulate(shape: &Shape, partition: Partition, later: Duration) -> Outcome {
 /// Tracks how long two copies of a child serve at the same time.
 #[derive(Default)]
 struct Twice {
-    since: SortedMap<String, Duration>,
+    since: BTreeMap<String, Duration>,
     longest: Duration,
 }
 
@@ -134,7 +134,7 @@ impl Twice {
     }
 }
 
-fn list(nodes: &SortedSet<String>, all: usize) -> String {
+fn list(nodes: &BTreeSet<String>, all: usize) -> String {
     match nodes.len() {
         0 => "none".to_owned(),
         count if count == all => "all".to_owned(),

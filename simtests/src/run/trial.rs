@@ -1,12 +1,12 @@
 //! Trials: one more operation or fault on a converged cluster. Nothing else is wrong, so the checks can be strict.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub_core::config::{Distribution, Partition, Synchronization};
 use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::ChildId;
 use process_hub_core::request::{StartOutcome, Status, StopOptions, StopOutcome, Target};
-use process_hub_core::sorted::SortedSet;
 use process_hub_core::spec::Role;
 use process_hub_core::steering::Steer;
 
@@ -225,7 +225,7 @@ impl Run {
             return;
         }
         self.world.count("trial_roll_out");
-        let declared = |run: &Run| -> SortedSet<ChildId> {
+        let declared = |run: &Run| -> BTreeSet<ChildId> {
             let hub = core.first().and_then(|host| run.world.hub(*host));
             let rows = hub.into_iter().flat_map(|hub| hub.registry().iter());
             rows.filter(|(_, row)| row.spec.is_some()).map(|(id, _)| id.clone()).collect()

@@ -1,12 +1,12 @@
 //! Checks that the cluster converges while drains, cordons and pauses last, and again after they are undone.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub_core::config::Distribution;
 use process_hub_core::driver::Reply;
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{StartOutcome, Status};
-use process_hub_core::sorted::SortedSet;
 use process_hub_core::steering::Steer;
 
 use super::join::NEW_CHILD;
@@ -89,7 +89,7 @@ impl Run {
         let (nodes, by_weight) = (hub.steering().nodes, hub.config().distribution == Distribution::ConsistentHashing);
         let share = |weight: u32| !by_weight || weight > 0;
         let free = nodes.iter().filter(|(_, node)| !node.cordoned && !node.draining && share(node.weight));
-        let free: SortedSet<NodeId> = free.map(|(name, _)| name.clone()).collect();
+        let free: BTreeSet<NodeId> = free.map(|(name, _)| name.clone()).collect();
         if free.len() < hub.copies() {
             return;
         }

@@ -5,8 +5,9 @@ mod pieces;
 mod search;
 mod simplify;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 
 use crate::base::HostId;
 use crate::base::names::child_id;
@@ -59,7 +60,7 @@ pub fn shrink(decisions: &Decisions) -> Result<Shrunk, String> {
     let mut best = decisions.clone();
     best.violates = Some(violation.oracle.to_owned());
     let before = best.len();
-    let (failed, seed) = (SortedSet::new(), best.setup.seed);
+    let (failed, seed) = (BTreeSet::new(), best.setup.seed);
     let mut shrinker = Shrinker { best, violation, stage, failed, tries: 0, inputs: 0, seed, others: 0 };
     shrinker.truncate();
     loop {
@@ -87,7 +88,7 @@ struct Shrinker {
     /// How far a run has to go to show the violation.
     stage: Stage,
     /// Hashes of the runs that were already tried.
-    failed: SortedSet<u64>,
+    failed: BTreeSet<u64>,
     tries: u64,
     inputs: u64,
     /// The original seed. `others` counts the alternative seeds tried.
@@ -210,9 +211,9 @@ impl Shrinker {
         &mut self,
         pieces: usize,
         stands_out: impl Fn(usize) -> bool,
-        leave_out: impl Fn(&mut Decisions, &SortedSet<usize>),
+        leave_out: impl Fn(&mut Decisions, &BTreeSet<usize>),
     ) {
-        let (whole, mut gone) = (self.best.clone(), SortedSet::new());
+        let (whole, mut gone) = (self.best.clone(), BTreeSet::new());
         let mut likely = Likely::new(pieces, stands_out);
         while !self.is_spent() {
             let next = likely.next();
@@ -237,7 +238,7 @@ impl Shrinker {
     /// Tries to remove decisions (planned faults and requests) and quirks (single random mishaps), in the groups that
     /// `together` defines.
     fn without_events(&mut self, together: Together) {
-        let mut pieces: SortedMap<_, (SortedSet<usize>, bool)> = SortedMap::new();
+        let mut pieces: BTreeMap<_, (BTreeSet<usize>, bool)> = BTreeMap::new();
         let run = &self.best;
         let decisions = run.decisions.len();
         for (at, decision) in run.decisions.iter().enumerate() {
@@ -254,7 +255,7 @@ impl Shrinker {
             pieces.len(),
             |piece| pieces[piece].1,
             |run, out| {
-                let out: SortedSet<usize> = out.iter().flat_map(|piece| pieces[*piece].0.iter().copied()).collect();
+                let out: BTreeSet<usize> = out.iter().flat_map(|piece| pieces[*piece].0.iter().copied()).collect();
                 let mut at = 0..;
                 run.decisions.retain(|_| at.next().is_some_and(|at| !out.contains(&at)));
                 let mut at = decisions..;
@@ -264,7 +265,7 @@ impl Shrinker {
     }
 
     fn without_hosts(&mut self) {
-        let named: SortedSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
+        let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
         let named: Vec<HostId> = named.into_iter().collect();
         let host = self.violation.host;
         self.without(
@@ -277,7 +278,7 @@ impl Shrinker {
     }
 
     fn without_children(&mut self) {
-        let named: SortedSet<usize> =
+        let named: BTreeSet<usize> =
             self.best.decisions.iter().flat_map(|decision| pieces::children(&decision.act)).collect();
         let named: Vec<usize> = named.into_iter().collect();
         let child = self.violation.child.clone();
@@ -300,7 +301,7 @@ impl Shrinker {
             named.len(),
             |_| false,
             |run, out| {
-                let out: SortedSet<(usize, usize)> = out.iter().map(|piece| named[*piece]).collect();
+                let out: BTreeSet<(usize, usize)> = out.iter().map(|piece| named[*piece]).collect();
                 let mut at = 0..;
                 run.decisions.retain_mut(|decision| {
                     let at = at.next().unwrap_or(0);

@@ -1,7 +1,8 @@
 //! Edits to a run: grouping, removing and merging decisions, and moving them to another node.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::sorted::SortedSet;
 
 use crate::base::HostId;
 use crate::base::names::node_name;
@@ -93,9 +94,9 @@ pub(super) fn keep_children(act: &mut Act, keep: impl Fn(usize) -> bool) -> bool
 }
 
 /// Removes the children in `out` from all decisions and recorded random faults (quirks).
-pub(super) fn without_children(run: &mut Decisions, out: &SortedSet<usize>) {
+pub(super) fn without_children(run: &mut Decisions, out: &BTreeSet<usize>) {
     run.decisions.retain_mut(|decision| keep_children(&mut decision.act, |child| !out.contains(&child)));
-    let names: SortedSet<String> = out.iter().map(|child| format!("c{child}")).collect();
+    let names: BTreeSet<String> = out.iter().map(|child| format!("c{child}")).collect();
     run.quirks.retain(|quirk| !names.contains(quirk.of.as_str()));
 }
 
@@ -199,7 +200,7 @@ pub(super) fn redirect_requests(run: &mut Decisions, from: HostId, to: HostId) {
 
 /// Removes the hosts that no decision mentions, and renumbers the others.
 pub(super) fn remove_unused_hosts(run: &mut Decisions) {
-    let named: SortedSet<HostId> = run.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
+    let named: BTreeSet<HostId> = run.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
     let place = |host: HostId| named.iter().position(|other| *other == host);
     for decision in &mut run.decisions {
         for host in decision.act.hosts_mut() {

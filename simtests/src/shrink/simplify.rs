@@ -1,7 +1,8 @@
 //! Simplifies the remaining run: fewer nodes, default settings, shorter waits, merged requests.
 
+use std::collections::BTreeSet;
+
 use process_hub_core::config::{HubConfig, Partition};
-use process_hub_core::sorted::SortedSet;
 
 use super::{Shrinker, pieces};
 use crate::base::HostId;
@@ -63,7 +64,7 @@ impl Shrinker {
 
     /// Removes the nodes that no decision mentions: all of them, or else only the highest-numbered ones.
     pub(super) fn fewer_nodes(&mut self) {
-        let named: SortedSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
+        let named: BTreeSet<HostId> = self.best.decisions.iter().flat_map(|decision| decision.act.hosts()).collect();
         if named.is_empty() || named.len() == self.best.setup.nodes || self.change(pieces::remove_unused_hosts) {
             return;
         }
@@ -132,7 +133,7 @@ impl Shrinker {
     /// Tries to send all requests about children to the same host.
     pub(super) fn at_one_host(&mut self) {
         let asked = self.best.decisions.iter().filter(|decision| !pieces::children(&decision.act).is_empty());
-        let asked: SortedSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
+        let asked: BTreeSet<HostId> = asked.filter_map(|decision| decision.act.hosts().first().copied()).collect();
         let Some(first) = asked.first().copied() else { return };
         for other in asked.into_iter().skip(1) {
             self.change(|run| pieces::redirect_requests(run, other, first));

@@ -1,8 +1,9 @@
 //! Random faults of the network and the children. Each draw uses its own random stream, so removing one fault does not
 //! change the others. Faults are recorded, so a run can be replayed with all or some of them.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use smol_str::SmolStr;
 
 use crate::base::HostId;
@@ -117,7 +118,7 @@ enum Source {
     /// Faults are drawn at their rates and recorded.
     Drawn(Vec<Quirk>),
     /// Only these recorded faults occur.
-    Noted(SortedSet<Quirk>),
+    Noted(BTreeSet<Quirk>),
 }
 
 /// The source of all random faults.
@@ -125,7 +126,7 @@ enum Source {
 pub(crate) struct Dice {
     seed: u64,
     source: Source,
-    counts: SortedMap<(Occasion, HostId, SmolStr), u32>,
+    counts: BTreeMap<(Occasion, HostId, SmolStr), u32>,
     /// Whether every random duration takes its minimum.
     least: bool,
     /// Whether a fault has occurred since [`Dice::take_mishap`].
@@ -135,13 +136,13 @@ pub(crate) struct Dice {
 impl Dice {
     /// Dice that draw faults at the rates that callers pass.
     pub(crate) fn drawn(seed: u64) -> Self {
-        Self { seed, source: Source::Drawn(Vec::new()), counts: SortedMap::new(), least: false, mishap: false }
+        Self { seed, source: Source::Drawn(Vec::new()), counts: BTreeMap::new(), least: false, mishap: false }
     }
 
     /// Dice that replay the recorded `quirks`.
     pub(crate) fn noted(seed: u64, quirks: &[Quirk], least: bool) -> Self {
         let source = Source::Noted(quirks.iter().cloned().collect());
-        Self { seed, source, counts: SortedMap::new(), least, mishap: false }
+        Self { seed, source, counts: BTreeMap::new(), least, mishap: false }
     }
 
     /// The faults recorded so far.

@@ -1,6 +1,6 @@
 //! One simulated host: its clock and its current incarnation, if any.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use process_hub_core::config::{
@@ -8,7 +8,6 @@ use process_hub_core::config::{
 };
 use process_hub_core::driver::{ChildEvent, Request, SearchEvent};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
 use super::disk::Unfinished;
@@ -178,12 +177,12 @@ impl Running {
 pub(crate) struct Life {
     pub(crate) number: u32,
     pub(crate) node: Node,
-    pub(crate) instances: SortedMap<u64, Running>,
+    pub(crate) instances: BTreeMap<u64, Running>,
     /// The cluster size that the hub last reported.
     pub(crate) size: u32,
     /// For each instance whose alter handler (user code that may change a spec before the start) is still running, the
     /// spec that the handler will return.
-    pub(crate) altering: SortedMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
+    pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
     /// The view hash that was last seen, so that a change is noticed cheaply.
     pub(crate) view_hash: u64,
     pub(crate) phase: Option<process_hub_core::Phase>,
@@ -219,7 +218,7 @@ pub(crate) struct Host {
     pub(crate) protocols: Vec<u16>,
     /// The last incarnation whose child types cannot read some children's arguments. The map holds each child that it
     /// has reported as unreadable, with the version of that child's start.
-    pub(crate) retyped: Option<(u32, SortedMap<ChildId, u64>)>,
+    pub(crate) retyped: Option<(u32, BTreeMap<ChildId, u64>)>,
     /// The time at which the host's name server works again, if it has failed during this incarnation.
     pub(crate) resolves_from: Option<u64>,
     /// Whether every child start fails on this host.

@@ -34,14 +34,13 @@ mod step_size;
 pub(crate) mod story;
 mod trace;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::driver::{Effects, Input, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{HubId, Member, NodeId, RequestId};
 use process_hub_core::internals::HubMessage;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::{Hub, Node};
 
 use self::child::ChildFaults;
@@ -141,20 +140,20 @@ pub(crate) struct World {
     pub(crate) overheard: VecDeque<HubMessage>,
     /// Whether each node has a second hub. `of_neighbour` holds the requests sent to that hub.
     pub(crate) has_neighbour: bool,
-    pub(crate) of_neighbour: SortedSet<RequestId>,
+    pub(crate) of_neighbour: BTreeSet<RequestId>,
     pub(crate) watch: Watch,
     pub(crate) trace: Trace,
     /// Records the history for the viewer, if requested.
     pub(crate) history: Option<Box<Tap>>,
     /// Delayed relayed frames: receiver, its incarnation, sender and message.
     pub(crate) late: Vec<Option<(HostId, u32, HostId, Letter)>>,
-    pub(crate) replies: SortedMap<(HostId, RequestId), Reply>,
+    pub(crate) replies: BTreeMap<(HostId, RequestId), Reply>,
     pub(crate) keep_replies: bool,
     pub(crate) hooks: Vec<(u64, HostId, HookEvent)>,
     /// Recent protocol steps that a fault may be timed to hit. The fault injector drains them.
     pub(crate) moments: Vec<(HostId, Moment)>,
     pub(crate) want_moments: bool,
-    pub(crate) counts: SortedMap<&'static str, u64>,
+    pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) sent: Vec<u64>,
     pub(crate) batches: u64,
     /// Hosts that an operator restarts one after the other.
@@ -195,18 +194,18 @@ impl World {
             astray: false,
             insider: None,
             has_neighbour: false,
-            of_neighbour: SortedSet::new(),
+            of_neighbour: BTreeSet::new(),
             overheard: VecDeque::new(),
             watch,
             trace: Trace::new(seed),
             history: None,
             late: Vec::new(),
-            replies: SortedMap::new(),
+            replies: BTreeMap::new(),
             keep_replies: false,
             hooks: Vec::new(),
             moments: Vec::new(),
             want_moments: false,
-            counts: SortedMap::new(),
+            counts: BTreeMap::new(),
             sent: vec![0; count],
             batches: 0,
             rollout: None,

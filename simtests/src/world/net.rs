@@ -1,11 +1,10 @@
 //! The network: cuts, latencies, and the links with their frames in flight.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use process_hub_core::Lane;
 use process_hub_core::id::{Addr, Boot, Member};
 use process_hub_core::internals::Message;
-use process_hub_core::sorted::SortedMap;
 
 use crate::base::{HostId, widened};
 
@@ -95,7 +94,7 @@ pub(crate) struct Net {
     slow: Vec<u64>,
     /// How many latencies were drawn for each direction. The count is the key of the next random draw.
     ways: Vec<u64>,
-    pub(crate) links: SortedMap<u32, Link>,
+    pub(crate) links: BTreeMap<u32, Link>,
     next_link: u32,
     /// For each host and peer: the link that the host's driver holds open.
     slots: Vec<Option<u32>>,
@@ -118,7 +117,7 @@ impl Net {
             delay: vec![delay; pairs],
             slow: vec![1; pairs],
             ways: vec![0; pairs],
-            links: SortedMap::new(),
+            links: BTreeMap::new(),
             next_link: 0,
             slots: vec![None; pairs],
             dials: Vec::new(),

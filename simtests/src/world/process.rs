@@ -1,11 +1,10 @@
 //! Starts and crashes the process of a host.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use process_hub_core::Node;
 use process_hub_core::driver::Request;
 use process_hub_core::id::Boot;
-use process_hub_core::sorted::SortedMap;
 
 use super::World;
 use super::host::{Arrival, Life};
@@ -60,7 +59,7 @@ impl World {
         this.busy_until = 0;
         this.inbox.clear();
         let member = node.member().clone();
-        let (number, instances, altering) = (this.lives, SortedMap::new(), SortedMap::new());
+        let (number, instances, altering) = (this.lives, BTreeMap::new(), BTreeMap::new());
         this.life = Some(Life {
             number,
             node,

@@ -2,9 +2,10 @@
 //! configuration (its *wish*). While nodes use different settings, the oracles check only the guarantees that all of
 //! those settings give. Once all nodes use the same settings, the oracles check their full guarantees.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use process_hub_core::config::{HubConfig, MembershipConfig, Synchronization};
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::steering::{Hindrance, Steer};
 use process_hub_core::{Hub, Phase};
 
@@ -20,11 +21,11 @@ pub(crate) struct Settings {
     /// settings are not tracked.
     base: Option<Bounds>,
     /// For each host, the settings that its next process starts with, as if given by command-line flags.
-    flags: SortedMap<HostId, SortedMap<String, String>>,
+    flags: BTreeMap<HostId, BTreeMap<String, String>>,
     /// The effective configuration of each host when it was last looked at.
-    last: SortedMap<HostId, HubConfig>,
+    last: BTreeMap<HostId, HubConfig>,
     /// The hashes of all shared settings that the oracles' current limits take into account.
-    covered: SortedSet<u64>,
+    covered: BTreeSet<u64>,
     /// Whether a host has stalled. If the setup has no leases, the stall may have exceeded `pause_bound`.
     stalled: bool,
 }
@@ -60,7 +61,7 @@ impl World {
     /// Makes each host's own configuration match the settings that are in effect, now and after a restart, so that the
     /// settings do not change again.
     pub(crate) fn align_wishes(&mut self, host: HostId) {
-        let in_effect = |world: &World| -> SortedMap<String, String> {
+        let in_effect = |world: &World| -> BTreeMap<String, String> {
             let fields = world.hub_in_effect().shared_fields().into_iter();
             let fields = fields.filter(|(_, value)| !value.starts_with("custom "));
             fields.map(|(field, value)| (field.to_string(), value.to_string())).collect()
@@ -157,7 +158,7 @@ impl World {
             |hub: &&Hub| hub.is_settled() && hub.view().len() == up.len() && hub.view_hash() == hubs[0].view_hash();
         let serves = |key| truth.instances[key].serves() && truth.instances[key].stopping.is_none();
         let is_calm = hubs.iter().all(rests) && truth.live.values().flatten().all(serves);
-        let digests: SortedSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
+        let digests: BTreeSet<_> = up.iter().filter_map(|host| truth.hosts[*host].settings.last().copied()).collect();
         // Wait a while after the last view change, because placement orders (grants) and registry updates may still be
         // in flight.
         let is_old = up.iter().all(|host| truth.hosts[*host].view_since + truth.overlap() < self.now);
@@ -211,7 +212,7 @@ impl World {
     /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
         let hubs = self.settings.base.iter().flat_map(|_| self.up()).filter_map(|host| self.hub(host));
-        hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<SortedSet<_>>().len() > 1
+        hubs.flat_map(|hub| [digest(hub.config()), digest(hub.wish())]).collect::<BTreeSet<_>>().len() > 1
     }
 
     /// Describes a settings error on hosts that have converged, if there is one: their settings differ, or a node's

@@ -3,6 +3,7 @@
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports the model"))]
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use bytes::Bytes;
@@ -11,7 +12,6 @@ use smol_str::SmolStr;
 use super::Due;
 use crate::driver::{ChildEvent, Effect, ExitReason, StateUse};
 use crate::id::{ChildId, HubId, Pid};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// An instance, from [`Effect::Start`] until its end is reported.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -35,9 +35,9 @@ pub struct Instance {
 /// feature `internals` exports.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Instances {
-    pub(super) all: SortedMap<(HubId, u64), Instance>,
+    pub(super) all: BTreeMap<(HubId, u64), Instance>,
     /// The children that have an instance in `all`, so that a start can detect a duplicate without scanning `all`.
-    children: SortedSet<(HubId, ChildId)>,
+    children: BTreeSet<(HubId, ChildId)>,
 }
 
 impl Instances {

@@ -1,5 +1,6 @@
 //! Machines on a simulated network: virtual time, and links that open, close, refuse and stall.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::ops::Range;
 use core::time::Duration;
@@ -11,7 +12,6 @@ use crate::Time;
 use crate::driver::{DialFailure, Input, LinkEvent, Packet};
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
-use crate::sorted::{SortedMap, SortedSet};
 
 const DIAL_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long a machine that `Network::starve` has slowed down runs between two pauses.
@@ -69,7 +69,7 @@ struct Site {
     starved: Option<Duration>,
     tick: Option<Time>,
     /// Indices into `Network::links`, by the machine at the other end.
-    links: SortedMap<usize, usize>,
+    links: BTreeMap<usize, usize>,
 }
 
 /// The two ends of a link. The first end belongs to the machine that opened the link.
@@ -121,14 +121,14 @@ pub struct Network<M> {
     sites: Vec<Site>,
     links: Vec<Link>,
     /// The machines that have had a link under each node name, so that a send need not search all links.
-    named: SortedSet<(NodeId, usize)>,
-    queue: SortedMap<(Time, u64), (usize, Event)>,
+    named: BTreeSet<(NodeId, usize)>,
+    queue: BTreeMap<(Time, u64), (usize, Event)>,
     sequence: u64,
     pub(crate) rng: ChaCha8Rng,
     /// The (from, to) directions in which no traffic passes.
-    cut: SortedSet<(usize, usize)>,
+    cut: BTreeSet<(usize, usize)>,
     /// Directions in which dials are refused.
-    refusing: SortedSet<(usize, usize)>,
+    refusing: BTreeSet<(usize, usize)>,
 }
 
 impl<M: Machine> Network<M> {
@@ -142,12 +142,12 @@ impl<M: Machine> Network<M> {
             lose_all: false,
             sites: Vec::new(),
             links: Vec::new(),
-            named: SortedSet::new(),
-            queue: SortedMap::new(),
+            named: BTreeSet::new(),
+            queue: BTreeMap::new(),
             sequence: 0,
             rng: ChaCha8Rng::seed_from_u64(seed),
-            cut: SortedSet::new(),
-            refusing: SortedSet::new(),
+            cut: BTreeSet::new(),
+            refusing: BTreeSet::new(),
         }
     }
 
@@ -185,7 +185,8 @@ impl<M: Machine> Network<M> {
     /// Lets time pass.
     pub fn run(&mut self, span: Duration) {
         let (end, mut at_once) = (self.now + span, 0);
-        while let Some(((time, _), (at, event))) = self.queue.pop_first_if(|(time, _)| *time <= end) {
+        while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= end) {
+            let ((time, _), (at, event)) = first.remove_entry();
             at_once = if time > self.now { 0 } else { at_once + 1 };
             assert!(at_once < MAX_EVENTS_AT_ONCE, "the events at {time} have no end");
             self.now = self.now.max(time);

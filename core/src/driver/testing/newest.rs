@@ -2,13 +2,13 @@
 //! never reverts to an older instance of a child on the same member. Also checks that the known cluster size shrinks
 //! only because of a message or an operator's request.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 
 use crate::Node;
 use crate::driver::{Input, Packet, Request};
 use crate::id::{Boot, ChildId, HubId, NodeId};
 use crate::protocol::{HubMessage, Message};
-use crate::sorted::{SortedMap, SortedSet};
 
 /// Checks that a node's registry never reverts to an older instance of a child on an honest member (one whose messages
 /// the test does not forge).
@@ -16,10 +16,10 @@ use crate::sorted::{SortedMap, SortedSet};
 pub struct Newest {
     /// The nodes in whose name no message was forged. Only their rows (the registry's records of their instances) are
     /// checked, since a forged message may retract a row.
-    honest: SortedSet<NodeId>,
-    views: SortedMap<HubId, u64>,
-    rows: SortedMap<(HubId, ChildId, NodeId), (Boot, u64)>,
-    sizes: SortedMap<HubId, u32>,
+    honest: BTreeSet<NodeId>,
+    views: BTreeMap<HubId, u64>,
+    rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,
+    sizes: BTreeMap<HubId, u32>,
 }
 
 /// The nodes that a relayed or gossiped message names as its original sender.

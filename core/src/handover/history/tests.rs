@@ -33,7 +33,7 @@ impl Cluster {
         cluster
     }
 
-    fn members(&self, view: &[usize]) -> SortedSet<Member> {
+    fn members(&self, view: &[usize]) -> BTreeSet<Member> {
         view.iter().map(|at| self.nodes[*at].0.clone()).collect()
     }
 

@@ -1,14 +1,13 @@
 //! The numbered stream of changes from one member to another within a hub. Batches are applied in order and without
 //! gaps. After a broken link the stream resumes, or, if that is impossible, restarts as a new *epoch*.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeMap, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::protocol::{Batch, Mark, Snapshot};
 use crate::registry::HostIx;
-use crate::sorted::SortedMap;
 use crate::time::Time;
 
 /// Unacknowledged batches are sent again after this long without progress, then after twice as long, and so on.
@@ -382,7 +381,7 @@ pub(crate) struct Inbound {
     /// Under gossip, the position in the peer's log up to which `rows` is current.
     shown: u64,
     /// Batches that arrived ahead of a gap, by number.
-    buffered: SortedMap<u64, Arc<Batch>>,
+    buffered: BTreeMap<u64, Arc<Batch>>,
 }
 
 impl Inbound {
@@ -455,7 +454,9 @@ impl Inbound {
 
     /// Takes the next expected batch from the buffer, if it is there.
     pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
-        while self.buffered.pop_first_if(|number| *number < self.expected).is_some() {}
+        while let Some(stale) = self.buffered.first_entry().filter(|first| *first.key() < self.expected) {
+            stale.remove();
+        }
         let batch = self.buffered.remove(&self.expected)?;
         Some((self.expected, batch))
     }

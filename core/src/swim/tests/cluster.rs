@@ -1,5 +1,6 @@
 //! Runs `Membership` without hubs on the simulated network.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -13,7 +14,6 @@ use crate::driver::{Input, LinkEvent, Packet};
 use crate::hashing::stable_hash;
 use crate::id::{Addr, Boot, Member, NodeId};
 use crate::protocol::Message;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::swim::{Fact, Membership};
 use crate::time::Time;
 
@@ -22,9 +22,9 @@ pub(super) type Cluster = Network<Detector>;
 /// A `Membership`, with the state needed to check every fact that it reports.
 pub(super) struct Detector {
     pub(super) membership: Membership,
-    up: SortedMap<NodeId, Boot>,
-    linked: SortedSet<Member>,
-    dialling: SortedSet<Addr>,
+    up: BTreeMap<NodeId, Boot>,
+    linked: BTreeSet<Member>,
+    dialling: BTreeSet<Addr>,
     traffic: Vec<Traffic>,
     /// The reported `Up`, `Down` and `Left` facts, in order.
     pub(super) history: Vec<(Time, Fact)>,
@@ -50,9 +50,9 @@ impl Detector {
         config.join = alloc::vec![addr(0)];
         Self {
             membership: Membership::new(&config, Boot(boot), seed),
-            up: SortedMap::new(),
-            linked: SortedSet::new(),
-            dialling: SortedSet::new(),
+            up: BTreeMap::new(),
+            linked: BTreeSet::new(),
+            dialling: BTreeSet::new(),
             traffic: Vec::new(),
             history: Vec::new(),
             raised: 0,

@@ -1,9 +1,9 @@
 //! Logs failing children: at the first failure, at growing intervals while failures continue, and at recovery.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use process_hub_core::id::{ChildId, HubId, NodeId};
-use process_hub_core::sorted::{SortedMap, SortedSet};
 use process_hub_core::{Hub, Time};
 
 use super::seconds;
@@ -22,8 +22,8 @@ const INITIATED: usize = 1_000;
 /// The failing children of one hub.
 #[derive(Debug, Default)]
 pub(super) struct Failing {
-    children: SortedMap<ChildId, Failure>,
-    initiated: SortedSet<ChildId>,
+    children: BTreeMap<ChildId, Failure>,
+    initiated: BTreeSet<ChildId>,
     rest: Trouble,
 }
 

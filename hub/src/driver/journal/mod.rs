@@ -6,13 +6,13 @@ mod failing;
 mod moving;
 mod stalls;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, NodeId};
 use process_hub_core::request::ChildFailure;
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, StateUse, StopReason, Time};
 use smol_str::{SmolStr, format_smolstr};
@@ -35,9 +35,9 @@ const LONGEST_SLEEP: Duration = Duration::from_secs(1);
 /// Logs and counts the events of one node.
 pub(super) struct Journal {
     me: NodeId,
-    hubs: SortedMap<HubId, HubLog>,
+    hubs: BTreeMap<HubId, HubLog>,
     /// Peers whose send queue has overflowed.
-    slow: SortedMap<NodeId, Trouble>,
+    slow: BTreeMap<NodeId, Trouble>,
     looked: Time,
     pub(super) stalls: Stalls,
 }
@@ -50,7 +50,7 @@ struct HubLog {
     duplicates: Duplicates,
     moving: Option<Moving>,
     /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
-    paused: SortedMap<u64, Time>,
+    paused: BTreeMap<u64, Time>,
     counts: Counts,
     /// `logged_losses` is how many lost child states the log has reported. `last_loss` is the reason for the latest
     /// loss.
@@ -85,7 +85,7 @@ pub(super) struct Counts {
 
 impl Journal {
     pub(super) fn new(me: NodeId) -> Self {
-        Self { me, hubs: SortedMap::new(), slow: SortedMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
+        Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
     }
 
     fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {

@@ -1,10 +1,10 @@
 //! Logs the moves to and from this node: one line for all moves that a membership change or an operator caused.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
 
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::{Hub, Time};
 
 use super::seconds;
@@ -20,8 +20,8 @@ const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
 pub(super) struct Moving {
     began: Time,
     last: Time,
-    came: SortedMap<NodeId, usize>,
-    went: SortedMap<NodeId, usize>,
+    came: BTreeMap<NodeId, usize>,
+    went: BTreeMap<NodeId, usize>,
     /// Children that started on this node during the batch.
     pub(super) started: usize,
     /// Children whose state was handed over, to or from this node, during the batch.
@@ -30,7 +30,7 @@ pub(super) struct Moving {
 
 impl Moving {
     pub(super) fn new(now: Time) -> Self {
-        Self { began: now, last: now, came: SortedMap::new(), went: SortedMap::new(), started: 0, with_state: 0 }
+        Self { began: now, last: now, came: BTreeMap::new(), went: BTreeMap::new(), started: 0, with_state: 0 }
     }
 
     pub(super) fn came(&mut self, now: Time, from: NodeId) {
@@ -66,7 +66,7 @@ impl Moving {
 }
 
 /// Formats counts per node, like `12 n2, 7 n3`. `None` if there are none.
-fn listed(nodes: &SortedMap<NodeId, usize>) -> Option<String> {
+fn listed(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
     let mut text = String::new();
     for (node, count) in nodes {
         let comma = if text.is_empty() { "" } else { ", " };

@@ -1,8 +1,9 @@
 //! Fault injection. Faults are drawn at random, and some wait for a protocol step. A final action, the *heal*, ends
 //! them all.
 
+use std::collections::BTreeMap;
+
 use process_hub_core::config::Partition;
-use process_hub_core::sorted::SortedMap;
 
 use super::{Family, Plan};
 use crate::base::HostId;
@@ -42,15 +43,15 @@ enum Planned {
 #[derive(Debug)]
 pub(crate) struct Chaos {
     seed: u64,
-    plan: SortedMap<(u64, u64), (u32, Planned)>,
+    plan: BTreeMap<(u64, u64), (u32, Planned)>,
     sequence: u64,
     /// The number of the fault that is being drawn. `random` is that fault's random stream.
     fault: u32,
     random: Random,
     moments: Random,
     /// How often each family was drawn.
-    drawn: SortedMap<Family, u64>,
-    families: SortedMap<Family, u64>,
+    drawn: BTreeMap<Family, u64>,
+    families: BTreeMap<Family, u64>,
     /// Faults that are waiting to fire, each with the protocol step (`Moment`) that triggers it.
     armed: Vec<(Family, Moment)>,
     aim: u32,
@@ -80,12 +81,12 @@ impl Chaos {
         let seed = plan.world.seed;
         let mut chaos = Self {
             seed,
-            plan: SortedMap::new(),
+            plan: BTreeMap::new(),
             sequence: 0,
             fault: 0,
             random: Random::new(seed, Stream::Faults),
             moments: Random::new(seed, Stream::Moments),
-            drawn: SortedMap::new(),
+            drawn: BTreeMap::new(),
             families: plan.families.clone(),
             armed: Vec::new(),
             aim: plan.aim,

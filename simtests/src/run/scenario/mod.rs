@@ -17,6 +17,7 @@ mod counts;
 mod homes;
 mod moves;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,7 +29,6 @@ use process_hub_core::registry::Lookup;
 use process_hub_core::request::{
     CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
-use process_hub_core::sorted::SortedMap;
 use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError};
 
@@ -524,7 +524,7 @@ impl Cluster {
 
     /// Where each child really runs.
     #[must_use]
-    pub fn placed(&self) -> SortedMap<String, Vec<Pid>> {
+    pub fn placed(&self) -> BTreeMap<String, Vec<Pid>> {
         let truth = &self.world.watch.truth;
         let serving = |keys: &Vec<_>| {
             let instances = keys.iter().map(|key| &truth.instances[key]);
@@ -542,7 +542,7 @@ impl Cluster {
 
     /// The role that each copy of a child was last given, by node.
     #[must_use]
-    pub fn roles(&self, child: &str) -> SortedMap<String, Role> {
+    pub fn roles(&self, child: &str) -> BTreeMap<String, Role> {
         let truth = &self.world.watch.truth;
         let live = truth.live(&id(child)).iter().map(|key| &truth.instances[key]);
         live.map(|instance| (instance.pid.node.as_str().to_owned(), instance.role)).collect()
