@@ -65,15 +65,17 @@ extern crate alloc;
 mod checks;
 #[macro_use]
 mod rare;
+#[macro_use]
+mod hub;
 
 mod api;
+mod calls;
 mod compat;
 pub mod config;
 pub mod driver;
 mod durable;
 mod handover;
 pub mod hashing;
-mod hub;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod links;

@@ -96,7 +96,7 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, ending) = (local.key.clone(), local.stop.is_some());
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
-            self.calls.answered(sequence, call);
+            self.calls.take_back(sequence, call);
         }
         let asked = |source: &&mut Source| source.is_asked() && source.attempt == attempt;
         let Some(source) = self.migrations.source_mut(sequence).filter(asked) else {
@@ -104,9 +104,9 @@ impl Hub {
             // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
                 if ending {
-                    self.bounce(step, &key, sequence, message)
+                    self.calls.bounce(step, routes!(self), &key, sequence, message)
                 } else {
-                    self.hand(step, &key.id, sequence, message)
+                    self.calls.hand(step, &key.id, sequence, message)
                 }
             }
             return;
@@ -126,7 +126,7 @@ impl Hub {
             Err(reason) => {
                 if let Some(node) = self.successor(&key) {
                     let (id, reason) = (key.id.clone(), crate::hub::bounded(reason));
-                    self.hook(step, HookEvent::MigrationDeferred { id, node, reason });
+                    step.hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
                 self.give_up(step, &key, sequence);
             }
@@ -339,7 +339,7 @@ impl Hub {
     pub(crate) fn failed(&mut self, step: &mut Step<'_>, key: &Key, reason: &'static str) {
         if let Some(node) = self.successor(key) {
             let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
-            self.hook(step, HookEvent::MigrationFailed { id, node, reason });
+            step.hook(HookEvent::MigrationFailed { id, node, reason });
         }
     }
 
@@ -364,12 +364,12 @@ impl Hub {
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         for message in source.take_buffer(true) {
-            self.hand(step, &key.id, sequence, message);
+            self.calls.hand(step, &key.id, sequence, message);
         }
         if renewed {
             self.outbox.row(&self.registry, &key.id, &row);
             self.changed(step, &key.id);
-            self.retry_waiting(step, key);
+            self.calls.retry_waiting(step, routes!(self), key);
         }
         step.look_at(key);
     }
@@ -384,7 +384,7 @@ impl Hub {
             self.migrations.end_source(sequence);
         }
         for message in messages {
-            self.bounce(step, key, sequence, message);
+            self.calls.bounce(step, routes!(self), key, sequence, message);
         }
     }
 
@@ -416,7 +416,7 @@ impl Hub {
     pub(crate) fn send_state(&mut self, step: &mut Step<'_>, sequence: u64, to: Target, why: StateUse) {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
-        let with_id = self.merges_by_id(self.protocol_of(&to.0.node));
+        let with_id = self.merges_by_id(topology!(self).protocol_of(&to.0.node));
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
         let renewed = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
@@ -465,7 +465,7 @@ impl Hub {
         what: HandoverStep,
     ) {
         let (member, to) = to;
-        self.send(step, member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
+        step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
     }
 
     /// Handles the receiver's answer. `Ok` holds the offsets from an `Ack` message, `Err` the result from a `Taken`.
@@ -518,7 +518,7 @@ impl Hub {
             }
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
-                self.hook(step, HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
+                step.hook(HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
                 match self.migrations.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
@@ -560,7 +560,9 @@ impl Hub {
                 // After `Commit` no timeout may abort the move, so the freeze can be long. Return the buffered
                 // messages, to be routed again.
                 let messages = source.take_buffer(true);
-                messages.into_iter().for_each(|message| self.bounce(step, &key, sequence, message));
+                messages
+                    .into_iter()
+                    .for_each(|message| self.calls.bounce(step, routes!(self), &key, sequence, message));
             }
             Stage::Frozen => {
                 self.failed(step, &key, "its successor was not ready in time");

@@ -61,7 +61,7 @@ impl Hub {
         self.migrations.lost += 1;
         let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
         let reason = crate::hub::bounded(SmolStr::new(reason));
-        self.hook(step, HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
+        step.hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there

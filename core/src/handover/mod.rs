@@ -22,9 +22,11 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
+use crate::driver::QueuedMessage;
 use crate::hashing::stable_hash;
-use crate::id::{Member, Token};
+use crate::id::{ChildId, Member, Token};
 use crate::registry::Key;
+use crate::request::CallError;
 use crate::time::{Time, earlier};
 
 use line::Line;
@@ -224,6 +226,10 @@ impl Migrations {
 
     pub(crate) fn source_mut(&mut self, sequence: u64) -> Option<&mut Source> {
         self.sources.get_mut(sequence)
+    }
+
+    pub(crate) fn buffers(&mut self) -> Buffers<'_> {
+        Buffers(self)
     }
 
     pub(crate) fn add_source(&mut self, sequence: u64, source: Source) {
@@ -473,5 +479,24 @@ impl Migrations {
     pub(crate) fn may_receive(&self, len: usize) -> bool {
         let coming: usize = self.takers.values().map(Taker::coming).sum();
         coming == 0 || coming.saturating_add(len) <= ROOM
+    }
+}
+
+/// Access to the message buffers of the copies that are frozen for a handover, and to nothing else.
+pub(crate) struct Buffers<'a>(&'a mut Migrations);
+
+impl Buffers<'_> {
+    /// Buffers a message if the copy is frozen, and otherwise returns it. Fails if the buffer is closed or full.
+    pub(crate) fn intercept(
+        &mut self,
+        id: &ChildId,
+        sequence: u64,
+        message: QueuedMessage,
+    ) -> Result<Option<QueuedMessage>, CallError> {
+        let Some(source) = self.0.source_mut(sequence) else { return Ok(Some(message)) };
+        if !source.is_buffering() {
+            return Err(CallError::NotFound(id.clone()));
+        }
+        if source.buffer(message) { Ok(None) } else { Err(CallError::Overloaded(id.clone())) }
     }
 }

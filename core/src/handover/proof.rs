@@ -170,7 +170,7 @@ impl Hub {
 
     /// The members of the view that can report their history, this node included.
     fn witnesses(&self) -> BTreeSet<Member> {
-        let speaks = |node: &&NodeId| self.protocol_of(node).min(self.max_protocol()) >= SINCE_VERSION;
+        let speaks = |node: &&NodeId| topology!(self).protocol_with(node) >= SINCE_VERSION;
         self.view.members().keys().filter(speaks).map(|node| self.process_of(node)).collect()
     }
 
@@ -200,7 +200,7 @@ impl Hub {
                     self.stop_instance(step, &key, standby, StopReason::NotNeeded);
                 }
             }
-            self.send(step, &to, HubMessage::History { view, history });
+            step.send(&to, HubMessage::History { view, history });
         }
     }
 
@@ -258,7 +258,7 @@ impl Hub {
         if inquiry.ask_at <= step.now {
             inquiry.ask_at = step.now + REPEAT;
             for peer in silent.iter().filter_map(|member| self.peers.get(&member.node)) {
-                self.send(step, &peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
+                step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
             }
         }
         None

@@ -191,7 +191,7 @@ impl Hub {
 
     fn answer_transfer(&self, step: &mut Step<'_>, key: &Key, mark: Mark<'_>, answer: HandoverStep) {
         let Mark { from, source, to, attempt } = mark;
-        self.send(step, from, HubMessage::Handover { id: key.id.clone(), source, to, attempt, step: answer });
+        step.send(from, HubMessage::Handover { id: key.id.clone(), source, to, attempt, step: answer });
     }
 
     /// Handles a local copy's report of whether it accepted a state.

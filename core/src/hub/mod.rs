@@ -1,6 +1,9 @@
 //! A hub: one named group of nodes and its children, as seen by one node. It is a state machine that turns inputs into
 //! effects.
 
+#[macro_use]
+mod lend;
+
 mod explain;
 mod sabotage;
 mod step;
@@ -14,6 +17,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use crate::calls::Calls;
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::driver::{ChildEvent, LoadSample, Request};
 use crate::durable::{Disk, DurableState};
@@ -30,8 +34,6 @@ use crate::registry::{Key, Registry};
 use crate::replication::Replication;
 use crate::replication::outbox::Outbox;
 use crate::requests::Requests;
-use crate::requests::callers::Callers;
-use crate::requests::calls::Calls;
 use crate::requests::finishing::Finishing;
 use crate::requests::getters::Getters;
 use crate::sabotage::Injected;
@@ -169,7 +171,6 @@ pub struct Hub {
     pub(crate) migrations: Migrations,
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
-    pub(crate) callers: Callers,
     pub(crate) getters: Getters,
     pub(crate) disk: Disk,
     pub(crate) finishing: Finishing,
@@ -258,8 +259,7 @@ impl Hub {
             supervisor: Supervisor::default(),
             migrations: Migrations::default(),
             requests: Requests::default(),
-            calls: Calls::default(),
-            callers: Callers::default(),
+            calls: Calls::new(&config, me.boot),
             getters: Getters::default(),
             disk,
             finishing: Finishing::default(),

@@ -8,10 +8,10 @@ use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request, TraceContext};
+use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
-use crate::id::{ChildId, Member, NodeId, RequestId};
+use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
 use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -29,6 +29,7 @@ pub(crate) enum Delivery {
 /// The context of one step of a hub: the current time, and the effects and events collected so far.
 pub(crate) struct Step<'a> {
     pub(crate) now: Time,
+    pub(crate) hub: HubId,
     pub(crate) fx: &'a mut Effects,
     /// Instances to be started, gathered so that they are announced as one batch.
     pub(crate) starting: Vec<Effect>,
@@ -52,7 +53,41 @@ pub(crate) struct Step<'a> {
     named: VecDeque<Key>,
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    pub(crate) fn new(hub: HubId, now: Time, fx: &'a mut Effects) -> Self {
+        Self {
+            now,
+            hub,
+            fx,
+            starting: Vec::new(),
+            moved: Vec::new(),
+            moving: Vec::new(),
+            moving_at: (0, None),
+            delivered: Vec::new(),
+            forwarded: Vec::new(),
+            installed: false,
+            decided: Vec::new(),
+            awaited: Vec::new(),
+            named: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn send(&mut self, to: &Member, body: HubMessage) {
+        let message = Packet(Message::Hub { hub: self.hub.clone(), body });
+        self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
+    }
+
+    /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
+    /// changes.
+    pub(crate) fn send_first(&mut self, to: &Member, body: HubMessage) {
+        let message = Packet(Message::Hub { hub: self.hub.clone(), body });
+        self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
+    }
+
+    pub(crate) fn hook(&mut self, event: HookEvent) {
+        self.fx.push(Effect::Hook { hub: self.hub.clone(), event });
+    }
+
     /// Queues a child for reconciliation later in this step.
     pub(crate) fn look_at(&mut self, key: &Key) {
         if self.named.back() != Some(key) {
@@ -98,20 +133,7 @@ impl Hub {
         inputs: impl IntoIterator<Item = HubInput>,
         effects: &mut Effects,
     ) -> bool {
-        let step = &mut Step {
-            now,
-            fx: effects,
-            starting: Vec::new(),
-            moved: Vec::new(),
-            moving: Vec::new(),
-            moving_at: (0, None),
-            delivered: Vec::new(),
-            forwarded: Vec::new(),
-            installed: false,
-            decided: Vec::new(),
-            awaited: Vec::new(),
-            named: VecDeque::new(),
-        };
+        let step = &mut Step::new(self.config.id.clone(), now, effects);
         let effects_before = step.fx.len();
         self.review(step);
         let (mut tick, mut only, mut only_calls) = (false, true, self.is_steady() && step.fx.len() == effects_before);
@@ -168,12 +190,9 @@ impl Hub {
             Request::Start { children, options, .. } => self.start(step, Caller::Driver(id), children, options),
             Request::GetOrStart { spec, timeout, .. } => self.get_or_start(step, id, spec, timeout),
             Request::Stop { ids, options, .. } => self.stop(step, id, ids, options),
-            Request::Call { to, payload, timeout, .. } => self.call(step, id, to, payload, None, Some(timeout)),
-            Request::Cast { to, payload, .. } => self.call(step, id, to, payload, None, None),
-            Request::TracedCall { to, payload, timeout, trace, .. } => {
-                self.call(step, id, to, payload, Some(trace), Some(timeout));
+            Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
+                self.calls.request(step, routes!(self), id, request);
             }
-            Request::TracedCast { to, payload, trace, .. } => self.call(step, id, to, payload, Some(trace), None),
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
@@ -277,25 +296,20 @@ impl Hub {
                 self.hello(step, &from.node, *hello, delivery);
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
                 // meanwhile.
-                self.inquire(step, &from);
+                self.calls.inquire(step, topology!(self), &from);
             }
             HubMessage::Bye => self.member_left(step, &from),
             // Calls are handled even if the sender's hello has not been accepted, so they keep working while two
             // members resynchronize.
-            HubMessage::Call { number, id, sequence, reply, payload } => {
-                self.call_arrived(step, &from, number, &id, sequence, reply, payload, None);
-            }
-            HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
-                let trace = TraceContext::from_wire(trace).map(Into::into);
-                self.call_arrived(step, &from, number, &id, sequence, reply, payload, trace);
-            }
+            HubMessage::Call { .. }
+            | HubMessage::TracedCall { .. }
+            | HubMessage::CallReply { .. }
+            | HubMessage::CallInquiry(_)
+            | HubMessage::CallReport(_) => self.calls.receive(step, routes!(self), &from, body),
             HubMessage::StartOnce { number, spec, timeout } => {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
-            HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
-            HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, &from, &inquiry),
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
-            HubMessage::CallReport(report) => self.report_arrived(step, &from, report),
             HubMessage::Datagram { payload } => self.datagram_arrived(step, from, payload),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
@@ -346,22 +360,6 @@ impl Hub {
                 self.receive_handover(step, &from, &id, source, to, attempt, handover);
             }
         }
-    }
-
-    pub(crate) fn send(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
-        step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
-    }
-
-    /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
-    /// changes.
-    pub(crate) fn send_first(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
-        step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
-    }
-
-    pub(crate) fn hook(&self, step: &mut Step<'_>, event: HookEvent) {
-        step.fx.push(Effect::Hook { hub: self.config.id.clone(), event });
     }
 
     pub(crate) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {

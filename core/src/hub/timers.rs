@@ -150,13 +150,8 @@ impl Hub {
                 takers.into_iter().for_each(|sequence| self.expire_taker(step, sequence));
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => {
-                for _ in 0..self.config.slice() {
-                    let Some(number) = self.calls.next_expired(step.now) else { break };
-                    self.expire_call(step, number);
-                }
-            }
-            Timer::Inquiry => self.inquire_slow(step),
+            Timer::Call => self.calls.expire(step, step.now, self.config.slice()),
+            Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
             Timer::GetOrStart => self.expire_getters(step),
             Timer::Finishing => self.announce_finishing(step),
             Timer::BackOff => {

@@ -19,7 +19,7 @@ impl Hub {
             return;
         }
         if self.part.has_withdrawn {
-            return self.send(step, &member, HubMessage::Bye);
+            return step.send(&member, HubMessage::Bye);
         }
         match self.peers.get(&member.node) {
             Some(peer) if peer.member.boot >= member.boot => return,
@@ -77,8 +77,7 @@ impl Hub {
         self.replication.forget(&member.node);
         self.part.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);
-        self.callers.is_gone(step.now, member);
-        self.abandon_calls(step, member);
+        self.calls.member_down(step, member);
         self.requests.recount();
         true
     }
@@ -138,11 +137,11 @@ impl Hub {
             if self.quorum.needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
                 // stream, so they may have been lost too.
-                self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
+                step.send_first(member, HubMessage::Memory(self.wire_memory(step.now)));
                 self.ask_member(step, &member.node);
             }
         }
-        self.recover_calls(step, member);
+        self.calls.recover(step, topology!(self), member);
     }
 
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
@@ -159,7 +158,7 @@ impl Hub {
             self.release(&member.node);
             self.retry(step, &member.node);
         }
-        self.inquire(step, member);
+        self.calls.inquire(step, topology!(self), member);
     }
 
     fn release(&mut self, node: &NodeId) {

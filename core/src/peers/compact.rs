@@ -180,7 +180,7 @@ impl Hub {
         } else if known.forgotten && !self.part.has_withdrawn {
             if self.part.forgotten_by.is_empty() {
                 self.part.forgotten_at = step.now;
-                self.hook(step, HookEvent::NameForgotten { by: from.clone() });
+                step.hook(HookEvent::NameForgotten { by: from.clone() });
             }
             self.part.forgotten_by.insert(from.clone());
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
@@ -203,7 +203,7 @@ impl Hub {
     fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
-            self.send(step, &member, HubMessage::Bye);
+            step.send(&member, HubMessage::Bye);
             self.drop_peer(step, &member);
         }
         self.leave(step);

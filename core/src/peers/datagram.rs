@@ -18,7 +18,7 @@ impl Hub {
             && peer.protocol.min(self.max_protocol()) >= SINCE
             && payload.len() <= limits::PAYLOAD
         {
-            self.send(step, &peer.member, HubMessage::Datagram { payload });
+            step.send(&peer.member, HubMessage::Datagram { payload });
         }
     }
 

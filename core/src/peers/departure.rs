@@ -120,8 +120,8 @@ impl Hub {
     fn send_departure(&self, step: &mut Step<'_>, to: &Member, answer: bool) {
         let Departure { clock, wish } = &self.part.departure;
         let ticket = if self.is_leaving() { Some(0) } else { wish.as_ref().map(|wish| wish.ticket) };
-        if self.protocol_of(&to.node).min(self.max_protocol()) >= SINCE {
-            self.send_first(step, to, HubMessage::Departure { ticket, clock: *clock, answer });
+        if topology!(self).protocol_with(&to.node) >= SINCE {
+            step.send_first(to, HubMessage::Departure { ticket, clock: *clock, answer });
         }
     }
 

@@ -45,7 +45,7 @@ impl Hub {
             memory: self.wire_memory(step.now),
             known: self.part.incarnations.past(&member),
         };
-        self.send(step, &member, HubMessage::Hello(hello.into()));
+        step.send(&member, HubMessage::Hello(hello.into()));
     }
 
     /// The phase to announce in hellos and at the start of a stream: `Joining` until this node may have started a
@@ -132,7 +132,7 @@ impl Hub {
         peer.refused = true;
         let node = peer.member.clone();
         let names = u32::try_from(self.quorum.memory.taken()).unwrap_or(u32::MAX);
-        self.hook(step, HookEvent::JoinerRefused { node, names });
+        step.hook(HookEvent::JoinerRefused { node, names });
     }
 
     /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
@@ -148,7 +148,7 @@ impl Hub {
         }
         peer.mismatch = Some(fields.clone());
         let node = peer.member.clone();
-        self.hook(step, HookEvent::ConfigMismatch { node, fields });
+        step.hook(HookEvent::ConfigMismatch { node, fields });
         self.send_hello(step, from, false);
     }
 }

@@ -53,7 +53,7 @@ impl Hub {
             self.part.ready_op = self.replication.op();
             (self.part.searches_until, self.part.grace, self.part.founds) = (None, None, !knowing);
             self.outbox.phase(Phase::Ready);
-            self.refuse_undeclared(step);
+            self.calls.reject_undeclared(step, &self.registry);
             // Send this node's seniority together with its new phase, so that all members that have it in their view
             // agree on its seniority.
             let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);

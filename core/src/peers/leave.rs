@@ -33,7 +33,7 @@ impl Hub {
             self.expire_untouched(step, number);
         }
         self.part.searches_until = None;
-        self.hook(step, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
+        step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         self.outbox.phase(Phase::Leaving);
         self.refresh_view(step);
     }
@@ -67,9 +67,7 @@ impl Hub {
             }
             self.expire_request(step, number);
         }
-        while let Some(number) = self.calls.next_expired(END_OF_TIME) {
-            self.expire_call(step, number);
-        }
+        self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.abandon_getters(step);
         self.abandon_moves(step);
         self.answer_saved(step, END_OF_TIME);
@@ -80,7 +78,7 @@ impl Hub {
         self.flush(step);
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
-            self.send(step, &member, HubMessage::Bye);
+            step.send(&member, HubMessage::Bye);
         }
     }
 

@@ -15,6 +15,7 @@ pub(crate) mod peer;
 mod protocol;
 pub(crate) mod readiness;
 pub(crate) mod search;
+mod topology;
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
@@ -22,6 +23,7 @@ use core::time::Duration;
 use crate::id::{Boot, Member, NodeId};
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
+pub(crate) use topology::Topology;
 
 /// How long a joining node looks for a member that has the hub's list of children. A node that an operator has marked
 /// as forgotten looks equally long for a member that still accepts it.

@@ -34,27 +34,19 @@ impl Hub {
     /// The protocol version that the hub uses: the highest that all members of the installed view speak.
     #[must_use]
     pub fn protocol(&self) -> u16 {
-        self.view.members().keys().map(|node| self.protocol_of(node)).fold(self.max_protocol(), u16::min)
+        topology!(self).protocol()
     }
 
     /// The highest protocol version of each member of the installed view, and of this node.
     #[must_use]
     pub fn protocols(&self) -> BTreeMap<NodeId, u16> {
         let nodes = self.view.members().keys().chain([&self.me.node]);
-        nodes.map(|node| (node.clone(), self.protocol_of(node))).collect()
+        nodes.map(|node| (node.clone(), topology!(self).protocol_of(node))).collect()
     }
 
     /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
     pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.part.incarnations.remembered()
-    }
-
-    /// The highest version that a node is known to speak. Until its hello arrives, the oldest version is assumed.
-    pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
-        if *node == self.me.node {
-            return self.max_protocol();
-        }
-        self.peers.get(node).map_or(OLDEST, |peer| peer.protocol)
     }
 
     /// The version to announce in a hello; `None` for version 2, whose hellos carry none.

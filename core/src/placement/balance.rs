@@ -35,7 +35,7 @@ impl Hub {
             return;
         }
         for peer in self.peers.values().filter(|peer| peer.takes_part()) {
-            self.send(step, &peer.member, HubMessage::Load(sample));
+            step.send(&peer.member, HubMessage::Load(sample));
         }
         let me = self.me.node.clone();
         self.record_load(step, &me, &sample);
@@ -50,7 +50,7 @@ impl Hub {
             let scoreboard = self.placement.balancer.scoreboard(&nodes, &options);
             // Scores are kept in millionths, but the hook reports thousandths.
             let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
-            self.hook(step, HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
+            step.hook(HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
         }
     }
 

@@ -100,7 +100,7 @@ impl Hub {
         self.placement.deferrals.due.insert((began + limit, sequence));
         if let Some(node) = self.successor(key).filter(|_| since.is_none()) {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
-            self.hook(step, HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
+            step.hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
         true
     }

@@ -20,12 +20,12 @@ impl Hub {
     /// in the later epoch sends its whole quorum state, including the names.
     pub(super) fn meet_epoch(&mut self, step: &mut Step<'_>, from: &Member, theirs: Known) -> bool {
         let epoch = self.quorum.memory.known().epoch;
-        if theirs.epoch == epoch || self.protocol_of(&from.node).min(self.max_protocol()) < 4 {
+        if theirs.epoch == epoch || topology!(self).protocol_with(&from.node) < 4 {
             self.learn(step, theirs, None);
             return true;
         }
         if theirs.epoch < epoch {
-            self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
+            step.send_first(from, HubMessage::Memory(self.wire_memory(step.now)));
         }
         false
     }
@@ -72,7 +72,7 @@ impl Hub {
         memory.known().epoch > 0
             && self.quorum.guards_names()
             && !memory.names().contains(node)
-            && self.protocol_of(node).min(self.max_protocol()) >= 4
+            && topology!(self).protocol_with(node) >= 4
     }
 
     /// Adds the members of the view that count towards the quorum to the quorum's names. With `unlisted`, it also adds
@@ -180,7 +180,7 @@ impl Hub {
 
     pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
         for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
-            self.send_first(step, &peer.member, body.clone());
+            step.send_first(&peer.member, body.clone());
         }
     }
 
@@ -220,7 +220,7 @@ impl Hub {
         let Some((epoch, joining)) = &self.quorum.last_reset else { return };
         let is_joining = self.peers.get(&to.node).is_some_and(|peer| peer.phase == Some(Phase::Joining));
         if is_joining && *epoch == self.quorum.memory.known().epoch && joining.contains(to) {
-            self.send_first(step, to, HubMessage::Reset(self.wire_memory(step.now)));
+            step.send_first(to, HubMessage::Reset(self.wire_memory(step.now)));
         }
     }
 }

@@ -33,7 +33,7 @@ impl Hub {
         let (quorum, lease) = (&self.quorum, &self.quorum.lease);
         if lease.awaits(node) && (quorum.standing != Standing::Counted || self.view.has(&peer.member)) {
             let (round, ballot) = (lease.round(), lease.confirm().map_or(0, |confirm| confirm.ballot));
-            self.send_first(step, &peer.member, HubMessage::LeaseAsk { round, ballot, known: quorum.memory.known() });
+            step.send_first(&peer.member, HubMessage::LeaseAsk { round, ballot, known: quorum.memory.known() });
         }
     }
 
@@ -48,7 +48,7 @@ impl Hub {
         let gave =
             |peer: &&Peer| answers.get(&peer.member.node).is_some_and(|answer| answer.standing == Standing::Counted);
         for peer in self.peers.values().filter(gave) {
-            self.send_first(step, &peer.member, HubMessage::LeaseRelease { round });
+            step.send_first(&peer.member, HubMessage::LeaseRelease { round });
         }
     }
 
@@ -181,7 +181,7 @@ impl Hub {
             // newer state.
             let (standing, known) = (Standing::Waiting, self.quorum.memory.known());
             let refusal = HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known };
-            return self.send_first(step, from, refusal);
+            return step.send_first(from, refusal);
         }
         self.answer_round(step, from, round);
     }
@@ -202,7 +202,7 @@ impl Hub {
         }
         let mut mark = self.quorum.marked.map_or(0, |mark| mark.number);
         let mut standing = match self.quorum.standing {
-            Standing::Counted if !counts || !self.has_taken_part() => Standing::Waited,
+            Standing::Counted if !counts || !topology!(self).has_taken_part() => Standing::Waited,
             Standing::Counted => self.standing_for(step, to, round),
             standing => standing,
         };
@@ -214,7 +214,7 @@ impl Hub {
             self.quorum.disk.owe_answer(to, round);
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
-            if self.protocol_of(&to.node) < 4 {
+            if topology!(self).protocol_of(&to.node) < 4 {
                 (granted, mark) = (granted && votes, 0);
             }
         }
@@ -225,12 +225,7 @@ impl Hub {
             // new lineage (series) of fencing tokens.
             standing = Standing::Waiting;
         }
-        self.send_first(step, to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
-    }
-
-    /// Whether this node takes part in the hub, or did before it began to leave.
-    pub(super) fn has_taken_part(&self) -> bool {
-        self.phase == Phase::Ready || self.attributes.seniority > 0
+        step.send_first(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
     }
 
     /// The `Standing` that this node reports to a node that asks for a lease: `Counted` only if the asker has or gets a
@@ -260,7 +255,7 @@ impl Hub {
         if !answer.granted && self.quorum.standing == Standing::Counted && self.quorum.memory.known().epoch > 0 {
             // The member may have refused because it does not know this node's name. It accepts names only from a
             // `Memory` message, so send one.
-            self.send_first(step, from, HubMessage::Memory(self.wire_memory(step.now)));
+            step.send_first(from, HubMessage::Memory(self.wire_memory(step.now)));
         }
         if self.quorum.lease.answered(from, answer) {
             self.round_answered(step);
@@ -290,7 +285,7 @@ impl Hub {
         }
         let round = self.quorum.lease.release();
         for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
-            self.send_first(step, &peer.member, HubMessage::LeaseRelease { round });
+            step.send_first(&peer.member, HubMessage::LeaseRelease { round });
         }
         self.save_promises(step);
     }

@@ -47,7 +47,7 @@ impl Hub {
         self.suspend_handovers();
         self.abandon_starts(step);
         let (members, needed) = (self.quorum.connected, self.quorum.needed());
-        self.hook(step, HookEvent::QuorumLost { members, needed });
+        step.hook(HookEvent::QuorumLost { members, needed });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         self.view.forget();
         self.quorum.locking = Some(0);
@@ -61,7 +61,7 @@ impl Hub {
         self.quorum.locked = false;
         self.quorum.locking = None;
         let members = self.quorum.connected;
-        self.hook(step, HookEvent::QuorumRegained { members });
+        step.hook(HookEvent::QuorumRegained { members });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         if self.view.is_complete() {
             self.work.add_ranges([(0, u64::MAX)], crate::hub::work::Job::Reconcile);

@@ -99,7 +99,7 @@ impl Hub {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
             let members = self.peers.values().filter(|peer| self.view.has(&peer.member) && peer.protocol >= 4);
             for peer in members.filter(|_| self.max_protocol() >= 4) {
-                self.send_first(step, &peer.member, request.clone());
+                step.send_first(&peer.member, request.clone());
             }
         }
     }

@@ -65,7 +65,7 @@ impl Hub {
             Some(theirs) => (theirs.known.epoch, theirs.names.iter().cloned().collect()),
             None => (self.quorum.memory.known().epoch.saturating_add(1), self.names_that_stay()),
         };
-        let takes_part = self.phase != Phase::Joining && self.has_taken_part();
+        let takes_part = self.phase != Phase::Joining && topology!(self).has_taken_part();
         let only_times = self.quorum.partition == self.config.partition;
         self.quorum.switch(&self.config, now, takes_part);
         if only_times {

@@ -177,7 +177,7 @@ impl Hub {
             self.supervisor.failing.forget(key);
             self.placement.unreadable.forget(key);
             self.migrations.arrived(key);
-            self.refuse_waiting(step, key);
+            self.calls.reject_waiting(step, key);
         }
         step.look_at(key);
     }
@@ -275,7 +275,7 @@ impl Hub {
             if hidden || renewed {
                 self.changed(step, &key.id);
                 // Calls that the copy returned unhandled may now be sent to it again.
-                self.retry_waiting(step, &key);
+                self.calls.retry_waiting(step, routes!(self), &key);
             }
             if before_role != Some(row.role) {
                 self.role_changed(step, &key, &row);
@@ -297,13 +297,13 @@ impl Hub {
             self.child_is_up(step, &key, &row);
             if restarted || replaced {
                 let pid = self.registry.pid(&row);
-                self.hook(step, HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
+                step.hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
             }
         } else if was_up {
             self.changed(step, &key.id);
             if same {
                 let pid = self.registry.pid(&row);
-                self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+                step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
             }
         }
     }
@@ -331,7 +331,7 @@ impl Hub {
     fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
-            self.retry_waiting(step, key);
+            self.calls.retry_waiting(step, routes!(self), key);
         }
     }
 
@@ -341,12 +341,12 @@ impl Hub {
         self.supervisor.failing.is_up(key, &pid.node);
         self.changed(step, &key.id);
         if sabotaged!(self, HookTwice) {
-            self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
+            step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
         }
-        self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid });
+        step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid });
         self.migrations.arrived(key);
         self.copy_is_up(step, key, row);
-        self.retry_waiting(step, key);
+        self.calls.retry_waiting(step, routes!(self), key);
     }
 
     fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {

@@ -29,7 +29,7 @@ impl Hub {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if let Some((epoch, number)) = peer.ack.take() {
                 let (to, told) = (peer.member.clone(), peer.position());
-                self.send(step, &to, HubMessage::BatchAck { epoch, number, told });
+                step.send(&to, HubMessage::BatchAck { epoch, number, told });
             }
         }
     }
@@ -79,7 +79,7 @@ impl Hub {
             return;
         }
         let (to, epoch) = (peer.member.clone(), out.epoch());
-        self.send(step, &to, HubMessage::Batch { epoch, number, batch: batch.clone() });
+        step.send(&to, HubMessage::Batch { epoch, number, batch: batch.clone() });
     }
 
     /// Begins a new stream of changes to a member. It opens with the unacknowledged changes of open requests, and a
@@ -250,7 +250,7 @@ impl Hub {
             Arrival::Lost => {
                 if peer.inb.may_ask(step.now) {
                     let (to, epoch) = (peer.member.clone(), peer.inb.epoch());
-                    self.send(step, &to, HubMessage::Resync { epoch });
+                    step.send(&to, HubMessage::Resync { epoch });
                 }
                 return;
             }
@@ -345,7 +345,7 @@ impl Hub {
         let Some(peer) = self.peers.get(node).filter(|peer| !peer.congested) else { return };
         let Some(epoch) = peer.out.as_ref().map(Outbound::epoch) else { return };
         for (number, batch) in batches {
-            self.send(step, &peer.member, HubMessage::Batch { epoch, number, batch });
+            step.send(&peer.member, HubMessage::Batch { epoch, number, batch });
         }
     }
 

@@ -86,7 +86,7 @@ impl Hub {
         self.requests.recount();
         self.compact();
         self.replication.tombstones.expire(step.now);
-        self.callers.expire(step.now);
+        self.calls.prune(step.now);
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 
@@ -115,7 +115,7 @@ impl Hub {
                 HubMessage::PullRange { round, from, to, context }
             }
         };
-        self.send(step, &to, body);
+        step.send(&to, body);
     }
 
     pub(crate) fn pull_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u32, (root, lives): (u64, u64)) {
@@ -130,7 +130,7 @@ impl Hub {
         } else {
             HubMessage::Digests { round, context, buckets: self.registry.buckets().to_vec() }
         };
-        self.send(step, from, body);
+        step.send(from, body);
     }
 
     pub(crate) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
@@ -223,7 +223,7 @@ impl Hub {
         let context = self.wire_context(round, |life| asker.knows(life), named);
         let origins = table.into_members();
         let body = HubMessage::Listing { round, from: range.0, to: part.to, context, origins, dots, entries, assigns };
-        self.send(step, from, body);
+        step.send(from, body);
     }
 
     pub(crate) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {

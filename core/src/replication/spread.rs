@@ -118,7 +118,7 @@ impl Hub {
         let (view, reached) = (self.view.hash(), Bytes::from(reached.into_bytes()));
         for (_, (_, to)) in chosen {
             let (origin, reached, batch) = (origin.clone(), reached.clone(), batch.clone());
-            self.send(step, &to, HubMessage::Rumor { origin, view, told: reached, batch });
+            step.send(&to, HubMessage::Rumor { origin, view, told: reached, batch });
         }
     }
 

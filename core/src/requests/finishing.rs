@@ -48,7 +48,7 @@ impl Hub {
         self.finishing.unannounced.push_back(sequence);
         self.finishing.due.get_or_insert(step.now + PAUSE);
         let instance = [WireGone { id: key.id, sequence }];
-        for caller in self.calls.callers_of(sequence).collect::<BTreeSet<_>>() {
+        for caller in self.calls.delivered_to(sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
             self.send_finishing(step, caller, &instance);
         }
     }
@@ -67,8 +67,8 @@ impl Hub {
 
     fn send_finishing(&self, step: &mut Step<'_>, to: &Member, instances: &[WireGone]) {
         let body = HubMessage::Finishing { instances: instances.to_vec() };
-        if self.can_call(to) && self.protocol_of(&to.node).min(self.max_protocol()) >= body.since() {
-            self.send(step, to, body);
+        if topology!(self).can_call(to) && topology!(self).protocol_with(&to.node) >= body.since() {
+            step.send(to, body);
         }
     }
 

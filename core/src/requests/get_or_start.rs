@@ -15,7 +15,7 @@ use crate::config::limits;
 use crate::driver::{CallKey, Effect, Reply};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Kind, Member, RequestId};
-use crate::protocol::{Decision, HubMessage, Phase, RowState};
+use crate::protocol::{Decision, Phase, RowState};
 use crate::registry::{Key, Record};
 use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOptions, StartOutcome};
 use crate::requests::Caller;
@@ -73,8 +73,10 @@ impl Hub {
         self.getters.count_attempt(number);
         match self.starter(&spec.id) {
             Some(starter) if starter.node == self.me.node => self.start_once(step, number, spec, timeout),
-            Some(starter) => self.forward_start(step, number, &starter, spec, timeout),
-            None => step.decide(number, Decision::LookAgain),
+            Some(starter) if topology!(self).can_call(&starter) && self.open_requests() < limits::OPEN_REQUESTS => {
+                self.calls.forward_start(step, number, &starter, spec, timeout);
+            }
+            _ => step.decide(number, Decision::LookAgain),
         }
     }
 
@@ -87,7 +89,7 @@ impl Hub {
         timeout: Duration,
     ) {
         // A repeated frame must not start a child again that was stopped since.
-        if !self.callers.is_first(&call.caller, call.number, true) {
+        if !self.calls.accept_start(&call) {
             return;
         }
         let is_starter = self.starter(&spec.id).is_some_and(|starter| starter.node == self.me.node);
@@ -128,7 +130,7 @@ impl Hub {
 
     fn apply_decision(&mut self, step: &mut Step<'_>, number: u64, decision: Decision) {
         if let Some(call) = self.getters.remove_forwarded(number) {
-            return self.route_reply(step, &call, Ok(decision.encode()));
+            return self.calls.reply(step, topology!(self), &call, Ok(decision.encode()));
         }
         let Some(getter) = self.getters.get_mut(number) else { return };
         match decision {
@@ -221,24 +223,6 @@ impl Hub {
         if let Some(getter) = self.getters.remove(number) {
             step.fx.push(Effect::Reply { id: getter.caller, reply: Reply::GetOrStart(outcome) });
         }
-    }
-
-    /// Sends the start to the starter and tracks it like a call. The call ends with the starter's decision, at its
-    /// deadline, or when the start or the starter is lost.
-    fn forward_start(
-        &mut self,
-        step: &mut Step<'_>,
-        getter: u64,
-        to: &Member,
-        spec: Arc<ChildSpec>,
-        timeout: Duration,
-    ) {
-        if !self.can_call(to) || self.open_requests() >= limits::OPEN_REQUESTS {
-            return step.decide(getter, Decision::LookAgain);
-        }
-        let number = self.calls.await_decision(getter, Key::new(&spec.id), to, step.now + timeout);
-        self.send(step, to, HubMessage::StartOnce { number, spec, timeout });
-        self.calls.plan_inquiry(step.now);
     }
 }
 

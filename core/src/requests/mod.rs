@@ -1,14 +1,10 @@
 //! Open start and stop requests. Each has one deadline and gets exactly one answer.
 
 mod answer;
-mod call;
-pub(crate) mod callers;
-pub(crate) mod calls;
 mod copies;
 pub(crate) mod finishing;
 mod get_or_start;
 pub(crate) mod getters;
-mod inquiry;
 mod jobs;
 mod open;
 mod start;

@@ -53,7 +53,7 @@ impl Hub {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }
         let fields = self.settings.agreed.shared.changes_since(&before);
-        self.hook(step, HookEvent::SettingsChanged { fields });
+        step.hook(HookEvent::SettingsChanged { fields });
         // Force a new view on all members. Each member announces that view only after all its actions under the old
         // settings.
         self.attributes.version += 1;

@@ -25,7 +25,7 @@ impl Hub {
         if row.state == RowState::Running {
             let pid = self.registry.pid(row);
             self.changed(step, &key.id);
-            self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+            step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
         self.has_finished(row);
         self.note_stopped(key, row, confirmed);
@@ -35,7 +35,7 @@ impl Hub {
     pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let pid = Pid { node: self.me.node.clone(), boot: self.part.pid_boot(), sequence };
         self.changed(step, &key.id);
-        self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+        step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }
 
     pub(super) fn announce_superseded(&mut self, step: &mut Step<'_>, key: &Key) {
@@ -43,7 +43,7 @@ impl Hub {
         let Some(mine) = record.mine() else { return };
         let pid = self.registry.pid(mine);
         let winner = record.theirs(&self.registry).next().map(|row| self.registry.token(row));
-        self.hook(step, HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
+        step.hook(HookEvent::ChildSuperseded { id: key.id.clone(), pid, winner });
     }
 
     /// Emits the starts of this step as one batch, after their `PreChildrenStart` hook.
@@ -61,9 +61,9 @@ impl Hub {
             .collect();
         if sabotaged!(self, HookLate) {
             self.emit_starts(step, starting);
-            return self.hook(step, HookEvent::PreChildrenStart { children });
+            return step.hook(HookEvent::PreChildrenStart { children });
         }
-        self.hook(step, HookEvent::PreChildrenStart { children });
+        step.hook(HookEvent::PreChildrenStart { children });
         self.emit_starts(step, starting);
     }
 
@@ -78,13 +78,13 @@ impl Hub {
             step.fx.insert(at, Effect::Hook { hub: self.config.id.clone(), event });
         }
         for (node, children) in by_node(&mut step.delivered) {
-            self.hook(step, HookEvent::HandoverDelivered { node, children });
+            step.hook(HookEvent::HandoverDelivered { node, children });
         }
         for (node, children) in by_node(&mut step.forwarded) {
-            self.hook(step, HookEvent::ChildrenForwarded { node, children });
+            step.hook(HookEvent::ChildrenForwarded { node, children });
         }
         for (node, children) in by_node(&mut step.moved) {
-            self.hook(step, HookEvent::MigrationCompleted { node, children });
+            step.hook(HookEvent::MigrationCompleted { node, children });
         }
     }
 }

@@ -26,10 +26,18 @@ impl Hub {
             ChildEvent::Started => self.child_started(step, sequence),
             ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, crate::hub::bounded(reason)),
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
-            ChildEvent::Replied { call, reply } => self.child_replied(step, sequence, call, reply),
-            ChildEvent::Refused { call } => self.child_refused(step, sequence, &call),
-            ChildEvent::Unhandled { queued } => self.child_left_messages(step, sequence, untraced(queued)),
-            ChildEvent::TracedUnhandled { queued } => self.child_left_messages(step, sequence, queued),
+            ChildEvent::Replied { call, reply } => {
+                self.calls.child_replied(step, topology!(self), &self.supervisor, sequence, &call, reply)
+            }
+            ChildEvent::Refused { call } => {
+                self.calls.child_refused(step, topology!(self), &self.supervisor, sequence, &call)
+            }
+            ChildEvent::Unhandled { queued } => {
+                self.calls.child_left_messages(step, routes!(self), sequence, untraced(queued))
+            }
+            ChildEvent::TracedUnhandled { queued } => {
+                self.calls.child_left_messages(step, routes!(self), sequence, queued)
+            }
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, spec),
             ChildEvent::State { attempt, state, queued } => {
@@ -72,7 +80,7 @@ impl Hub {
         self.child_is_up(step, &key, &row);
         if self.supervisor.is_restart(&key) {
             self.outbox.restarted(sequence);
-            self.hook(step, HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
+            step.hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
         }
     }
 
@@ -80,7 +88,7 @@ impl Hub {
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let spec = starts.iter().find(|start| start.dot == dot).map(|start| start.spec.clone());
         let children = alloc::vec![StartedChild { id: key.id.clone(), spec, outcome }];
-        self.hook(step, HookEvent::PostChildrenStart { children });
+        step.hook(HookEvent::PostChildrenStart { children });
     }
 
     pub(crate) fn child_start_failed(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr) {
@@ -107,7 +115,7 @@ impl Hub {
         }
         self.supervisor.failing.note(&key, &self.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
-        self.hook(step, HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
+        step.hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.plan_restart(step, &key, Some(dot));
         // If this node cannot read the spec, announce that again. The child's home (the member that places it) has
         // missed the first announcement, which may have reached it before the start did.
@@ -153,7 +161,7 @@ impl Hub {
         }
         let given = self.frozen_copy_exited(step, &key, sequence);
         if self.keeps(&key, sequence) || self.leaves_inherited(&key, sequence) {
-            self.answer_orphans(step, sequence, &key);
+            self.calls.child_ended(step, topology!(self), sequence, &key);
             return self.keep(step, &key, sequence);
         }
         if !(is_over || stopped || stood_by || given) {
@@ -195,7 +203,7 @@ impl Hub {
         let plan =
             self.supervisor.plan(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
         if plan.intense {
-            self.hook(step, HookEvent::RestartIntensityReached { id: key.id.clone() });
+            step.hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
         }
     }
 }

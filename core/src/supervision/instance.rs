@@ -178,7 +178,7 @@ impl Hub {
         self.migrations.forget(sequence);
         self.placement.deferrals.forget(sequence);
         let local = self.supervisor.remove(sequence)?;
-        self.answer_orphans(step, sequence, &key);
+        self.calls.child_ended(step, topology!(self), sequence, &key);
         let row = self.registry.take_row(&key, ME, Some(sequence))?;
         if !row.published {
             // Publish the row although its instance has ended. The member that granted the start expects to see the

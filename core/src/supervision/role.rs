@@ -15,10 +15,10 @@ impl Hub {
         let Some(row) = self.publish(key) else { return };
         self.emit_role(step, key, &row);
         let (id, pid) = (key.id.clone(), self.registry.pid(&row));
-        self.hook(step, HookEvent::ChildRoleChanged { id, pid, role });
+        step.hook(HookEvent::ChildRoleChanged { id, pid, role });
         self.changed(step, &key.id);
         if role == Role::Active {
-            self.retry_waiting(step, key);
+            self.calls.retry_waiting(step, routes!(self), key);
         }
         self.placement.grants.done(key);
         step.look_at(key);

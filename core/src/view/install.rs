@@ -167,15 +167,15 @@ impl Hub {
 
     fn announce_change(&mut self, step: &mut Step<'_>, came: &[Member], went: &[Member]) {
         for node in came {
-            self.hook(step, HookEvent::PreNodeJoin { node: node.clone() });
+            step.hook(HookEvent::PreNodeJoin { node: node.clone() });
         }
         for node in went {
-            self.hook(step, HookEvent::PreNodeLeave { node: node.clone() });
+            step.hook(HookEvent::PreNodeLeave { node: node.clone() });
         }
         for (event, nodes) in [(TopologyChange::NodeUp, came), (TopologyChange::NodeDown, went)] {
             if !nodes.is_empty() {
                 let nodes = names(nodes);
-                self.hook(step, HookEvent::PreRedistribution { event, nodes });
+                step.hook(HookEvent::PreRedistribution { event, nodes });
             }
         }
     }
@@ -252,14 +252,14 @@ impl Hub {
         let (came, went) = (core::mem::take(&mut self.view.came), core::mem::take(&mut self.view.went));
         for (event, nodes) in [(TopologyChange::NodeUp, &came), (TopologyChange::NodeDown, &went)] {
             if !nodes.is_empty() {
-                self.hook(step, HookEvent::PostRedistribution { event, nodes: names(nodes) });
+                step.hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
         for node in came {
-            self.hook(step, HookEvent::PostNodeJoin { node });
+            step.hook(HookEvent::PostNodeJoin { node });
         }
         for node in went {
-            self.hook(step, HookEvent::PostNodeLeave { node });
+            step.hook(HookEvent::PostNodeLeave { node });
         }
     }
 

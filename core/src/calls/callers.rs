@@ -23,7 +23,7 @@ const KEPT_FOR: Duration = Duration::from_secs(30);
 
 /// The outcome of a call that is not in progress on the node that it was sent to.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Fate {
+pub(super) enum Fate {
     /// The call has not arrived, and is dropped if it arrives later.
     Missed,
     Answered(Result<Bytes, CallError>),
@@ -89,7 +89,7 @@ impl Recent {
 
 /// The recent messages of each calling node, for its latest incarnation that has called.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Callers(BTreeMap<NodeId, Recent>);
+pub(super) struct Callers(BTreeMap<NodeId, Recent>);
 
 impl Callers {
     fn of(&mut self, caller: &Member) -> &mut Recent {
@@ -104,7 +104,7 @@ impl Callers {
     }
 
     /// Records a message, which is owed a reply if `reply` is set. Returns false if the message is a duplicate.
-    pub(crate) fn is_first(&mut self, caller: &Member, number: u64, reply: bool) -> bool {
+    pub(super) fn is_first(&mut self, caller: &Member, number: u64, reply: bool) -> bool {
         let recent = self.of(caller);
         let is_first = recent.is_first(number);
         if is_first && reply {
@@ -114,7 +114,7 @@ impl Callers {
     }
 
     /// Keeps the reply to a call, in case it is lost on its way.
-    pub(crate) fn replied(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
+    pub(super) fn replied(&mut self, now: Time, call: &CallKey, reply: &Result<Bytes, CallError>) {
         if let Some(recent) = self.0.get_mut(&call.caller.node).filter(|recent| recent.boot == call.caller.boot)
             && recent.open.remove(&call.number)
         {
@@ -123,7 +123,7 @@ impl Callers {
     }
 
     /// The outcomes of the calls in `numbers`, except those in progress. The caller's process began with `first_boot`.
-    pub(crate) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
+    pub(super) fn fates(&mut self, now: Time, caller: &Member, first_boot: Boot, numbers: &[u64]) -> Vec<(u64, Fate)> {
         let recent = self.of(caller);
         let ended = numbers.iter().filter(|number| !recent.open.contains(number));
         let mut fates: BTreeMap<u64, Fate> = ended.map(|number| (*number, Fate::Unknown)).collect();
@@ -149,7 +149,7 @@ impl Callers {
 
     /// Compacts the record of a caller that is down: all numbers up to its highest now count as seen. The record stays,
     /// since the caller may come back and a relay may repeat its frames.
-    pub(crate) fn is_gone(&mut self, now: Time, caller: &Member) {
+    pub(super) fn is_gone(&mut self, now: Time, caller: &Member) {
         if self.0.len() > REMEMBERED {
             let gone = self.0.iter().filter_map(|(node, recent)| Some((recent.gone?, node)));
             if let Some(longest) = gone.min().map(|(_, node)| node.clone()) {
@@ -163,12 +163,13 @@ impl Callers {
     }
 
     /// Drops the replies that have been kept long enough.
-    pub(crate) fn expire(&mut self, now: Time) {
+    pub(super) fn expire(&mut self, now: Time) {
         for recent in self.0.values_mut() {
             while recent.fates.front().is_some_and(|(since, ..)| *since + KEPT_FOR <= now) {
                 recent.drop_oldest();
             }
             if recent.fates.is_empty() {
+                invariant!(recent.bytes == 0, "no reply is kept, but {} bytes are counted", recent.bytes);
                 recent.fates = VecDeque::new();
             }
         }

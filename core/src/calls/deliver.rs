@@ -1,0 +1,202 @@
+//! The child's side of a call: hands messages to local instances, and returns their replies.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use smol_str::{SmolStr, format_smolstr};
+
+use super::{Calls, Routes};
+use crate::config::limits;
+use crate::driver::{CallKey, Effect, QueuedMessage};
+use crate::hub::{Step, bounded};
+use crate::id::{Boot, ChildId, Member, NodeId};
+use crate::peers::Topology;
+use crate::protocol::{HubMessage, RowState};
+use crate::registry::{Key, Record, Row};
+use crate::request::CallError;
+use crate::supervision::Supervisor;
+
+impl Calls {
+    /// Records a start that another member has forwarded, which is owed a reply. Returns false if it is a duplicate.
+    pub(crate) fn accept_start(&mut self, call: &CallKey) -> bool {
+        self.callers.is_first(&call.caller, call.number, true)
+    }
+
+    pub(super) fn call_arrived(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &mut Routes<'_>,
+        id: &ChildId,
+        sequence: u64,
+        message: QueuedMessage,
+    ) {
+        let running = routes.supervisor.get(sequence).is_some_and(|local| local.key.id == *id && local.stop.is_none());
+        let up = |row: &Row| row.sequence == sequence && row.state == RowState::Running;
+        let serves = running && routes.registry.record(&Key::new(id)).and_then(Record::mine).is_some_and(up);
+        let call = message.call.clone();
+        let delivered = if serves {
+            self.deliver(step, routes, id, sequence, message)
+        } else {
+            Err(CallError::NotFound(id.clone()))
+        };
+        if let (Err(error), Some(call)) = (delivered, call) {
+            self.reply(step, &routes.topology, &call, Err(error));
+        }
+    }
+
+    /// Delivers a message to a local instance, or buffers it while the instance is paused for a handover of its state.
+    pub(super) fn deliver(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &mut Routes<'_>,
+        id: &ChildId,
+        sequence: u64,
+        message: QueuedMessage,
+    ) -> Result<(), CallError> {
+        let passed = match sabotaged!(self.defect, SnapshotBeforeFreeze) {
+            true => Some(message),
+            false => routes.buffers.intercept(id, sequence, message)?,
+        };
+        if let Some(message) = passed {
+            self.hand(step, id, sequence, message);
+        }
+        Ok(())
+    }
+
+    /// Puts a message into the mailbox of a local instance.
+    pub(crate) fn hand(&mut self, step: &mut Step<'_>, id: &ChildId, sequence: u64, message: QueuedMessage) {
+        let QueuedMessage { call, payload, trace } = message;
+        if let Some(call) = &call {
+            self.delivered.insert((sequence, call.clone()));
+        }
+        if sabotaged!(self.defect, DeliverTwice) {
+            let (hub, call, payload) = (step.hub.clone(), call.clone(), payload.clone());
+            step.fx.push(Effect::Deliver { hub, id: id.clone(), sequence, call, payload });
+        }
+        if let Some(trace) = trace {
+            step.fx.push(Effect::Trace(trace));
+        }
+        step.fx.push(Effect::Deliver { hub: step.hub.clone(), id: id.clone(), sequence, call, payload });
+    }
+
+    /// Records that an instance has answered or returned a call. Returns false if the instance did not have the call.
+    pub(crate) fn take_back(&mut self, sequence: u64, call: &CallKey) -> bool {
+        self.delivered.remove(&(sequence, call.clone()))
+    }
+
+    /// The calls that an instance has not answered.
+    pub(crate) fn delivered_to(&self, sequence: u64) -> impl Iterator<Item = &CallKey> {
+        let first = (sequence, CallKey { caller: lowest(), number: 0 });
+        self.delivered.range(first..).take_while(move |(of, _)| *of == sequence).map(|(_, call)| call)
+    }
+
+    /// Handles a message that a local copy will not process. A call is returned to the caller's node, which sends it
+    /// again. A cast (a message without a reply) is forwarded by this node itself, since no caller waits for it.
+    pub(crate) fn bounce(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &mut Routes<'_>,
+        key: &Key,
+        sequence: u64,
+        message: QueuedMessage,
+    ) {
+        let Some(call) = &message.call else { return self.forward_cast(step, routes, key, sequence, message) };
+        let not_found = Err(CallError::NotFound(key.id.clone()));
+        if call.caller.node == routes.topology.me.node {
+            // This node sent the call to itself. Answer under the identity that it had then (`call.caller`), since it
+            // may have raised its boot (incarnation number) meanwhile.
+            self.reply_arrived(step, routes, &call.caller, call.number, not_found);
+        } else {
+            self.reply(step, &routes.topology, call, not_found);
+        }
+    }
+
+    pub(crate) fn child_replied(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        supervisor: &Supervisor,
+        sequence: u64,
+        call: &CallKey,
+        reply: Result<Bytes, SmolStr>,
+    ) {
+        let Some(id) = self.answered_by(supervisor, sequence, call) else { return };
+        let reply = match reply {
+            Ok(bytes) if bytes.len() > limits::PAYLOAD => {
+                let (len, limit) = (bytes.len(), limits::PAYLOAD);
+                let why = format_smolstr!("it was handled, but the reply has {len} bytes, and the limit is {limit}");
+                Err(CallError::Failed(id, why))
+            }
+            Ok(bytes) => Ok(bytes),
+            Err(reason) => Err(CallError::Failed(id, bounded(reason))),
+        };
+        self.reply(step, topology, call, reply);
+    }
+
+    /// Fails a call with `Overloaded`, because the instance has no room for it.
+    pub(crate) fn child_refused(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        supervisor: &Supervisor,
+        sequence: u64,
+        call: &CallKey,
+    ) {
+        if let Some(id) = self.answered_by(supervisor, sequence, call) {
+            self.reply(step, topology, call, Err(CallError::Overloaded(id)));
+        }
+    }
+
+    /// Takes a call back from an instance, and returns its child's id. `None` if the instance did not have the call.
+    fn answered_by(&mut self, supervisor: &Supervisor, sequence: u64, call: &CallKey) -> Option<ChildId> {
+        self.take_back(sequence, call).then(|| supervisor.get(sequence))?.map(|local| local.key.id.clone())
+    }
+
+    /// Returns or forwards the messages that an instance has left in its mailbox.
+    pub(crate) fn child_left_messages(
+        &mut self,
+        step: &mut Step<'_>,
+        routes: &mut Routes<'_>,
+        sequence: u64,
+        queued: Vec<QueuedMessage>,
+    ) {
+        let Some(local) = routes.supervisor.get(sequence) else { return };
+        for message in queued {
+            if message.call.as_ref().is_none_or(|call| self.take_back(sequence, call)) {
+                self.bounce(step, routes, &local.key, sequence, message);
+            }
+        }
+    }
+
+    /// Fails the calls that an ended instance left unanswered. It may or may not have handled them.
+    pub(crate) fn child_ended(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, sequence: u64, key: &Key) {
+        for call in self.delivered_to(sequence).cloned().collect::<Vec<_>>() {
+            self.take_back(sequence, &call);
+            self.reply(step, topology, &call, Err(CallError::Gone(key.id.clone())));
+        }
+    }
+
+    /// Sends a reply to the node that the call came from, which may be this one.
+    pub(crate) fn reply(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        call: &CallKey,
+        reply: Result<Bytes, CallError>,
+    ) {
+        if call.caller.node == topology.me.node {
+            return self.answer(step, call.number, reply);
+        }
+        self.callers.replied(step.now, call, &reply);
+        if topology.peer(&call.caller).is_some() {
+            step.send(&call.caller, HubMessage::CallReply { number: call.number, reply });
+        }
+    }
+}
+
+/// The smallest possible member, as the lower bound of a range.
+fn lowest() -> Member {
+    #[expect(clippy::expect_used, reason = "a constant that passes the check")]
+    let node = NodeId::new(" ").expect("a valid name");
+    Member { node, boot: Boot(0) }
+}

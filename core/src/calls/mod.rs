@@ -1,0 +1,231 @@
+//! Delivers messages to children from any node, at most once. A message addresses a child id or a specific instance.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `send` | the caller's side: choose a copy, wait for one, answer the caller |
+//! | `deliver` | the child's side: hand a message to an instance, and return its reply |
+//! | `inquiry` | recover calls and replies that a link has lost |
+//! | `callers` | drop duplicates, and keep recent replies |
+
+mod callers;
+mod deliver;
+mod inquiry;
+mod send;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use smallvec::SmallVec;
+
+use crate::config::{HubConfig, limits};
+use crate::driver::{CallKey, QueuedMessage, Reply, Trace, TraceContext};
+use crate::handover::Buffers;
+use crate::hub::Step;
+use crate::id::{Boot, ChildId, Member, Pid};
+use crate::peers::Topology;
+use crate::protocol::HubMessage;
+use crate::registry::{Key, Registry};
+use crate::request::CallError;
+use crate::requests::Caller;
+use crate::sabotage::Injected;
+use crate::supervision::Supervisor;
+use crate::time::Time;
+use callers::Callers;
+
+/// The state of the hub that decides where a message goes.
+pub(crate) struct Routes<'a> {
+    pub(crate) topology: Topology<'a>,
+    pub(crate) registry: &'a Registry,
+    pub(crate) supervisor: &'a Supervisor,
+    pub(crate) is_locked: bool,
+    /// The number of open requests that are not calls. Calls share one limit with them.
+    pub(crate) other_requests: usize,
+    /// The only state of another part that calls change: a handover decides how long an instance's messages wait.
+    pub(crate) buffers: Buffers<'a>,
+}
+
+/// A local caller's message that has no answer yet.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Call {
+    /// The caller's request; `None` for a cast (a message without a reply) that a local instance did not handle, and
+    /// that this node forwards.
+    caller: Option<Caller>,
+    key: Key,
+    /// If set, only this instance may receive the message.
+    pid: Option<Pid>,
+    payload: Bytes,
+    trace: Option<Trace>,
+    /// True for a call. False for a cast, which expects no reply: its caller is answered as soon as it is sent.
+    reply: bool,
+    deadline: Time,
+    /// The copies that the message was sent to, oldest first, with at most one for each member.
+    sent: SmallVec<[Sent; 1]>,
+    /// Whether the message has gone to another node under its present number.
+    is_remote: bool,
+}
+
+/// A copy of a child that a message was sent to. The message is not sent there again unless the copy's fencing token
+/// changes.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Sent {
+    to: Member,
+    sequence: u64,
+    /// The counter of the copy's fencing token.
+    token: u64,
+}
+
+impl Call {
+    /// Whether the message was last sent to `member`, which therefore owes the answer.
+    fn asks(&self, member: &Member) -> bool {
+        self.sent.last().is_some_and(|sent| sent.to == *member)
+    }
+
+    /// The remote member that owes the answer; `None` if the message is not with another node.
+    fn host(&self) -> Option<&Member> {
+        self.sent.last().filter(|_| self.is_remote).map(|sent| &sent.to)
+    }
+
+    fn send(&mut self, to: Sent, is_remote: bool) {
+        invariant!(!self.is_remote, "a message to {} is sent twice under one number", self.key.id);
+        self.is_remote = is_remote;
+        self.sent.retain(|sent| sent.to != to.to);
+        self.sent.push(to);
+    }
+
+    fn answer(&self, step: &mut Step<'_>, reply: Result<Bytes, CallError>) {
+        let reply = if self.reply { Reply::Call(reply) } else { Reply::Cast(reply.map(|_| ())) };
+        if let Some(caller) = self.caller {
+            step.reply(caller, reply);
+        }
+    }
+}
+
+/// All messages in flight on this node.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Calls {
+    /// The boot (incarnation number) that this process began with. Call numbers continue when it raises its boot.
+    first_boot: Boot,
+    next: u64,
+    /// The open calls by number. They are boxed because a B-tree moves its values whenever a neighbouring entry is
+    /// inserted or removed.
+    open: BTreeMap<u64, Box<Call>>,
+    deadlines: BTreeSet<(Time, u64)>,
+    /// The open calls that wait for a copy of their child to come up, oldest first.
+    waiting: BTreeMap<Key, VecDeque<u64>>,
+    /// The calls that local instances have yet to answer, by the instance's sequence number.
+    delivered: BTreeSet<(u64, CallKey)>,
+    /// When this node next asks about its unanswered calls, and the highest call number that it will ask about.
+    inquiry: Option<(Time, u64)>,
+    callers: Callers,
+    defect: Injected,
+}
+
+impl Calls {
+    pub(crate) fn new(config: &HubConfig, first_boot: Boot) -> Self {
+        Self {
+            first_boot,
+            next: 0,
+            open: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            waiting: BTreeMap::new(),
+            delivered: BTreeSet::new(),
+            inquiry: None,
+            callers: Callers::default(),
+            defect: Injected::of(config),
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.open.len()
+    }
+
+    /// The largest number of messages that wait for any one child.
+    pub(crate) fn most_waiting(&self) -> usize {
+        self.waiting.values().map(VecDeque::len).max().unwrap_or(0)
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    /// Handles a member's call, reply, inquiry or report. Ignores any other message.
+    pub(crate) fn receive(&mut self, step: &mut Step<'_>, routes: &mut Routes<'_>, from: &Member, body: HubMessage) {
+        let (number, id, sequence, reply, payload, trace) = match body {
+            HubMessage::Call { number, id, sequence, reply, payload } => (number, id, sequence, reply, payload, None),
+            HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
+                (number, id, sequence, reply, payload, TraceContext::from_wire(trace).map(Into::into))
+            }
+            HubMessage::CallReply { number, reply } => return self.reply_arrived(step, routes, from, number, reply),
+            HubMessage::CallInquiry(inquiry) => return self.inquiry_arrived(step, from, &inquiry),
+            HubMessage::CallReport(report) => return self.report_arrived(step, routes, from, report),
+            _ => return,
+        };
+        let is_first = self.callers.is_first(from, number, reply);
+        if is_first && !(number.is_multiple_of(7) && sabotaged!(self.defect, Deaf)) {
+            let call = reply.then(|| CallKey { caller: from.clone(), number });
+            self.call_arrived(step, routes, &id, sequence, QueuedMessage { call, payload, trace });
+        }
+    }
+
+    /// Handles a member that is down. It may or may not have handled the calls that it has not answered.
+    pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
+        self.callers.is_gone(step.now, member);
+        self.abandon(step, member);
+    }
+
+    /// Times out up to `most` calls whose deadline is not after `now`.
+    pub(crate) fn expire(&mut self, step: &mut Step<'_>, now: Time, most: usize) {
+        for _ in 0..most {
+            let Some(&(_, number)) = self.deadlines.first().filter(|(at, _)| *at <= now) else { break };
+            self.fail(step, number, CallError::Timeout);
+        }
+    }
+
+    /// Drops the replies that have been kept long enough.
+    pub(crate) fn prune(&mut self, now: Time) {
+        self.callers.expire(now);
+    }
+
+    fn is_full(&self, routes: &Routes<'_>) -> bool {
+        self.len() + routes.other_requests >= limits::OPEN_REQUESTS
+    }
+
+    /// Opens a call under a fresh number, and returns the number.
+    fn insert(&mut self, call: Box<Call>) -> u64 {
+        self.next += 1;
+        self.deadlines.insert((call.deadline, self.next));
+        self.open.insert(self.next, call);
+        self.next
+    }
+
+    fn remove(&mut self, number: u64) -> Option<Box<Call>> {
+        let call = self.open.remove(&number)?;
+        self.deadlines.remove(&(call.deadline, number));
+        invariant!(self.deadlines.len() == self.open.len(), "each open call has one deadline");
+        if let Some(waiting) = self.waiting.get_mut(&call.key) {
+            waiting.retain(|waiter| *waiter != number);
+            if waiting.is_empty() {
+                self.waiting.remove(&call.key);
+            }
+        }
+        if self.open.is_empty() {
+            invariant!(self.waiting.is_empty(), "only open calls wait for a child");
+            self.inquiry = None;
+        }
+        Some(call)
+    }
+
+    /// Ends a call, if it is still open, and answers its caller.
+    fn answer(&mut self, step: &mut Step<'_>, number: u64, reply: Result<Bytes, CallError>) {
+        if let Some(call) = self.remove(number) {
+            call.answer(step, reply);
+        }
+    }
+
+    fn fail(&mut self, step: &mut Step<'_>, number: u64, error: fn(ChildId) -> CallError) {
+        if let Some(call) = self.remove(number) {
+            call.answer(step, Err(error(call.key.id.clone())));
+        }
+    }
+}

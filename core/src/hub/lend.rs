@@ -1,0 +1,30 @@
+//! The state that the hub lends to its parts. These are macros, because a method would borrow the whole hub, including
+//! the part that is about to change.
+
+/// Lends a [`Topology`](crate::peers::Topology).
+macro_rules! topology {
+    ($hub:ident) => {
+        &crate::peers::Topology {
+            me: &$hub.me,
+            phase: $hub.phase,
+            seniority: $hub.attributes.seniority,
+            max_protocol: $hub.options.max_protocol,
+            peers: &$hub.peers,
+            view: &$hub.view,
+        }
+    };
+}
+
+/// Lends the [`Routes`](crate::calls::Routes) of calls.
+macro_rules! routes {
+    ($hub:ident) => {
+        &mut crate::calls::Routes {
+            topology: *topology!($hub),
+            registry: &$hub.registry,
+            supervisor: &$hub.supervisor,
+            is_locked: $hub.quorum.locked,
+            other_requests: $hub.requests.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
+            buffers: $hub.migrations.buffers(),
+        }
+    };
+}

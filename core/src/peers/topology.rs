@@ -1,0 +1,56 @@
+//! This node among its peers, as the hub lends it to a part.
+
+use alloc::collections::BTreeMap;
+
+use super::peer::Peer;
+use crate::id::{Member, NodeId};
+use crate::protocol::Phase;
+use crate::view::View;
+use crate::wire::version::OLDEST;
+
+/// This node, its peers and the installed view. Read-only.
+#[derive(Clone, Copy)]
+pub(crate) struct Topology<'a> {
+    pub(crate) me: &'a Member,
+    pub(crate) phase: Phase,
+    /// This node's rank by age, or 0 if it has never been ready.
+    pub(crate) seniority: u64,
+    pub(crate) max_protocol: u16,
+    pub(crate) peers: &'a BTreeMap<NodeId, Peer>,
+    pub(crate) view: &'a View,
+}
+
+impl<'a> Topology<'a> {
+    /// The record of `member`, unless it is down or has another incarnation.
+    pub(crate) fn peer(&self, member: &Member) -> Option<&'a Peer> {
+        self.peers.get(&member.node).filter(|peer| peer.member == *member)
+    }
+
+    /// Whether this member is up, and its link has room.
+    pub(crate) fn can_call(&self, to: &Member) -> bool {
+        self.peer(to).is_some_and(|peer| !peer.congested)
+    }
+
+    /// Whether this node takes part in the hub, or did before it began to leave.
+    pub(crate) fn has_taken_part(&self) -> bool {
+        self.phase == Phase::Ready || self.seniority > 0
+    }
+
+    /// The highest protocol version that a node is known to speak. Until its hello arrives, the oldest is assumed.
+    pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
+        if *node == self.me.node {
+            return self.max_protocol;
+        }
+        self.peers.get(node).map_or(OLDEST, |peer| peer.protocol)
+    }
+
+    /// The highest protocol version that both this node and `node` speak.
+    pub(crate) fn protocol_with(&self, node: &NodeId) -> u16 {
+        self.protocol_of(node).min(self.max_protocol)
+    }
+
+    /// The highest protocol version that all members of the view speak.
+    pub(crate) fn protocol(&self) -> u16 {
+        self.view.members().keys().map(|node| self.protocol_of(node)).fold(self.max_protocol, u16::min)
+    }
+}
