@@ -79,13 +79,13 @@ impl Hub {
 
     /// Starts a copy with the state that this node has kept.
     pub(super) fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.quorum.locked || self.supervisor.is_held(key) {
+        if self.quorum.is_locked() || self.supervisor.is_held(key) {
             return;
         }
         if !self.has_room_to(Room::Inherit) {
             return self.migrations.wait(Room::Inherit, key);
         }
-        if self.next_token().is_none() {
+        if self.quorum.next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
             self.reopen_view(step);
@@ -129,7 +129,7 @@ impl Hub {
     pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let taker = self.migrations.taker(sequence).filter(|taker| taker.inherited.is_some());
         let Some(transfer) = taker.and_then(|taker| taker.transfer.as_ref()) else { return };
-        if self.supervisor.is_starting(sequence) || !self.view.is_complete() || self.quorum.locked {
+        if self.supervisor.is_starting(sequence) || !self.view.is_complete() || self.quorum.is_locked() {
             return;
         }
         match transfer.stage {

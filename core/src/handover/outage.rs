@@ -90,7 +90,7 @@ impl Hub {
     /// members when that period is over.
     pub(super) fn follow_outage(&mut self, now: Time) {
         let outage = &mut self.migrations.outage;
-        if self.quorum.locked {
+        if self.quorum.is_locked() {
             outage.until = None;
         } else if outage.lasts() && *outage.until.get_or_insert(now + self.config.recovery_grace) <= now {
             self.end_outage();

@@ -103,11 +103,11 @@ impl Hub {
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
+        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked().is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
             // Use the highest known ballot (view number), since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
-            self.record_view(ballot.max(self.quorum.memory.known().ballot));
+            self.record_view(ballot.max(self.quorum.known().ballot));
         }
     }
 
@@ -116,11 +116,11 @@ impl Hub {
         self.migrations.proof.last = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
-        if !self.quorum.lease.is_released() && self.record_view(self.quorum.ballot) {
+        if !self.quorum.has_released() && self.record_view(self.quorum.ballot()) {
             let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
             let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
             self.migrations.proof.last =
-                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot, rule, others });
+                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot(), rule, others });
             self.migrations.proof.history.complete();
         }
         self.review_outage();
@@ -140,7 +140,7 @@ impl Hub {
         let view = (self.view.name(), ballot);
         if core::mem::replace(&mut self.migrations.proof.recorded, view) != view {
             let members = self.view.members();
-            let lacks_names = self.quorum.memory.names().iter().any(|name| !members.contains_key(name));
+            let lacks_names = self.quorum.names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| self.process_of(node)).collect();
             self.migrations.proof.history.confirm(ballot, members, lacks_names);
         }
@@ -158,8 +158,8 @@ impl Hub {
     }
 
     fn leased_rule(&self) -> Option<Rule> {
-        let needed = self.quorum.needed().filter(|_| self.quorum.is_leased() && !self.quorum.lease.is_released())?;
-        Some(Rule { epoch: self.quorum.memory.known().epoch, needed })
+        let needed = self.quorum.needed().filter(|_| self.quorum.must_confirm())?;
+        Some(Rule { epoch: self.quorum.known().epoch, needed })
     }
 
     /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
@@ -227,7 +227,7 @@ impl Hub {
     pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>) {
         self.report_history(step);
         self.follow_outage(step.now);
-        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.locked {
+        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.is_locked() {
             self.migrations.proof.inquiry = None;
             return;
         }

@@ -330,7 +330,7 @@ impl Hub {
 
     /// Handles a standby whose predecessor is gone: it serves if it has the state, and is stopped otherwise.
     pub(crate) fn succeed(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let Some(taker) = self.migrations.taker(sequence).filter(|_| !self.quorum.locked) else { return };
+        let Some(taker) = self.migrations.taker(sequence).filter(|_| !self.quorum.is_locked()) else { return };
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Giving(_)) => {}
             Some(stage) if stage.is_taken() => self.serve(step, key, sequence),
@@ -358,7 +358,7 @@ impl Hub {
         let another = |row: &Row| !waits(row) && self.target(row) != mark.target();
         let Some(record) = self.registry.record(key) else { return };
         let alone = !record.theirs(&self.registry).any(another);
-        if taken && alone && self.migrations.stands_by(mark.to) && !self.quorum.locked {
+        if taken && alone && self.migrations.stands_by(mark.to) && !self.quorum.is_locked() {
             self.migrations.committed(mark.to, record.mine().map_or(0, |row| row.token));
             self.serve(step, key, mark.to);
         }

@@ -67,7 +67,7 @@ impl Hub {
             copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
         let missing: Vec<&NodeId> =
             owners.iter().filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner)).collect();
-        if self.quorum.locked {
+        if self.quorum.is_locked() {
             obstacles.push(Obstacle::Locked);
         }
         if owners.is_empty() {

@@ -22,7 +22,7 @@ macro_rules! routes {
             topology: *topology!($hub),
             registry: &$hub.registry,
             supervisor: &$hub.supervisor,
-            is_locked: $hub.quorum.locked,
+            is_locked: $hub.quorum.is_locked(),
             other_requests: $hub.requests.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
             buffers: $hub.migrations.buffers(),
         }

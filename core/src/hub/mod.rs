@@ -5,6 +5,7 @@
 mod lend;
 
 mod explain;
+mod quorum;
 mod sabotage;
 mod step;
 mod timers;
@@ -239,8 +240,8 @@ impl Hub {
         }
         // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
         // members to find it.
-        let alone = alone && quorum.memory.names().iter().all(|name| *name == me.node);
-        let counted = quorum.standing == crate::protocol::Standing::Counted;
+        let alone = alone && quorum.names().iter().all(|name| *name == me.node);
+        let counted = quorum.standing() == crate::protocol::Standing::Counted;
         let (mut registry, view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
         registry.defect = Injected::of(&config);
         let is_ready = alone && counted;
@@ -330,7 +331,7 @@ impl Hub {
     /// both sides keep serving.
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        self.quorum.locked
+        self.quorum.is_locked()
     }
 
     /// The two most significant parts, `(lineage, ballot)`, of the fencing tokens that this node gives its children;
@@ -339,7 +340,7 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
+        self.quorum.needed().map(|_| (self.quorum.lineage(), self.quorum.ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.

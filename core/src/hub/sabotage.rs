@@ -5,13 +5,12 @@ use alloc::collections::BTreeMap;
 use core::sync::atomic::{AtomicU32, Ordering};
 use core::time::Duration;
 
-use crate::config::{HubConfig, limits};
+use crate::config::limits;
 use crate::driver::{Effect, StopReason};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::node::Node;
 use crate::protocol::{HubMessage, WireContext};
-use crate::quorum::Spans;
 use crate::registry::{Dot, Key};
 use crate::sabotage::Sabotage;
 
@@ -26,21 +25,6 @@ pub(crate) struct Defects {
     pub(super) hoard: alloc::vec::Vec<HubMessage>,
     /// Consecutive anti-entropy rounds during which the hub was settled.
     rests: u32,
-}
-
-impl Spans {
-    /// Injects `ShortLease`, `ShortStop`, `ShortPause` or `IgnoreDrift`: makes `fence`, the wait until all instances
-    /// under an old lease have ended, slightly too short.
-    pub(crate) fn cut_short(self, config: &HubConfig) -> Self {
-        let less = |is_short, span: Duration| if is_short { span * 4 / 5 } else { span };
-        let lease = less(sabotaged!(config, ShortLease), config.lease);
-        let (stop, pause) = (
-            less(sabotaged!(config, ShortStop), config.stop_timeout),
-            less(sabotaged!(config, ShortPause), config.pause_bound),
-        );
-        let drift = if sabotaged!(config, IgnoreDrift) { 0 } else { config.clock_drift_ppm };
-        Self { fence: Self::new(lease, stop, pause, drift).fence, ..self }
-    }
 }
 
 impl Node {
@@ -134,8 +118,8 @@ impl Hub {
     /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
     pub(crate) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if sabotaged!(self, Chatter) {
-            let memory = HubMessage::Memory(self.wire_memory(step.now));
-            (0..32).for_each(|_| self.send_to_all(step, &memory));
+            let memory = HubMessage::Memory(self.quorum.wire_memory(step.now));
+            (0..32).for_each(|_| topology!(self).send_to_all(step, &memory));
         }
         if sabotaged!(self, LookAround) {
             self.peers.keys().for_each(|_| self.registry.iter().for_each(drop));

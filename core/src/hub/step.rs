@@ -261,7 +261,7 @@ impl Hub {
         }
         let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
         (self.replication.owes_acks() && self.outbox.is_empty())
-            || self.quorum.is_locking()
+            || self.work.locking.is_some()
             || self.part.incarnations().has_news()
             || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_unchecked_moves()
@@ -348,11 +348,14 @@ impl Hub {
             }
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
             HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
-            HubMessage::Reset(memory) => self.receive_reset(step, &from.node, &memory),
+            HubMessage::Reset(memory) => {
+                self.remember(step, &from.node, &memory);
+                self.quorum.note_reset(memory.known.epoch);
+            }
             HubMessage::Departure { ticket, clock, answer } => {
                 self.receive_departure(step, &from, (ticket, clock), answer);
             }
-            HubMessage::Retire { epoch, node } => self.retire_asked(epoch, &node),
+            HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
             HubMessage::HistoryAsk { view, since } => self.history_asked(&from.node, view, since),
             HubMessage::History { view, history } => self.history_reported(&from.node, view, history),
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),

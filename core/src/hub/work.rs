@@ -35,6 +35,9 @@ pub(crate) struct Work {
     /// Children whose misplaced copies stay where they are until the view changes.
     staying: BTreeSet<Key>,
     many_stay: bool,
+    /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
+    /// this value are still to be stopped.
+    pub(super) locking: Option<u64>,
 }
 
 /// The most children tracked individually in `waiting` or `staying`. After an overflow, all children are reconciled.

@@ -52,9 +52,9 @@ impl Hub {
         }
         // The quorum allows a limited number of node names. Release any place among them that was reserved for this
         // member.
-        self.quorum.memory.return_place(member, u64::MAX);
+        self.quorum.return_place(member);
         self.member_down(step, member);
-        self.retire_leaver(&member.node);
+        self.quorum.retire_leaver(topology!(self), &member.node);
     }
 
     pub(crate) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
@@ -137,8 +137,8 @@ impl Hub {
             if self.quorum.needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
                 // stream, so they may have been lost too.
-                step.send_first(member, HubMessage::Memory(self.wire_memory(step.now)));
-                self.ask_member(step, &member.node);
+                self.quorum.send_memory(step, member);
+                self.quorum.ask_member(step, topology!(self), &member.node);
             }
         }
         self.calls.recover(step, topology!(self), member);

@@ -149,7 +149,7 @@ impl Hub {
     }
 
     fn has_enough_members(&self) -> bool {
-        self.quorum.holds_with(self.quorum.connected as usize)
+        self.quorum.holds_with(self.quorum.connected() as usize)
     }
 
     fn is_leaving(&self) -> bool {
@@ -178,7 +178,7 @@ impl Hub {
         // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
         // leave must not mistake that for a lost quorum, which would let it leave.
         let was_held = self.part.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
-        let may_hold = was_held && self.quorum.holds_with(self.quorum.connected as usize + margin.waiting.len());
+        let may_hold = was_held && self.quorum.holds_with(self.quorum.connected() as usize + margin.waiting.len());
         if !self.has_enough_members() && !may_hold {
             return None;
         }

@@ -68,7 +68,7 @@ impl Hub {
     /// It may have died before its first hello, or never have run this hub.
     pub(crate) fn introduce_absent(&mut self, member: &Member) {
         let is_known = self.part.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
-        if !is_known && !self.quorum.locked && self.phase != Phase::Leaving {
+        if !is_known && !self.quorum.is_locked() && self.phase != Phase::Leaving {
             let incarnation = Incarnation { boot: member.boot, mints: member.boot, forgotten: false };
             self.part.incarnations.meet(&member.node, incarnation);
         }

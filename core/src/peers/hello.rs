@@ -42,7 +42,7 @@ impl Hub {
             told,
             answer,
             attributes: self.attributes.clone(),
-            memory: self.wire_memory(step.now),
+            memory: self.quorum.wire_memory(step.now),
             known: self.part.incarnations.past(&member),
         };
         step.send(&member, HubMessage::Hello(hello.into()));
@@ -122,7 +122,7 @@ impl Hub {
     /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
     /// out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
-        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
+        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_place_for(from, 0) {
             self.report_refused(step, from);
         }
     }
@@ -131,7 +131,7 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(from).filter(|peer| !peer.refused) else { return };
         peer.refused = true;
         let node = peer.member.clone();
-        let names = u32::try_from(self.quorum.memory.taken()).unwrap_or(u32::MAX);
+        let names = u32::try_from(self.quorum.places_taken()).unwrap_or(u32::MAX);
         step.hook(HookEvent::JoinerRefused { node, names });
     }
 

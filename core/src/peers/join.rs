@@ -24,7 +24,7 @@ impl Hub {
     /// Makes this node ready once it has received the hub's list of children (the declared set), or knows that no
     /// member can send that list.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
-        if self.phase != Phase::Joining || self.quorum.standing != Standing::Counted || self.is_restoring() {
+        if self.phase != Phase::Joining || self.quorum.standing() != Standing::Counted || self.is_restoring() {
             return;
         }
         let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
@@ -123,7 +123,7 @@ impl Hub {
     /// When a joining node stops waiting for others.
     pub(crate) fn join_deadline(&self) -> Option<Time> {
         let grace = self.part.grace.filter(|_| self.phase == Phase::Joining);
-        self.part.searches_until.into_iter().chain(grace).min().filter(|_| self.quorum.standing == Standing::Counted)
+        self.part.searches_until.into_iter().chain(grace).min().filter(|_| self.quorum.standing() == Standing::Counted)
     }
 
     /// Begins the grace period after a restore from disk: the nodes that went down with this one may be back soon.

@@ -53,7 +53,8 @@ impl Hub {
             // node waiting for ever.
             return false;
         }
-        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.acked_op() >= self.replication.op();
+        let has_all =
+            |peer: &Peer| self.quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= self.replication.op();
         let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
     }
@@ -96,7 +97,7 @@ impl Hub {
     /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
+        let locked = self.phase == Phase::Leaving && self.quorum.is_locked() && self.supervisor.is_empty();
         (locked || (self.part.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
     }
 

@@ -124,7 +124,7 @@ impl Hub {
         if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
             return Err(obstacle);
         }
-        if self.quorum.locked && (self.part.was_ready.0 || self.lacks_members()) {
+        if self.quorum.is_locked() && (self.part.was_ready.0 || self.lacks_members()) {
             return Err(NotReady::Locked);
         }
         if self.part.was_ready.0 {
@@ -142,7 +142,7 @@ impl Hub {
         let Some(needed) = self.quorum.needed() else { return true };
         let count = |counts: fn(&Peer) -> bool| self.peers.values().filter(|peer| counts(peer)).count();
         let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
-        match self.quorum.standing {
+        match self.quorum.standing() {
             Standing::Counted => all < needed as usize,
             // A restarted node must first recover the quorum state that it lost, either from a quorum of members or
             // from all nodes that the cluster may have.
@@ -152,7 +152,7 @@ impl Hub {
 
     /// Records whether this node has become ready.
     pub(crate) fn note_readiness(&mut self) {
-        let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.locked;
+        let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.is_locked();
         // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
         if serves && !self.part.was_ready.0 {
             self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings);

@@ -3,8 +3,9 @@
 use alloc::collections::BTreeMap;
 
 use super::peer::Peer;
+use crate::hub::Step;
 use crate::id::{Member, NodeId};
-use crate::protocol::Phase;
+use crate::protocol::{HubMessage, Phase};
 use crate::view::View;
 use crate::wire::version::OLDEST;
 
@@ -29,6 +30,13 @@ impl<'a> Topology<'a> {
     /// Whether this member is up, and its link has room.
     pub(crate) fn can_call(&self, to: &Member) -> bool {
         self.peer(to).is_some_and(|peer| !peer.congested)
+    }
+
+    /// Sends a message to every peer whose hello was accepted, through the link's priority queue.
+    pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
+        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
+            step.send_first(&peer.member, body.clone());
+        }
     }
 
     /// Whether this node takes part in the hub, or did before it began to leave.

@@ -93,7 +93,7 @@ impl Hub {
         let mut candidates = self.view.takers(&subject);
         // A leader without a quorum (locked) chooses no new node. It only assigns existing copies to the nodes where
         // they run.
-        while nodes.len() < self.view.copies() && !self.quorum.locked {
+        while nodes.len() < self.view.copies() && !self.quorum.is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };
             nodes.push(chosen);

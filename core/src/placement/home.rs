@@ -106,7 +106,7 @@ impl Hub {
     }
 
     pub(crate) fn may_decide(&self, key: &Key) -> bool {
-        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
+        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.is_locked()
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if

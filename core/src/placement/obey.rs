@@ -127,7 +127,7 @@ impl Hub {
             Act::StandBy { inherits: false } => Some(Room::StandBy),
             _ => return,
         };
-        if self.quorum.locked || self.supervisor.is_held(key) {
+        if self.quorum.is_locked() || self.supervisor.is_held(key) {
             return;
         }
         if let Some(room) = room.filter(|room| !self.has_room_to(*room)) {

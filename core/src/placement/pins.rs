@@ -59,7 +59,7 @@ impl Hub {
     /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
     /// not spread over several steps.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
+        if !self.becomes_guided(next) || self.quorum.is_locked() || !self.registry.has_exceptions() {
             return;
         }
         let fallback = |(key, record): (&Key, &Record)| {

@@ -27,7 +27,7 @@ impl Hub {
                 Ok(())
             }
             _ if self.phase == Phase::Leaving => Err(SteerError::Leaving),
-            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
+            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.is_locked() => {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
             // Reject these requests while joining. The node does not know the hub's current state yet, such as the

@@ -9,6 +9,7 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
 use crate::protocol::{Known, Standing};
 use crate::replication::stream::RETRANSMIT;
@@ -16,24 +17,37 @@ use crate::time::Time;
 
 /// The durations that govern leases.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Spans {
+pub(super) struct Spans {
     /// How long a node may serve after it has asked.
-    pub(crate) lease: Duration,
+    pub(super) lease: Duration,
     /// How often a node asks for a new lease. A network outage may begin just before a round, so the node survives
     /// outages of `lease - every`, less the time to reconnect.
-    pub(crate) every: Duration,
+    pub(super) every: Duration,
     /// How long after a lease is granted all instances that relied on it are certain to have ended.
-    pub(crate) fence: Duration,
+    pub(super) fence: Duration,
 }
 
 impl Spans {
     /// Computes the durations for a lease of length `lease`. An instance takes up to `stop` to end, a node stalls for
     /// up to `pause`, and clocks drift by at most `drift` parts per million.
-    pub(crate) fn new(lease: Duration, stop: Duration, pause: Duration, drift: u32) -> Self {
+    pub(super) fn new(lease: Duration, stop: Duration, pause: Duration, drift: u32) -> Self {
         let span = (lease + stop + pause).as_micros();
         let (drift, million) = (u128::from(drift.min(500_000)), 1_000_000);
         let fence = span * (million + drift) / (million - drift) + 1;
         Self { lease, every: lease / 8, fence: Duration::from_micros(u64::try_from(fence).unwrap_or(u64::MAX)) }
+    }
+
+    /// Injects `ShortLease`, `ShortStop`, `ShortPause` or `IgnoreDrift`: makes `fence`, the wait until all instances
+    /// under an old lease have ended, slightly too short.
+    pub(super) fn cut_short(self, config: &HubConfig) -> Self {
+        let less = |is_short, span: Duration| if is_short { span * 4 / 5 } else { span };
+        let lease = less(sabotaged!(config, ShortLease), config.lease);
+        let (stop, pause) = (
+            less(sabotaged!(config, ShortStop), config.stop_timeout),
+            less(sabotaged!(config, ShortPause), config.pause_bound),
+        );
+        let drift = if sabotaged!(config, IgnoreDrift) { 0 } else { config.clock_drift_ppm };
+        Self { fence: Self::new(lease, stop, pause, drift).fence, ..self }
     }
 }
 
@@ -43,17 +57,17 @@ impl Spans {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct Confirm {
     /// The epoch of the view.
-    pub(crate) epoch: u64,
+    pub(super) epoch: u64,
     /// The view's ballot (the part of fencing tokens that grows with each confirmed view), computed from the ballots
     /// that the members announced with the view.
-    pub(crate) ballot: u64,
+    pub(super) ballot: u64,
     /// The lineage (the most significant part) of the fencing tokens that use this ballot.
-    pub(crate) lineage: u32,
+    pub(super) lineage: u32,
 }
 
 /// Why a node runs a round of lease requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Purpose {
+pub(super) enum Purpose {
     /// To learn the cluster's history from a quorum after a restart, and to get a place among the allowed node names.
     Recover,
     /// To extend the lease.
@@ -81,14 +95,14 @@ pub(crate) struct Answer {
 
 impl Answer {
     /// Whether the answer counts towards a lease.
-    pub(crate) fn is_vote(&self) -> bool {
+    pub(super) fn is_vote(&self) -> bool {
         self.granted && self.standing != Standing::Waited
     }
 }
 
 /// This node's own lease, and the leases that it has granted to other members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Lease {
+pub(super) struct Lease {
     spans: Spans,
     /// The time and round of this node's last grant to each member.
     given: BTreeMap<Member, (Time, u64)>,
@@ -110,7 +124,7 @@ pub(crate) struct Lease {
 }
 
 impl Lease {
-    pub(crate) fn new(spans: Spans) -> Self {
+    pub(super) fn new(spans: Spans) -> Self {
         Self {
             spans,
             given: BTreeMap::new(),
@@ -126,14 +140,15 @@ impl Lease {
         }
     }
 
-    pub(crate) fn spans(&self) -> Spans {
+    pub(super) fn spans(&self) -> Spans {
         self.spans
     }
 
     /// Begins a round and returns its number. Answers to earlier rounds with the same purpose still count, except for
     /// `Purpose::Recover`: this node may since have given back the place among the node names that an answer promised
     /// it.
-    pub(crate) fn ask(&mut self, now: Time, purpose: Purpose) -> u64 {
+    pub(super) fn ask(&mut self, now: Time, purpose: Purpose) -> u64 {
+        invariant!(!self.released, "a node asks for a lease after it has released it for good");
         self.round += 1;
         if purpose != self.purpose || purpose == Purpose::Recover {
             (self.purpose, self.since) = (purpose, self.round);
@@ -150,12 +165,12 @@ impl Lease {
     }
 
     /// Records that the last round has confirmed the view.
-    pub(crate) fn confirmed(&mut self) {
+    pub(super) fn confirmed(&mut self) {
         self.unconfirmed = false;
     }
 
     /// The number of the last round.
-    pub(crate) fn round(&self) -> u64 {
+    pub(super) fn round(&self) -> u64 {
         self.round
     }
 
@@ -170,22 +185,22 @@ impl Lease {
     }
 
     /// The view that the current round is to confirm, if any.
-    pub(crate) fn confirm(&self) -> Option<Confirm> {
+    pub(super) fn confirm(&self) -> Option<Confirm> {
         if let Purpose::Confirm(confirm) = self.purpose { Some(confirm) } else { None }
     }
 
     /// Whether a round is to begin now.
-    pub(crate) fn is_due(&self, now: Time) -> bool {
+    pub(super) fn is_due(&self, now: Time) -> bool {
         now >= self.next_round()
     }
 
     /// Whether a round is under way that `node` has not answered.
-    pub(crate) fn awaits(&self, node: &NodeId) -> bool {
+    pub(super) fn awaits(&self, node: &NodeId) -> bool {
         !self.asked.is_empty() && self.answers.get(node).is_none_or(|answer| answer.round < self.round)
     }
 
     /// Records a member's answer. Returns false, and ignores the answer, if its round began over a lease ago.
-    pub(crate) fn answered(&mut self, from: &Member, answer: Answer) -> bool {
+    pub(super) fn answered(&mut self, from: &Member, answer: Answer) -> bool {
         let age = self.round.checked_sub(answer.round).and_then(|age| usize::try_from(age).ok());
         let Some(&asked) = age.and_then(|age| self.asked.iter().nth_back(age)) else { return false };
         if answer.is_vote() {
@@ -199,18 +214,18 @@ impl Lease {
     }
 
     /// Each member's latest answer to the rounds with the current purpose.
-    pub(crate) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
+    pub(super) fn answers(&self) -> &BTreeMap<NodeId, Answer> {
         &self.answers
     }
 
     /// The members that have voted within the last lease.
-    pub(crate) fn voters(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn voters(&self) -> impl Iterator<Item = &Member> {
         self.votes.keys()
     }
 
     /// Renews the lease if there are `needed` votes: this node's, if `own`, and those of members that `counts` accepts.
     /// The votes may be from different rounds; the lease runs from the earliest.
-    pub(crate) fn renew(&mut self, needed: u32, own: bool, counts: impl Fn(&Member) -> bool) {
+    pub(super) fn renew(&mut self, needed: u32, own: bool, counts: impl Fn(&Member) -> bool) {
         let theirs = self.votes.iter().filter(|(member, _)| counts(member)).map(|(_, asked)| asked);
         let mut votes: Vec<Time> = theirs.chain(self.asked.back().filter(|_| own)).copied().collect();
         votes.sort_unstable();
@@ -220,29 +235,29 @@ impl Lease {
     }
 
     /// Discards the votes so far, because the quorum's names have changed since they were given.
-    pub(crate) fn discard_votes(&mut self) {
+    pub(super) fn discard_votes(&mut self) {
         self.votes.clear();
     }
 
     /// Until when this node may serve.
-    pub(crate) fn until(&self) -> Option<Time> {
+    pub(super) fn until(&self) -> Option<Time> {
         self.until
     }
 
     /// Whether this node may serve.
-    pub(crate) fn is_held(&self, now: Time) -> bool {
+    pub(super) fn is_held(&self, now: Time) -> bool {
         self.until.is_some_and(|until| now < until)
     }
 
     /// Discards the lease if it has expired.
-    pub(crate) fn expire(&mut self, now: Time) {
+    pub(super) fn expire(&mut self, now: Time) {
         if !self.is_held(now) {
             self.until = None;
         }
     }
 
     /// Gives up the lease and abandons the current round.
-    pub(crate) fn clear(&mut self) {
+    pub(super) fn clear(&mut self) {
         self.until = None;
         self.asked.clear();
         self.purpose = Purpose::Renew;
@@ -253,7 +268,7 @@ impl Lease {
 
     /// Switches to new durations. The current lease is capped at the new length. The wait for a lease that this node
     /// has already granted (its fence) never ends earlier than it would have before.
-    pub(crate) fn switch(&mut self, spans: Spans, now: Time) {
+    pub(super) fn switch(&mut self, spans: Spans, now: Time) {
         let (until, sooner) = (self.until, self.spans.fence.saturating_sub(spans.fence));
         self.clear();
         self.until = until.map(|until| until.min(now + spans.lease));
@@ -263,41 +278,41 @@ impl Lease {
 
     /// Takes a lease without asking a quorum. Used when a serving node switches from a partition strategy without
     /// leases to one with leases.
-    pub(crate) fn take_without_round(&mut self, now: Time) {
+    pub(super) fn take_without_round(&mut self, now: Time) {
         self.until = Some(now + self.spans.lease);
     }
 
     /// Drops the lease and all grants, because the hub no longer uses leases.
-    pub(crate) fn end_all(&mut self) {
+    pub(super) fn end_all(&mut self) {
         self.clear();
         self.given.clear();
     }
 
     /// Releases the lease for good, once this node serves nothing. Returns the number of its last round.
-    pub(crate) fn release(&mut self) -> u64 {
+    pub(super) fn release(&mut self) -> u64 {
         self.clear();
         self.released = true;
         self.round
     }
 
     /// Whether this node has released its lease for good.
-    pub(crate) fn is_released(&self) -> bool {
+    pub(super) fn is_released(&self) -> bool {
         self.released
     }
 
     /// Records that this node has granted `to` a lease in `round`.
-    pub(crate) fn give(&mut self, to: &Member, round: u64, now: Time) {
+    pub(super) fn give(&mut self, to: &Member, round: u64, now: Time) {
         let last = self.given.entry(to.clone()).or_insert((now, round));
         *last = (now.max(last.0), round.max(last.1));
     }
 
     /// The members whose leases may still rest on this node's grants.
-    pub(crate) fn grantees(&self) -> impl Iterator<Item = &Member> {
+    pub(super) fn grantees(&self) -> impl Iterator<Item = &Member> {
         self.given.keys()
     }
 
     /// Forgets the grant to `by`, which has released its leases up to `round`, unless the grant is from a later round.
-    pub(crate) fn released(&mut self, by: &Member, round: u64) {
+    pub(super) fn released(&mut self, by: &Member, round: u64) {
         if self.given.get(by).is_some_and(|(_, last)| *last <= round) {
             self.given.remove(by);
         }
@@ -305,14 +320,14 @@ impl Lease {
 
     /// The time by which all instances that relied on this node's grants to non-members will have ended; `None` if that
     /// time has passed.
-    pub(crate) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
+    pub(super) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.spans.fence;
         self.given.retain(|member, (given, _)| members(member) || *given + fence > now);
         self.given.iter().filter(|(member, _)| !members(member)).map(|(_, (given, _))| *given + fence).max()
     }
 
     /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.
-    pub(crate) fn deadline(&self, asks: bool) -> Option<Time> {
+    pub(super) fn deadline(&self, asks: bool) -> Option<Time> {
         let round = asks.then(|| self.next_round());
         [round, self.until].into_iter().flatten().min()
     }

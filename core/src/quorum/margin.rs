@@ -8,8 +8,8 @@ use core::time::Duration;
 
 use super::{Count, Quorum, Verdict, verdict};
 use crate::config::Partition;
-use crate::hub::Hub;
 use crate::id::NodeId;
+use crate::peers::Topology;
 use crate::protocol::{Phase, Standing};
 use crate::time::Time;
 
@@ -173,44 +173,41 @@ impl Quorum {
         let nodes = u32::try_from(nodes).unwrap_or(u32::MAX);
         nodes >= self.needed_of(nodes)
     }
-}
 
-impl Hub {
     /// The nodes on which the quorum depends. `None` under `divergence` or a custom partition strategy.
-    #[must_use]
-    pub fn margin(&self) -> Option<Margin> {
-        if !self.quorum.has_margin() {
+    pub(crate) fn margin(&self, topology: &Topology<'_>) -> Option<Margin> {
+        if !self.has_margin() {
             return None;
         }
         let seated = |phase: Phase| -> Vec<NodeId> {
-            let seats = self.view.members().iter().filter(|(_, seat)| seat.counts() && seat.phase == phase);
+            let seats = topology.view.members().iter().filter(|(_, seat)| seat.counts() && seat.phase == phase);
             seats.map(|(node, _)| node.clone()).collect()
         };
         let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
-        let joiners = self.peers.values().filter(|peer| peer.phase == Some(Phase::Joining)).map(|peer| &peer.member);
-        let me = (self.phase == Phase::Joining).then_some(&self.me);
+        let joiners =
+            topology.peers.values().filter(|peer| peer.phase == Some(Phase::Joining)).map(|peer| &peer.member);
+        let me = (topology.phase == Phase::Joining).then_some(topology.me);
         let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
         waiting.sort_unstable();
         let is_absent =
             |node: &&NodeId| [&counting, &leaving, &waiting].iter().all(|up| up.binary_search(node).is_err());
-        let absent = match self.quorum.needed() {
-            Some(_) => self.quorum.memory.names().iter().filter(is_absent).cloned().collect(),
-            None => self.quorum.recent_losses().filter(is_absent).cloned().collect(),
+        let absent = match self.needed() {
+            Some(_) => self.names().iter().filter(is_absent).cloned().collect(),
+            None => self.recent_losses().filter(is_absent).cloned().collect(),
         };
-        let needed = self.quorum.needed_of(len(&counting));
-        let needed_after_leave = self.quorum.needed_of(len(&counting).saturating_sub(1));
+        let needed = self.needed_of(len(&counting));
+        let needed_after_leave = self.needed_of(len(&counting).saturating_sub(1));
         Some(Margin { needed, counting, leaving, waiting, absent, needed_after_leave })
     }
 
     /// Why the hub is locked on this node; `None` if it is not.
-    #[must_use]
-    pub fn lock_cause(&self) -> Option<Lock> {
-        if !self.quorum.locked {
+    pub(crate) fn lock_cause(&self, topology: &Topology<'_>) -> Option<Lock> {
+        if !self.locked {
             return None;
         }
-        let Some(margin) = self.margin() else { return Some(Lock::CustomRule) };
-        let has_enough = self.quorum.needed().is_some_and(|needed| self.quorum.connected >= needed);
-        Some(if has_enough && self.quorum.standing == Standing::Counted {
+        let Some(margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
+        let has_enough = self.needed().is_some_and(|needed| self.connected >= needed);
+        Some(if has_enough && self.standing == Standing::Counted {
             Lock::NoLease(margin)
         } else if margin.up() >= margin.needed && !margin.waiting.is_empty() {
             Lock::Restarting(margin)

@@ -14,7 +14,7 @@ use crate::time::Time;
 /// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes the
 /// cluster smaller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Memory {
+pub(super) struct Memory {
     known: Known,
     /// Every name that was ever a member, in this epoch.
     names: BTreeSet<NodeId>,
@@ -31,21 +31,21 @@ pub(crate) struct Memory {
 }
 
 impl Memory {
-    pub(crate) fn new(size: u32) -> Self {
+    pub(super) fn new(size: u32) -> Self {
         Self { known: Known { size, ..Known::default() }, ..Self::default() }
     }
 
-    pub(crate) fn known(&self) -> Known {
+    pub(super) fn known(&self) -> Known {
         self.known
     }
 
-    pub(crate) fn names(&self) -> &BTreeSet<NodeId> {
+    pub(super) fn names(&self) -> &BTreeSet<NodeId> {
         &self.names
     }
 
     /// Merges another node's quorum state: its epoch, the cluster size, and the leading parts of fencing tokens
     /// (lineage and ballot). Returns whether anything changed.
-    pub(crate) fn join(&mut self, theirs: Known) -> bool {
+    pub(super) fn join(&mut self, theirs: Known) -> bool {
         let before = self.known;
         if theirs.epoch > before.epoch {
             self.begin_epoch(theirs.epoch, theirs.size);
@@ -58,7 +58,7 @@ impl Memory {
     }
 
     /// Adds another node's names if they are from the current epoch, up to a total of `most`.
-    pub(crate) fn join_names<'a>(&mut self, epoch: u32, names: impl IntoIterator<Item = &'a NodeId>, most: usize) {
+    pub(super) fn join_names<'a>(&mut self, epoch: u32, names: impl IntoIterator<Item = &'a NodeId>, most: usize) {
         for name in names {
             if epoch == self.known.epoch && self.names.len() < most {
                 self.names.insert(name.clone());
@@ -69,7 +69,7 @@ impl Memory {
 
     /// Adds `names` if they are from the current epoch, then keeps only the `most` names that sort first. So members
     /// that concurrently admitted too many nodes all keep the same names.
-    pub(crate) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
+    pub(super) fn settle_names<'a>(&mut self, epoch: u32, names: impl Iterator<Item = &'a NodeId>, most: usize) {
         if epoch == self.known.epoch {
             self.names.extend(names.cloned());
             while self.names.len() > most {
@@ -79,7 +79,7 @@ impl Memory {
     }
 
     /// Records that `name` is a member. It then no longer counts as lost, or as a newcomer that was promised a place.
-    pub(crate) fn admit(&mut self, name: &NodeId) {
+    pub(super) fn admit(&mut self, name: &NodeId) {
         self.names.insert(name.clone());
         self.promised.remove(name);
         self.lost.remove(name);
@@ -88,7 +88,7 @@ impl Memory {
 
     /// Whether `to` has a place among the `most` node names that are allowed. Promises it a place if one is still free
     /// after the `behind` other newcomers that have priority.
-    pub(crate) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
+    pub(super) fn gives_place(&mut self, to: &Member, round: u64, most: usize, behind: usize) -> bool {
         if self.names.contains(&to.node) {
             return true;
         }
@@ -101,70 +101,70 @@ impl Memory {
     }
 
     /// Records that the newcomer `to` was promised a place among the allowed node names in lease round `round`.
-    pub(crate) fn promise(&mut self, to: &Member, round: u64) {
+    pub(super) fn promise(&mut self, to: &Member, round: u64) {
         self.promised.insert(to.node.clone(), (to.boot, round));
     }
 
     /// The newcomers that were promised a place among the allowed node names.
-    pub(crate) fn newcomers(&self) -> impl Iterator<Item = Member> {
+    pub(super) fn newcomers(&self) -> impl Iterator<Item = Member> {
         self.promised.iter().map(|(node, (boot, _))| Member { node: node.clone(), boot: *boot })
     }
 
     /// Cancels the place promised to `from`, unless it has asked again after `round`.
-    pub(crate) fn return_place(&mut self, from: &Member, round: u64) {
+    pub(super) fn return_place(&mut self, from: &Member, round: u64) {
         if self.promised.get(&from.node).is_some_and(|(boot, last)| *boot == from.boot && *last <= round) {
             self.promised.remove(&from.node);
         }
     }
 
     /// Whether `name` is a member, or was promised a place among the allowed node names.
-    pub(crate) fn has_place(&self, name: &NodeId) -> bool {
+    pub(super) fn has_place(&self, name: &NodeId) -> bool {
         self.names.contains(name) || self.promised.contains_key(name)
     }
 
     /// The node names that count towards the limit on names: those of members, and of newcomers that were promised a
     /// place.
-    pub(crate) fn places(&self) -> impl Iterator<Item = &NodeId> {
+    pub(super) fn places(&self) -> impl Iterator<Item = &NodeId> {
         self.names.iter().chain(self.promised.keys())
     }
 
     /// How many of the allowed node names are in use by members or promised to newcomers.
-    pub(crate) fn taken(&self) -> usize {
+    pub(super) fn taken(&self) -> usize {
         self.names.len() + self.promised.len()
     }
 
     /// Raises the known cluster size to at least `size`.
-    pub(crate) fn grow(&mut self, size: u32) {
+    pub(super) fn grow(&mut self, size: u32) {
         self.known.size = self.known.size.max(size);
     }
 
     /// Raises the highest known ballot (the part of a fencing token that grows with each confirmed view) to at least
     /// `ballot`.
-    pub(crate) fn record(&mut self, ballot: u64) {
+    pub(super) fn record(&mut self, ballot: u64) {
         self.known.ballot = self.known.ballot.max(ballot.min(super::tokens::MOST));
     }
 
     /// Increments the lineage, the most significant part of a fencing token, so that new tokens outrank all earlier
     /// ones.
-    pub(crate) fn begin_lineage(&mut self) {
+    pub(super) fn begin_lineage(&mut self) {
         self.known.lineage = self.known.lineage.saturating_add(1);
     }
 
     /// Raises the lineage (the most significant part of a fencing token) to at least `lineage`, which was already in
     /// use.
-    pub(crate) fn continue_lineage(&mut self, lineage: u32) {
+    pub(super) fn continue_lineage(&mut self, lineage: u32) {
         self.known.lineage = self.known.lineage.max(lineage);
     }
 
     /// Applies an operator's reset: sets the cluster size, forgets all names and losses, and begins a new lineage, so
     /// that new fencing tokens outrank all earlier ones.
-    pub(crate) fn reset(&mut self, size: u32) {
+    pub(super) fn reset(&mut self, size: u32) {
         self.begin_epoch(self.known.epoch.saturating_add(1), size);
         self.begin_lineage();
     }
 
     /// Begins a new epoch with the given cluster size, and forgets all names and losses.
-    pub(crate) fn begin_epoch(&mut self, epoch: u32, size: u32) {
+    pub(super) fn begin_epoch(&mut self, epoch: u32, size: u32) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.names.clear();
         self.promised.clear();
@@ -174,7 +174,7 @@ impl Memory {
     }
 
     /// Begins a new epoch with these names. Unlike a reset, it keeps the losses of the names that stay.
-    pub(crate) fn step_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
+    pub(super) fn step_to(&mut self, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         (self.known.epoch, self.known.size) = (epoch, size);
         self.promised.clear();
         self.lost.retain(|name, _| names.contains(name));
@@ -184,44 +184,44 @@ impl Memory {
 
     /// Drops the names for which `is_gone` returns true. If they were recorded as lost, they still count as lost until
     /// that record expires.
-    pub(crate) fn drop_names(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
+    pub(super) fn drop_names(&mut self, is_gone: impl Fn(&NodeId) -> bool) {
         self.names.retain(|name| !is_gone(name));
         self.lost_boots.retain(|name, _| !is_gone(name));
     }
 
     /// Records the loss of a member, which counts against a dynamic quorum until `until`.
-    pub(crate) fn lose(&mut self, name: &NodeId, until: Time) {
+    pub(super) fn lose(&mut self, name: &NodeId, until: Time) {
         let last = self.lost.entry(name.clone()).or_insert(until);
         *last = until.max(*last);
     }
 
     /// Records which incarnation of a member was lost.
-    pub(crate) fn lose_incarnation(&mut self, member: &Member) {
+    pub(super) fn lose_incarnation(&mut self, member: &Member) {
         self.lost_boots.insert(member.node.clone(), member.boot);
     }
 
     /// The members that were lost and have not come back, sorted by name.
-    pub(crate) fn lost_members(&self) -> Vec<Member> {
+    pub(super) fn lost_members(&self) -> Vec<Member> {
         self.lost_boots.iter().map(|(node, boot)| Member { node: node.clone(), boot: *boot }).collect()
     }
 
     /// The number of losses that have not expired at `now`.
-    pub(crate) fn lost(&self, now: Time) -> u32 {
+    pub(super) fn lost(&self, now: Time) -> u32 {
         u32::try_from(self.lost.values().filter(|until| **until > now).count()).unwrap_or(u32::MAX)
     }
 
     /// Forgets losses that do not count any more.
-    pub(crate) fn age(&mut self, now: Time) {
+    pub(super) fn age(&mut self, now: Time) {
         self.lost.retain(|_, until| *until > now);
     }
 
     /// When the next loss is to be forgotten.
-    pub(crate) fn ages_at(&self) -> Option<Time> {
+    pub(super) fn ages_at(&self) -> Option<Time> {
         self.lost.values().min().copied()
     }
 
     /// The lost names, each with the age of its loss. `count_for` is the time after which a loss expires.
-    pub(crate) fn losses(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
+    pub(super) fn losses(&self, now: Time, count_for: Duration) -> impl Iterator<Item = (&NodeId, Duration)> {
         self.lost.iter().map(move |(name, until)| (name, count_for.saturating_sub(until.since(now))))
     }
 }

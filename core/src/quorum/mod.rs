@@ -1,12 +1,14 @@
 //! Partition tolerance: decides whether this part of the cluster may serve. This module has the quorum rules, the
 //! cluster history that they depend on, the fencing tokens, and the leases that keep the decision safe when nodes
 //! disagree about the membership.
+//!
+//! `hub/quorum.rs` carries its decisions to the view, the disk and the instances.
 
-mod disk;
 mod exchange;
 mod lease;
 pub(crate) mod margin;
 mod memory;
+mod promises;
 mod rounds;
 mod serve;
 mod shrink;
@@ -16,16 +18,22 @@ mod tests;
 pub(crate) mod tokens;
 mod verdict;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
+use core::time::Duration;
 
-pub(crate) use disk::Promises;
-pub(crate) use lease::{Answer, Confirm, Lease, Purpose, Spans};
-pub(crate) use memory::Memory;
+pub(crate) use exchange::{Epoch, Merged};
+pub(crate) use lease::Answer;
+use lease::{Confirm, Lease, Purpose, Spans};
+use memory::Memory;
+pub(crate) use promises::Promises;
+pub(crate) use rounds::Gained;
+pub(crate) use serve::Change;
 pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
 use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
-use crate::protocol::{Mark, Standing};
+use crate::protocol::{Known, Mark, Standing};
 use crate::sabotage::Injected;
 use crate::time::{Time, earlier};
 
@@ -33,42 +41,39 @@ use crate::time::{Time, earlier};
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Quorum {
     partition: Partition,
-    pub(crate) memory: Memory,
-    pub(crate) lease: Lease,
+    memory: Memory,
+    lease: Lease,
     /// How many members of the view count towards the quorum, including this node if it counts.
-    pub(crate) connected: u32,
+    connected: u32,
     /// The memory's epoch, and the quorum's size, when `connected` was counted.
     counted_at: (u32, Option<u32>),
     /// Whether the user's custom partition rule allows serving with the members of the current view.
-    pub(crate) custom: Verdict,
+    custom: Verdict,
     /// The hub is locked: no child may run on this node.
-    pub(crate) locked: bool,
-    /// Set while a locked hub stops its instances, which takes several steps. Instances whose sequence number is above
-    /// this value are still to be stopped.
-    locking: Option<u64>,
+    locked: bool,
     token: u64,
     /// This incarnation has held a quorum at some time.
-    pub(crate) seen: bool,
+    seen: bool,
     /// Whether this node has had enough members for a quorum at any time since it started.
     met: bool,
     /// Whether this node counts towards a quorum. After a restart it first waits until any leases that it granted
     /// before, and no longer remembers, have expired.
-    pub(crate) standing: Standing,
+    standing: Standing,
     /// When the wait after a restart ends.
-    pub(crate) waits_until: Time,
+    waits_until: Time,
     /// This node's mark (its announcement that it has installed the current view and reported all its instances), once
     /// it is sent.
-    pub(crate) marked: Option<Mark>,
+    marked: Option<Mark>,
     /// When this node may announce that it has installed the current view. Set while it waits out a lease that it
     /// granted to a node outside the view.
-    pub(crate) mark_at: Option<Time>,
+    mark_at: Option<Time>,
     /// The ballot in the fencing tokens that this node issues: the part of a token that grows with each confirmed view.
-    pub(crate) ballot: u64,
+    ballot: u64,
     /// The lineage (the most significant part) of the fencing tokens that this node issues.
-    pub(crate) lineage: u32,
+    lineage: u32,
     /// Whether an operator's reset has arrived. If so, this node may count again after a restart without first reading
     /// the cluster's history from a quorum.
-    pub(crate) reset_by_operator: bool,
+    reset_by_operator: bool,
     /// The epoch of the last reset that an operator made on this node, and the peers that were joining then. The reset
     /// is sent to those peers again, in case they missed it.
     last_reset: Option<(u32, Vec<Member>)>,
@@ -76,7 +81,7 @@ pub(crate) struct Quorum {
     /// its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
     /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
-    disk: disk::Disk,
+    writes: promises::Writes,
     defect: Injected,
 }
 
@@ -94,7 +99,6 @@ impl Quorum {
         let waits = confirmed && !config.first_start;
         Self {
             partition,
-            locking: None,
             token: 0,
             memory: Memory::new(size),
             lease: Lease::new(spans),
@@ -113,22 +117,54 @@ impl Quorum {
             reset_by_operator: false,
             last_reset: None,
             witnesses_needed: None,
-            disk: disk::Disk::default(),
+            writes: promises::Writes::default(),
             defect: Injected::of(config),
         }
     }
 
-    /// The highest token counter that this node has seen or handed out.
-    pub(crate) fn token(&self) -> u64 {
-        self.token
+    pub(crate) fn is_locked(&self) -> bool {
+        self.locked
     }
 
-    pub(crate) fn saw_token(&mut self, token: u64) {
-        self.token = self.token.max(token);
+    /// How many members of the view count towards the quorum.
+    pub(crate) fn connected(&self) -> u32 {
+        self.connected
     }
 
-    pub(crate) fn is_locking(&self) -> bool {
-        self.locking.is_some()
+    pub(crate) fn standing(&self) -> Standing {
+        self.standing
+    }
+
+    pub(crate) fn known(&self) -> Known {
+        self.memory.known()
+    }
+
+    pub(crate) fn names(&self) -> &BTreeSet<NodeId> {
+        self.memory.names()
+    }
+
+    /// How many of the allowed node names are in use by members or promised to newcomers.
+    pub(crate) fn places_taken(&self) -> usize {
+        self.memory.taken()
+    }
+
+    /// The members that were lost and have not come back, sorted by name.
+    pub(crate) fn lost_members(&self) -> Vec<Member> {
+        self.memory.lost_members()
+    }
+
+    pub(crate) fn leased_until(&self) -> Option<Time> {
+        self.lease.until()
+    }
+
+    /// Whether this node is leaving, and has released its lease for good.
+    pub(crate) fn has_released(&self) -> bool {
+        self.lease.is_released()
+    }
+
+    /// How long a member may have to wait for a lost node's lease to expire.
+    pub(crate) fn fence(&self) -> Duration {
+        self.needed().map_or(Duration::ZERO, |_| self.lease.spans().fence)
     }
 
     /// The cluster's size: at least the number of known names, even if an operator has set less.
@@ -152,10 +188,10 @@ impl Quorum {
     }
 
     /// How long a lost member counts against the quorum.
-    pub(crate) fn losses_count_for(&self) -> core::time::Duration {
+    fn losses_count_for(&self) -> Duration {
         match &self.partition {
             Partition::DynamicQuorum { threshold_time, .. } => *threshold_time,
-            _ => core::time::Duration::ZERO,
+            _ => Duration::ZERO,
         }
     }
 
@@ -173,7 +209,7 @@ impl Quorum {
     }
 
     /// Whether this node may serve.
-    pub(crate) fn may_serve(&self, now: Time) -> bool {
+    fn may_serve(&self, now: Time) -> bool {
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);
@@ -189,7 +225,7 @@ impl Quorum {
     }
 
     /// Whether `name` may be a member, if `beside` other new names are admitted together with it.
-    pub(crate) fn has_room_for(&self, name: &NodeId, beside: usize) -> bool {
+    pub(crate) fn has_place_for(&self, name: &NodeId, beside: usize) -> bool {
         if self.memory.names().contains(name) {
             return true;
         }
@@ -203,7 +239,7 @@ impl Quorum {
 
     /// Whether `to` has a place among the allowed names, or is promised one now. `behind` other newcomers have
     /// priority. Without promises, members could admit different newcomers and together exceed the limit.
-    pub(crate) fn gives_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
+    fn gives_place(&mut self, to: &Member, round: u64, behind: usize) -> bool {
         match self.most_names().filter(|_| !self.grows()) {
             Some(most) => self.memory.gives_place(to, round, most, behind),
             None => true,
@@ -211,7 +247,7 @@ impl Quorum {
     }
 
     /// Whether the number of names is limited, and all places are taken or promised.
-    pub(crate) fn is_full(&self) -> bool {
+    fn is_full(&self) -> bool {
         !self.grows() && self.most_names().is_some_and(|most| self.memory.taken() >= most)
     }
 
@@ -225,7 +261,7 @@ impl Quorum {
     }
 
     /// The maximum number of node names that this node accepts when it merges another node's record of the cluster.
-    pub(crate) fn names_to_learn(&self) -> usize {
+    fn names_to_learn(&self) -> usize {
         match &self.partition {
             Partition::MajorityQuorum { track_max_size: true, .. } => crate::config::limits::MEMBERS,
             _ => self.most_names().unwrap_or(crate::config::limits::MEMBERS),
@@ -233,14 +269,14 @@ impl Quorum {
     }
 
     /// Records how many members of the view count towards the quorum.
-    pub(crate) fn count(&mut self, connected: u32) {
+    fn count(&mut self, connected: u32) {
         self.connected = connected;
         self.counted_at = (self.memory.known().epoch, self.needed());
         self.met |= self.needed().is_some_and(|needed| connected >= needed);
     }
 
     /// Records a member that has entered the view, and grows the cluster size if the rule tracks it.
-    pub(crate) fn admit(&mut self, name: &NodeId) {
+    fn admit(&mut self, name: &NodeId) {
         self.memory.admit(name);
         if self.grows() {
             self.memory.grow(u32::try_from(self.memory.names().len()).unwrap_or(u32::MAX));
@@ -253,19 +289,19 @@ impl Quorum {
 
     /// Whether members admit a newcomer without a quorum first promising it a place among the limited number of node
     /// names.
-    pub(crate) fn admits_without_promise(&self) -> bool {
+    fn admits_without_promise(&self) -> bool {
         matches!(self.partition, Partition::StaticQuorum { startup_confirm: false, .. })
     }
 
     /// Whether a node name counts only after a quorum has accepted it. That is so if the rule uses leases, and a
     /// restarted node must recover the cluster's history before it counts.
-    pub(crate) fn guards_names(&self) -> bool {
+    fn guards_names(&self) -> bool {
         self.needed().is_some() && !self.admits_without_promise()
     }
 
     /// Whether the limit on node names is already reached without `me`. This node must then not advertise itself as a
     /// member.
-    pub(crate) fn is_one_too_many(&self, me: &NodeId) -> bool {
+    fn is_one_too_many(&self, me: &NodeId) -> bool {
         let is_full = self.most_names().is_some_and(|most| self.memory.names().len() >= most);
         is_full && !self.grows() && !self.memory.names().contains(me)
     }
@@ -274,7 +310,7 @@ impl Quorum {
     /// a quorum must have answered it, or all possible nodes must be present and have finished waiting too. A newcomer
     /// cannot stand in for an absent node, which may be part of a quorum elsewhere. `before_me` are the peers whose
     /// names sort before this node's.
-    pub(crate) fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
+    fn recovers(&self, me: &NodeId, before_me: &[&NodeId]) -> Option<Recovery> {
         let count = |standing| self.lease.answers().values().filter(|answer| answer.standing == standing).count();
         let (counted, waited) = (count(Standing::Counted), count(Standing::Waited));
         if counted >= self.needed()? as usize {
@@ -302,7 +338,7 @@ impl Quorum {
 
     /// Whether this node sends rounds of lease requests: to get a lease if it `takes_part` in the hub, or to recover
     /// the cluster's history after a restart.
-    pub(crate) fn asks(&self, takes_part: bool) -> bool {
+    fn asks(&self, takes_part: bool) -> bool {
         let may_ask = match self.standing {
             Standing::Counted => takes_part,
             Standing::Waited => true,
@@ -323,7 +359,7 @@ impl Quorum {
 
 /// How a restarted node came to count towards the quorum again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Recovery {
+enum Recovery {
     /// The node has read the cluster's history from a quorum.
     FromQuorum,
     /// All nodes that the cluster can have are present, and the leases that they granted before restarting have

@@ -2,291 +2,305 @@
 
 use alloc::vec::Vec;
 
-use super::{Answer, Confirm, Purpose, Recovery, Verdict, tokens};
-use crate::hub::{Hub, Step};
+use super::{Answer, Confirm, Purpose, Quorum, Recovery, Verdict, tokens};
+use crate::hub::Step;
 use crate::id::{Member, NodeId};
+use crate::peers::Topology;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
+use crate::time::Time;
 
-impl Hub {
+/// The progress that a round has made, beyond extending the lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Gained {
+    /// This incarnation holds its first lease.
+    FirstLease,
+    /// This node has recovered the cluster's history, and counts towards a quorum from now on.
+    Standing,
+}
+
+/// An answer to a lease request that is decided, but not sent: the promises in it must first go to the disk.
+#[must_use]
+pub(crate) struct Ruling {
+    answer: Answer,
+    /// Whether this node counted towards a quorum when it decided.
+    counts: bool,
+    /// The asker has no place among the allowed node names, and none is left.
+    pub(crate) is_surplus: bool,
+}
+
+impl Quorum {
     /// Begins a round of requests: asks the view's members for a lease or, while this node recovers from a restart,
     /// asks all peers for their record of the cluster's history.
-    pub(super) fn begin_round(&mut self, step: &mut Step<'_>) {
-        let purpose = if self.quorum.standing == Standing::Counted {
-            self.wanted_confirm().map_or(Purpose::Renew, Purpose::Confirm)
+    pub(crate) fn begin_round(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+        invariant!(
+            self.standing != Standing::Waiting,
+            "a round begins while leases from before the restart may be valid"
+        );
+        let purpose = if self.standing == Standing::Counted {
+            self.wanted_confirm(topology).map_or(Purpose::Renew, Purpose::Confirm)
         } else {
-            self.give_places_back(step);
+            self.give_places_back(step, topology);
             Purpose::Recover
         };
-        self.quorum.lease.ask(step.now, purpose);
-        self.quorum.memory.record(self.quorum.lease.confirm().map_or(0, |confirm| confirm.ballot));
-        self.repeat_retirements(step);
-        for peer in self.peers.values() {
-            self.ask_member(step, &peer.member.node);
+        self.lease.ask(step.now, purpose);
+        self.memory.record(self.lease.confirm().map_or(0, |confirm| confirm.ballot));
+        self.repeat_retirements(step, topology);
+        for peer in topology.peers.values() {
+            self.ask_member(step, topology, &peer.member.node);
         }
-        self.round_answered(step);
     }
 
     /// Sends the current round's request to `node`, unless it has answered or takes no part in the round.
-    pub(crate) fn ask_member(&self, step: &mut Step<'_>, node: &NodeId) {
-        let Some(peer) = self.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
-        let (quorum, lease) = (&self.quorum, &self.quorum.lease);
-        if lease.awaits(node) && (quorum.standing != Standing::Counted || self.view.has(&peer.member)) {
+    pub(crate) fn ask_member(&self, step: &mut Step<'_>, topology: &Topology<'_>, node: &NodeId) {
+        let Some(peer) = topology.peers.get(node).filter(|peer| peer.is_accepted()) else { return };
+        let lease = &self.lease;
+        if lease.awaits(node) && (self.standing != Standing::Counted || topology.view.has(&peer.member)) {
             let (round, ballot) = (lease.round(), lease.confirm().map_or(0, |confirm| confirm.ballot));
-            step.send_first(&peer.member, HubMessage::LeaseAsk { round, ballot, known: quorum.memory.known() });
+            step.send_first(&peer.member, HubMessage::LeaseAsk { round, ballot, known: self.known() });
         }
     }
 
     /// If any member has rejected this newcomer, releases the places among the allowed node names that other members
     /// promised it, so that another newcomer can get them.
-    fn give_places_back(&self, step: &mut Step<'_>) {
-        let answers = self.quorum.lease.answers();
+    fn give_places_back(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
+        let answers = self.lease.answers();
         if !answers.values().any(|answer| answer.standing == Standing::Waiting) {
             return;
         }
-        let round = self.quorum.lease.round();
+        let round = self.lease.round();
         let gave =
             |peer: &&Peer| answers.get(&peer.member.node).is_some_and(|answer| answer.standing == Standing::Counted);
-        for peer in self.peers.values().filter(gave) {
+        for peer in topology.peers.values().filter(gave) {
             step.send_first(&peer.member, HubMessage::LeaseRelease { round });
         }
     }
 
-    /// Evaluates the answers that the current lease round has received so far.
-    pub(super) fn round_answered(&mut self, step: &mut Step<'_>) {
-        match self.quorum.standing {
-            Standing::Waiting => {}
-            Standing::Waited => self.recover(step),
-            Standing::Counted => self.renew_lease(step),
+    /// Evaluates the answers that the current round has received so far.
+    pub(crate) fn tally(&mut self, now: Time, topology: &Topology<'_>) -> Option<Gained> {
+        match self.standing {
+            Standing::Waiting => None,
+            Standing::Waited => self.recover(topology),
+            Standing::Counted => self.renew_lease(now, topology),
         }
-        self.save_promises(step);
-        self.review(step);
     }
 
-    fn renew_lease(&mut self, step: &mut Step<'_>) {
-        let members = self.view.members();
+    fn renew_lease(&mut self, now: Time, topology: &Topology<'_>) -> Option<Gained> {
+        let members = topology.view.members();
         let counts =
             |voter: &Member| members.get(&voter.node).is_some_and(|seat| seat.boot == voter.boot && seat.counts());
-        let witnesses = self.quorum.lease.voters().filter(|voter| counts(voter)).count();
-        self.quorum.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
-        let (needed, own) = (self.quorum.needed().unwrap_or(u32::MAX), self.quorum.votes_for(&self.me));
-        self.quorum.lease.renew(needed, own, counts);
-        if self.quorum.lease.is_held(step.now) && !core::mem::replace(&mut self.quorum.seen, true) {
-            // This is the node's first lease. The view completed without a lease round to confirm it, so reopen it for
-            // such a round.
-            self.reopen_view(step);
-        }
+        let witnesses = self.lease.voters().filter(|voter| counts(voter)).count();
+        self.witnesses_needed.take_if(|needed| witnesses >= *needed as usize);
+        let (needed, own) = (self.needed().unwrap_or(u32::MAX), self.votes_for(topology.me));
+        self.lease.renew(needed, own, counts);
+        (self.lease.is_held(now) && !core::mem::replace(&mut self.seen, true)).then_some(Gained::FirstLease)
     }
 
-    fn recover(&mut self, step: &mut Step<'_>) {
-        let before_me = self.peers.range(..self.me.node.clone()).filter(|(_, peer)| peer.is_accepted());
+    fn recover(&mut self, topology: &Topology<'_>) -> Option<Gained> {
+        let before_me = topology.peers.range(..topology.me.node.clone()).filter(|(_, peer)| peer.is_accepted());
         let before_me: Vec<&NodeId> = before_me.map(|(node, _)| node).collect();
-        let Some(recovery) = self.quorum.recovers(&self.me.node, &before_me) else { return };
+        let recovery = self.recovers(&topology.me.node, &before_me)?;
         reached!(LineageBegun, if recovery == Recovery::AllThere);
         reached!(RecoveredFromQuorum, if recovery == Recovery::FromQuorum);
-        let is_new = !self.quorum.memory.names().contains(&self.me.node);
+        let is_new = !self.names().contains(&topology.me.node);
         match recovery {
-            Recovery::AllThere => self.quorum.memory.begin_lineage(),
-            Recovery::FromQuorum if is_new && self.quorum.grows() => {
-                self.quorum.witnesses_needed = self.quorum.needed();
+            Recovery::AllThere => self.memory.begin_lineage(),
+            Recovery::FromQuorum if is_new && self.grows() => {
+                self.witnesses_needed = self.needed();
             }
             Recovery::FromQuorum => {}
         }
-        self.quorum.standing = Standing::Counted;
-        self.quorum.lease.clear();
-        if self.phase != Phase::Joining {
-            // This node's name was dropped from the quorum while the node was running, so add the name again.
-            self.note_members(step, &[]);
-        }
+        self.standing = Standing::Counted;
+        self.lease.clear();
+        Some(Gained::Standing)
     }
 
     /// The view epoch and token parts that a lease round must confirm for the current view. `None` if the view is
     /// already complete, or if some member has not yet marked it (announced that it has installed it).
-    fn wanted_confirm(&self) -> Option<Confirm> {
-        if self.view.is_complete() {
+    fn wanted_confirm(&self, topology: &Topology<'_>) -> Option<Confirm> {
+        if topology.view.is_complete() {
             return None;
         }
-        let mut ballot = self.quorum.marked?.ballot;
-        for node in self.view.members().keys().filter(|node| **node != self.me.node) {
-            ballot = ballot.max(self.peers.get(node)?.mark_of(&self.view)?.ballot);
+        let mut ballot = self.marked?.ballot;
+        for node in topology.view.members().keys().filter(|node| **node != topology.me.node) {
+            ballot = ballot.max(topology.peers.get(node)?.mark_of(topology.view)?.ballot);
         }
-        let lineage = self.quorum.memory.known().lineage;
+        let lineage = self.known().lineage;
         // Never choose a ballot below the one in the highest fencing token seen.
-        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.quorum.token()));
-        Some(Confirm { epoch: self.view.epoch(), ballot, lineage })
+        let ballot = (ballot.min(tokens::MOST) + 1).max(tokens::ballot(self.token()));
+        Some(Confirm { epoch: topology.view.epoch(), ballot, lineage })
     }
 
-    /// Whether the view, which all members have marked (announced as installed), is now complete. With leases the
-    /// members must hold a quorum, and a lease round begun after the marks must find all of them still in the view
-    /// (rule V3 in `docs/placement.md`).
-    pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
-        // A leaving node that has released its lease needs no confirmation: it begins no lease rounds, and owns no
-        // children.
-        if !self.quorum.is_leased() || self.quorum.lease.is_released() {
-            return true;
-        }
+    /// Whether a view is complete only once a round has confirmed it (rule V3 in `docs/placement.md`). A leaving node
+    /// that has released its lease needs no confirmation: it begins no rounds, and owns no children.
+    pub(crate) fn must_confirm(&self) -> bool {
+        self.is_leased() && !self.lease.is_released()
+    }
+
+    /// The confirmation to seek for the view; `None` if its members hold no quorum, or have not all marked it.
+    pub(crate) fn to_confirm(&self, now: Time, topology: &Topology<'_>) -> Option<Confirm> {
         // A recovering node confirms no view: if it tried, each answer would begin another round.
-        let may = self.quorum.standing == Standing::Counted && self.asks_leases();
-        let held = self.quorum.verdict(step.now) == Verdict::Held;
-        let Some(confirm) = self.wanted_confirm().filter(|_| held && may) else { return false };
-        if self.quorum.lease.confirm() != Some(confirm) {
-            self.begin_round(step);
-        }
+        self.wanted_confirm(topology).filter(|_| self.verdict(now) == Verdict::Held && self.renews(topology.phase))
+    }
+
+    /// Whether the current round seeks this confirmation.
+    pub(crate) fn is_confirming(&self, confirm: Confirm) -> bool {
+        self.lease.confirm() == Some(confirm)
+    }
+
+    /// Whether the current round has found all members still in the view, and its ballot recorded by a quorum. If so,
+    /// this node's fencing tokens have that ballot from now on.
+    pub(crate) fn confirm(&mut self, topology: &Topology<'_>, confirm: Confirm) -> bool {
         // The round may have locked or unlocked the hub and changed the view with it.
-        if self.quorum.locked || self.wanted_confirm() != Some(confirm) || self.quorum.lease.confirm() != Some(confirm)
-        {
+        if self.locked || self.wanted_confirm(topology) != Some(confirm) || !self.is_confirming(confirm) {
             return false;
         }
         let has_recorded =
             |known: Known| known.ballot >= confirm.ballot.min(tokens::MOST) && known.lineage >= confirm.lineage;
-        let confirmed = self.view_knows(has_recorded);
+        let confirmed = self.view_knows(topology, has_recorded);
         if confirmed {
-            self.quorum.lease.confirmed();
-            (self.quorum.ballot, self.quorum.lineage) = (confirm.ballot, confirm.lineage);
+            invariant!(
+                confirm.lineage >= self.lineage,
+                "the lineage falls from {} to {}",
+                self.lineage,
+                confirm.lineage
+            );
+            self.lease.confirmed();
+            (self.ballot, self.lineage) = (confirm.ballot, confirm.lineage);
         }
         confirmed
     }
 
     /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that
     /// satisfies `has_recorded`.
-    pub(super) fn view_knows(&self, has_recorded: impl Fn(Known) -> bool) -> bool {
-        let mut votes = usize::from(self.quorum.votes_for(&self.me) && has_recorded(self.quorum.recorded()));
-        for (node, seat) in self.view.members().iter().filter(|(node, _)| **node != self.me.node) {
-            let marked = self.peers.get(node).is_some_and(|peer| peer.mark_of(&self.view).is_some());
-            let answer = self.quorum.lease.answers().get(node);
-            let Some(answer) = answer.filter(|answer| marked && answer.granted && answer.mark == self.view.epoch())
+    pub(super) fn view_knows(&self, topology: &Topology<'_>, has_recorded: impl Fn(Known) -> bool) -> bool {
+        let mut votes = usize::from(self.votes_for(topology.me) && has_recorded(self.recorded()));
+        for (node, seat) in topology.view.members().iter().filter(|(node, _)| **node != topology.me.node) {
+            let marked = topology.peers.get(node).is_some_and(|peer| peer.mark_of(topology.view).is_some());
+            let answer = self.lease.answers().get(node);
+            let Some(answer) = answer.filter(|answer| marked && answer.granted && answer.mark == topology.view.epoch())
             else {
                 return false;
             };
             votes += usize::from(seat.counts() && answer.is_vote() && has_recorded(answer.known));
         }
-        self.quorum.needed().is_some_and(|needed| votes >= needed as usize)
+        self.needed().is_some_and(|needed| votes >= needed as usize)
     }
 
-    /// Whether this node sends rounds of lease requests, either to get a lease or to recover the cluster's history
-    /// after a restart.
-    pub(crate) fn asks_leases(&self) -> bool {
-        self.quorum.asks(self.phase != Phase::Joining)
+    /// Whether this node counts towards a quorum, and asks for leases.
+    pub(crate) fn renews(&self, phase: Phase) -> bool {
+        self.standing == Standing::Counted && self.asks(phase != Phase::Joining)
     }
 
-    pub(crate) fn lease_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u64, ballot: u64, known: Known) {
-        if self.quorum.needed().is_none() {
-            return;
-        }
-        self.repeat_reset(step, from);
-        if self.meet_epoch(step, from, known) {
-            self.quorum.memory.record(ballot);
-        } else if known.epoch > self.quorum.memory.known().epoch {
-            // The asker is in a newer epoch. Refuse, and include this node's older epoch, so that the asker sends its
-            // newer state.
-            let (standing, known) = (Standing::Waiting, self.quorum.memory.known());
-            let refusal = HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known };
-            return step.send_first(from, refusal);
-        }
-        self.answer_round(step, from, round);
+    pub(crate) fn is_round_due(&self, now: Time, phase: Phase) -> bool {
+        self.asks(phase != Phase::Joining) && self.lease.is_due(now)
     }
 
-    /// Answers a member's lease request. If the answer depends on state that is not saved to disk yet, it is sent again
-    /// after the save.
-    pub(super) fn answer_round(&mut self, step: &mut Step<'_>, to: &Member, round: u64) {
+    /// Records the ballot that a member of this node's epoch asks it to confirm.
+    pub(crate) fn record_ballot(&mut self, ballot: u64) {
+        self.memory.record(ballot);
+    }
+
+    /// Refuses a member that is in a later epoch. The refusal has this node's epoch, so the member sends its state.
+    pub(crate) fn refuse(&self, step: &mut Step<'_>, to: &Member, round: u64) {
+        let (standing, known) = (Standing::Waiting, self.known());
+        step.send_first(to, HubMessage::LeaseGrant { round, granted: false, mark: 0, standing, known });
+    }
+
+    /// Decides on a member's lease request, and records the grant or the place that it promises. `None` if the request
+    /// needs no answer.
+    pub(crate) fn rule(&mut self, now: Time, topology: &Topology<'_>, to: &Member, round: u64) -> Option<Ruling> {
         // The member may have released its lease before its request arrived, or while the answer waited for the disk.
         // Do not grant it again: the next view would have to wait out a lease that the member no longer uses.
-        if self.peers.get(&to.node).is_some_and(|peer| peer.member == *to && peer.has_released(round)) {
-            return;
+        if topology.peer(to).is_some_and(|peer| peer.has_released(round)) {
+            return None;
         }
-        let counts = self.quorum.standing == Standing::Counted && self.phase != Phase::Joining;
-        let mut granted = counts && self.view.has(to);
+        let counts = self.standing == Standing::Counted && topology.phase != Phase::Joining;
+        let granted = counts && topology.view.has(to);
         reached!(LeaseRefused, if counts && !granted);
         if granted {
-            self.quorum.lease.give(to, round, step.now);
+            self.lease.give(to, round, now);
         }
-        let mut mark = self.quorum.marked.map_or(0, |mark| mark.number);
-        let mut standing = match self.quorum.standing {
-            Standing::Counted if !counts || !topology!(self).has_taken_part() => Standing::Waited,
-            Standing::Counted => self.standing_for(step, to, round),
+        let standing = match self.standing {
+            Standing::Counted if !counts || !topology.has_taken_part() => Standing::Waited,
+            Standing::Counted => self.standing_for(topology, to, round),
             standing => standing,
         };
-        self.save_promises(step);
-        let known = self.quorum.recorded();
-        let votes = if granted { self.quorum.votes_for(to) } else { self.quorum.has_saved_places() };
-        if counts && (!votes || known != self.quorum.memory.known()) {
+        let (mark, known) = (self.marked.map_or(0, |mark| mark.number), self.recorded());
+        let is_surplus = counts && standing == Standing::Waiting && self.is_full();
+        Some(Ruling { answer: Answer { round, granted, mark, standing, known }, counts, is_surplus })
+    }
+
+    /// Sends the answer to a lease request. If it depends on state that is not saved to disk yet, it is weakened, and
+    /// owed again after the save.
+    pub(crate) fn answer(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, ruling: Ruling) {
+        let Ruling { answer: Answer { round, mut granted, mut mark, mut standing, known }, counts, .. } = ruling;
+        let votes = if granted { self.votes_for(to) } else { self.has_saved_places() };
+        if counts && (!votes || known != self.known()) {
             reached!(AnswerAwaitsDisk);
-            self.quorum.disk.owe_answer(to, round);
+            self.writes.owe_answer(to, round);
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
-            if topology!(self).protocol_of(&to.node) < 4 {
+            if topology.protocol_of(&to.node) < 4 {
                 (granted, mark) = (granted && votes, 0);
             }
         }
-        if counts && (self.quorum.witnesses_needed.is_some() || (granted && !votes)) {
+        if counts && (self.witnesses_needed.is_some() || (granted && !votes)) {
             standing = Standing::Waited;
         } else if counts && !votes {
             // Do not answer `Waited`: a recovering asker would then stop waiting for a quorum's history, and begin a
             // new lineage (series) of fencing tokens.
             standing = Standing::Waiting;
         }
+        invariant!(
+            !Answer { round, granted, mark, standing, known }.is_vote()
+                || (self.votes_for(to) && self.lease.grantees().any(|member| member == to)),
+            "a vote for {} that this node would not wait out",
+            to.node
+        );
         step.send_first(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });
     }
 
     /// The `Standing` that this node reports to a node that asks for a lease: `Counted` only if the asker has or gets a
     /// place among the allowed node names. Newcomers are ordered by name, so that all members promise the last place to
     /// the same newcomer.
-    fn standing_for(&mut self, step: &mut Step<'_>, from: &Member, round: u64) -> Standing {
+    fn standing_for(&mut self, topology: &Topology<'_>, from: &Member, round: u64) -> Standing {
         let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
-        let memory = &self.quorum.memory;
-        let behind = self.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
-        if self.quorum.gives_place(from, round, behind) {
+        let memory = &self.memory;
+        let behind = topology.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
+        if self.gives_place(from, round, behind) {
             return Standing::Counted;
         }
         reached!(PlaceRefused);
-        if self.quorum.is_full() {
-            self.report_refused(step, &from.node);
-        }
         Standing::Waiting
     }
 
-    pub(crate) fn lease_answered(&mut self, step: &mut Step<'_>, from: &Member, answer: Answer) {
-        if self.quorum.needed().is_none() {
-            return;
-        }
-        if !self.meet_epoch(step, from, answer.known) {
-            return;
-        }
-        if !answer.granted && self.quorum.standing == Standing::Counted && self.quorum.memory.known().epoch > 0 {
+    /// Records the answer of a member in this node's epoch. Returns false if the answer is too old to count.
+    pub(crate) fn answered(&mut self, step: &mut Step<'_>, from: &Member, answer: Answer) -> bool {
+        if !answer.granted && self.standing == Standing::Counted && self.known().epoch > 0 {
             // The member may have refused because it does not know this node's name. It accepts names only from a
             // `Memory` message, so send one.
-            step.send_first(from, HubMessage::Memory(self.wire_memory(step.now)));
+            self.send_memory(step, from);
         }
-        if self.quorum.lease.answered(from, answer) {
-            self.round_answered(step);
-            self.shrink(step);
-        }
+        self.lease.answered(from, answer)
     }
 
-    pub(crate) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
-        if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.member == *from) {
-            peer.released = peer.released.max(Some(round));
-        }
-        self.quorum.lease.released(from, round);
-        self.quorum.memory.return_place(from, round);
-        if self.quorum.mark_at.is_some() {
-            reached!(ReleaseEndsFence);
-            self.mark_view(step);
-        }
-        self.save_promises(step);
+    /// Forgets the lease and the place that a member was given up to `round`. Returns whether this node's mark waits
+    /// for a lease to expire, which may be this one.
+    pub(crate) fn released(&mut self, from: &Member, round: u64) -> bool {
+        self.lease.released(from, round);
+        self.memory.return_place(from, round);
+        self.mark_at.is_some()
     }
 
-    /// Releases the lease of a leaving node that runs nothing, so that the other members need not wait for the lease to
-    /// expire.
-    pub(crate) fn release_lease(&mut self, step: &mut Step<'_>) {
-        let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
-        if !leaves || self.quorum.lease.is_released() || !self.has_ended() {
-            return;
-        }
-        let round = self.quorum.lease.release();
-        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
-            step.send_first(&peer.member, HubMessage::LeaseRelease { round });
-        }
-        self.save_promises(step);
+    /// Frees the place among the allowed node names that was promised to a member which has left.
+    pub(crate) fn return_place(&mut self, member: &Member) {
+        self.memory.return_place(member, u64::MAX);
+    }
+
+    /// Releases this node's lease for good, so that the other members need not wait for it to expire.
+    pub(crate) fn release(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+        invariant!(topology.phase == Phase::Leaving, "a node that stays releases its lease");
+        topology.send_to_all(step, &HubMessage::LeaseRelease { round: self.lease.release() });
     }
 }

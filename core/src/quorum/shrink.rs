@@ -9,14 +9,17 @@ use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::Quorum;
 use super::switch::first_size;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::id::NodeId;
+use crate::peers::Topology;
+use crate::peers::incarnations::Incarnations;
 use crate::protocol::{HubMessage, Known, Phase, Standing};
+use crate::time::Time;
 
 /// The work that is left to make the cluster smaller. The first member of a view does this work, but every member keeps
 /// the list, since any of them may become first.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Shrinking {
+pub(super) struct Shrinking {
     /// The node names to drop. The flag is true if the operator made the request at this node, which then repeats it to
     /// the other members.
     names: BTreeMap<NodeId, bool>,
@@ -36,146 +39,151 @@ impl Shrinking {
 impl Quorum {
     /// Notes that `node` is to be dropped, and the size lowered by one but not below `least`.
     pub(super) fn plan_removal(&mut self, node: &NodeId, ordered: bool, least: u32) {
-        let (size, counts) = (self.size(), self.grows() && self.memory.names().contains(node));
+        let (size, counts) = (self.size(), self.grows() && self.names().contains(node));
         let shrinking = &mut self.memory.shrinking;
         if counts && !shrinking.names.contains_key(node) {
             shrinking.size = Some(shrinking.size.unwrap_or(size).saturating_sub(1).max(least));
         }
         *shrinking.names.entry(node.clone()).or_default() |= ordered;
     }
-}
 
-impl Hub {
     /// Begins to remove a node that an operator has asked the cluster to forget. Returns false if that node is up or is
     /// not among the quorum's names.
-    pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
-        self.drop_forgotten_names();
-        let retires = self.is_removable(node);
+    pub(crate) fn retire_forgotten(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        incarnations: &Incarnations,
+        node: &NodeId,
+    ) -> bool {
+        self.drop_forgotten_names(incarnations);
+        let retires = self.is_removable(topology, node);
         if retires {
-            self.quorum.plan_removal(node, true, 1);
-            self.repeat_retirements(step);
-            self.save_promises(step);
+            self.plan_removal(node, true, 1);
+            self.repeat_retirements(step, topology);
         }
         retires
     }
 
     /// Drops the node names that an operator has asked to forget, if the partition rule uses no leases. No quorum
     /// depends on the names then, so each node can drop them by itself.
-    pub(super) fn drop_forgotten_names(&mut self) {
-        if self.quorum.needed().is_none() {
-            let incarnations = self.part.incarnations();
-            self.quorum.memory.drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
+    pub(super) fn drop_forgotten_names(&mut self, incarnations: &Incarnations) {
+        if self.needed().is_none() {
+            self.memory.drop_names(|name| incarnations.get(name).is_some_and(|last| last.forgotten));
         }
     }
 
     /// Handles a member's request to remove a node's name from the quorum. A request from another epoch is ignored,
     /// since that node may have rejoined in between.
-    pub(crate) fn retire_asked(&mut self, epoch: u32, node: &NodeId) {
-        if epoch == self.quorum.memory.known().epoch && self.is_removable(node) {
-            self.quorum.plan_removal(node, false, 1);
+    pub(crate) fn retire_asked(&mut self, topology: &Topology<'_>, epoch: u32, node: &NodeId) {
+        if epoch == self.known().epoch && self.is_removable(topology, node) {
+            self.plan_removal(node, false, 1);
         }
     }
 
     /// Begins to remove the name of a node that has left, if the cluster is larger than its configured size.
-    pub(crate) fn retire_leaver(&mut self, node: &NodeId) {
-        let configured = first_size(&self.config.partition);
-        let size = self.quorum.memory.shrinking.size.unwrap_or(self.quorum.size());
-        if self.quorum.grows() && size > configured && self.protocol() >= 4 && self.is_removable(node) {
-            self.quorum.plan_removal(node, false, configured);
+    pub(crate) fn retire_leaver(&mut self, topology: &Topology<'_>, node: &NodeId) {
+        let configured = first_size(&self.partition);
+        let size = self.memory.shrinking.size.unwrap_or(self.size());
+        if self.grows() && size > configured && topology.protocol() >= 4 && self.is_removable(topology, node) {
+            self.plan_removal(node, false, configured);
         }
     }
 
-    fn is_removable(&self, node: &NodeId) -> bool {
-        let is_here = *node == self.me.node || self.peers.contains_key(node);
-        !is_here && self.quorum.needed().is_some() && self.quorum.memory.has_place(node)
+    fn is_removable(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
+        let is_here = *node == topology.me.node || topology.peers.contains_key(node);
+        !is_here && self.needed().is_some() && self.memory.has_place(node)
     }
 
     /// Drops the pending removals that are done or whose node is back. Sends the members a new request for each
     /// remaining removal that the operator ordered at this node.
-    pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>) {
-        self.prune_removals();
-        let memory = &self.quorum.memory;
+    pub(super) fn repeat_retirements(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
+        self.prune_removals(topology);
+        let memory = &self.memory;
         for node in memory.shrinking.ordered() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
-            let members = self.peers.values().filter(|peer| self.view.has(&peer.member) && peer.protocol >= 4);
-            for peer in members.filter(|_| self.max_protocol() >= 4) {
+            let members = topology.peers.values().filter(|peer| topology.view.has(&peer.member) && peer.protocol >= 4);
+            for peer in members.filter(|_| topology.max_protocol >= 4) {
                 step.send_first(&peer.member, request.clone());
             }
         }
     }
 
-    fn prune_removals(&mut self) {
-        let mut shrinking = core::mem::take(&mut self.quorum.memory.shrinking);
-        let memory = &self.quorum.memory;
-        let is_back = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.is_accepted());
+    fn prune_removals(&mut self, topology: &Topology<'_>) {
+        let mut shrinking = core::mem::take(&mut self.memory.shrinking);
+        let memory = &self.memory;
+        let is_back = |node: &NodeId| topology.peers.get(node).is_some_and(|peer| peer.is_accepted());
         shrinking.names.retain(|node, _| memory.has_place(node) && !is_back(node));
-        let is_reached = |size: &mut u32| self.quorum.size() as usize <= memory.names().len().max(*size as usize);
+        let is_reached = |size: &mut u32| self.size() as usize <= memory.names().len().max(*size as usize);
         if shrinking.names.is_empty() {
             shrinking.size.take_if(is_reached);
         }
-        self.quorum.memory.shrinking = shrinking;
+        self.memory.shrinking = shrinking;
     }
 
     /// Takes the next step in shrinking the cluster, if one is pending and this node is the view's first ready member.
-    pub(super) fn shrink(&mut self, step: &mut Step<'_>) {
-        let shrinking = &self.quorum.memory.shrinking;
+    /// Returns whether it took one.
+    pub(crate) fn shrink(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) -> bool {
+        let shrinking = &self.memory.shrinking;
         if shrinking.names.is_empty() && shrinking.size.is_none() {
-            return;
+            return false;
         }
-        let known = self.quorum.memory.known();
-        let first = self.view.members().iter().find(|(_, seat)| seat.phase == Phase::Ready);
-        let leads = first.is_some_and(|(node, _)| *node == self.me.node) && self.protocol() >= 4;
-        let is_settled = self.view.is_complete() && !self.quorum.locked;
-        if !(leads && is_settled && self.view_knows(|theirs| theirs.epoch == known.epoch)) {
-            return;
+        let known = self.known();
+        let first = topology.view.members().iter().find(|(_, seat)| seat.phase == Phase::Ready);
+        let leads = first.is_some_and(|(node, _)| *node == topology.me.node) && topology.protocol() >= 4;
+        let is_settled = topology.view.is_complete() && !self.locked;
+        if !(leads && is_settled && self.view_knows(topology, |theirs| theirs.epoch == known.epoch)) {
+            return false;
         }
-        self.prune_removals();
-        let (memory, size) = (&self.quorum.memory, self.quorum.size());
+        self.prune_removals(topology);
+        let (memory, size) = (&self.memory, self.size());
         let Shrinking { names: dropped, size: goal, stepped } = &memory.shrinking;
-        let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else { return };
+        let Some(epoch) = known.epoch.checked_add(1).filter(|_| !dropped.is_empty() || goal.is_some()) else {
+            return false;
+        };
         let names: BTreeSet<NodeId> =
             memory.names().iter().filter(|name| !dropped.contains_key(*name)).cloned().collect();
         // The first shrinking step in a view never lowers the size, so that it overrides any step that an earlier view
         // left unfinished.
-        let lowers = dropped.is_empty() && *stepped == Some((self.view.epoch(), known.epoch));
+        let lowers = dropped.is_empty() && *stepped == Some((topology.view.epoch(), known.epoch));
         reached!(SizeLowered, if lowers);
-        self.take_step(step, epoch, size - u32::from(lowers), names);
-        self.quorum.memory.shrinking.stepped = Some((self.view.epoch(), epoch));
-        self.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
-        self.refresh_view(step);
-        self.begin_round(step);
+        invariant!(!lowers || names.len() < size as usize, "a step lowers the size below the number of names");
+        self.take_step(step.now, topology, epoch, size - u32::from(lowers), names);
+        self.memory.shrinking.stepped = Some((topology.view.epoch(), epoch));
+        topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
+        true
     }
 
     /// Adopts the epoch, size and node names that result from one or more steps by which other members shrank the
     /// cluster.
-    pub(super) fn follow_step(&mut self, step: &mut Step<'_>, theirs: Known, names: &[NodeId]) {
-        let names: BTreeSet<NodeId> = names.iter().take(self.quorum.names_to_learn()).cloned().collect();
+    pub(super) fn follow_step(&mut self, now: Time, topology: &Topology<'_>, theirs: Known, names: &[NodeId]) {
+        let names: BTreeSet<NodeId> = names.iter().take(self.names_to_learn()).cloned().collect();
         let mut size = theirs.size;
-        if theirs.epoch - 1 == self.quorum.memory.known().epoch && self.quorum.grows() {
+        if theirs.epoch - 1 == self.known().epoch && self.grows() {
             // Keep the size large enough for both sets of names: the member that took the step may not have known of a
             // newcomer whose vote counts in the earlier epoch.
-            let all = names.len() + self.quorum.memory.names().difference(&names).count();
+            let all = names.len() + self.names().difference(&names).count();
             size = size.max(u32::try_from(all).unwrap_or(u32::MAX));
         }
-        if self.quorum.standing == Standing::Counted && !names.contains(&self.me.node) {
+        if self.standing == Standing::Counted && !names.contains(&topology.me.node) {
             // This node's name is not among the new names. Like a newcomer, the node must ask a quorum to admit it.
-            (self.quorum.standing, self.quorum.reset_by_operator) = (Standing::Waited, false);
-            self.quorum.witnesses_needed = None;
-            self.quorum.lease.clear();
+            (self.standing, self.reset_by_operator) = (Standing::Waited, false);
+            self.witnesses_needed = None;
+            self.lease.clear();
         }
-        self.take_step(step, theirs.epoch, size, names);
+        self.take_step(now, topology, theirs.epoch, size, names);
     }
 
-    fn take_step(&mut self, step: &Step<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
-        self.quorum.memory.step_to(epoch, size, names);
-        self.quorum.lease.discard_votes();
-        self.requests.recount();
+    fn take_step(&mut self, now: Time, topology: &Topology<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
+        invariant!(epoch > self.known().epoch, "a step does not begin a new epoch");
+        self.memory.step_to(epoch, size, names);
+        self.lease.discard_votes();
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a
         // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
         // its lease is skipped.
-        for peer in self.peers.values().filter(|peer| self.view.has(&peer.member)) {
-            if peer.phase == Some(Phase::Ready) || self.quorum.lease.grantees().any(|member| *member == peer.member) {
-                self.quorum.lease.give(&peer.member, 0, step.now);
+        for peer in topology.peers.values().filter(|peer| topology.view.has(&peer.member)) {
+            if peer.phase == Some(Phase::Ready) || self.lease.grantees().any(|member| *member == peer.member) {
+                self.lease.give(&peer.member, 0, now);
             }
         }
     }

@@ -10,27 +10,27 @@ use alloc::vec::Vec;
 
 use super::{Count, Quorum, Verdict, grants, most_names, verdict};
 use crate::config::{HubConfig, Partition};
-use crate::hub::Hub;
 use crate::id::{Member, NodeId};
+use crate::peers::Topology;
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireMemory};
 use crate::steering::Hindrance;
 use crate::time::Time;
 
-impl Hub {
+impl Quorum {
     /// The reason why the hub cannot switch to `partition`, if any: the present members would lack a quorum, or would
     /// exceed the rule's limit on node names.
-    pub(crate) fn misfit(&self, partition: &Partition) -> Option<Hindrance> {
-        if *partition == self.quorum.partition {
+    pub(crate) fn misfit(&self, topology: &Topology<'_>, partition: &Partition) -> Option<Hindrance> {
+        if *partition == self.partition {
             return None;
         }
-        let staying = self.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
+        let staying = topology.view.members().iter().filter(|(_, seat)| seat.phase == Phase::Ready);
         let staying: Vec<Member> = staying.map(|(node, seat)| Member { node: node.clone(), boot: seat.boot }).collect();
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
-        let mut names = self.names_that_stay();
+        let mut names = self.names_that_stay(topology);
         // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.
-        let joins = |peer: &&Peer| peer.phase == Some(Phase::Joining) && self.quorum.has_room_for(&peer.member.node, 0);
-        names.extend(self.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
+        let joins = |peer: &&Peer| peer.phase == Some(Phase::Joining) && self.has_place_for(&peer.member.node, 0);
+        names.extend(topology.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
         let (members, names) = (count(staying.len()), count(names.len()));
         let size = match partition {
             Partition::MajorityQuorum { initial_cluster_size, track_max_size: true } => {
@@ -50,37 +50,41 @@ impl Hub {
 
     /// The names to carry over to the next rule. With leases these include absent nodes, which may be part of a quorum
     /// under the current rule.
-    fn names_that_stay(&self) -> BTreeSet<NodeId> {
-        if self.quorum.needed().is_some() {
-            return self.quorum.memory.places().cloned().collect();
+    fn names_that_stay(&self, topology: &Topology<'_>) -> BTreeSet<NodeId> {
+        if self.needed().is_some() {
+            return self.memory.places().cloned().collect();
         }
-        self.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
+        topology.view.members().iter().filter(|(_, seat)| seat.counts()).map(|(node, _)| node.clone()).collect()
     }
 
-    /// Switches to the partition rule in the hub's configuration. The node that makes the change begins a new epoch of
+    /// Switches to the partition rule in `config`. The node that makes the change begins a new epoch of
     /// the quorum's `Memory`, which discards the old rule's cluster size. The other nodes adopt the epoch and names
     /// from `theirs`.
-    pub(crate) fn switch_rule(&mut self, now: Time, theirs: Option<&WireMemory>) {
+    pub(crate) fn switch_rule(
+        &mut self,
+        now: Time,
+        topology: &Topology<'_>,
+        config: &HubConfig,
+        theirs: Option<&WireMemory>,
+    ) {
         let (epoch, names) = match theirs {
             Some(theirs) => (theirs.known.epoch, theirs.names.iter().cloned().collect()),
-            None => (self.quorum.memory.known().epoch.saturating_add(1), self.names_that_stay()),
+            None => (self.known().epoch.saturating_add(1), self.names_that_stay(topology)),
         };
-        let takes_part = self.phase != Phase::Joining && topology!(self).has_taken_part();
-        let only_times = self.quorum.partition == self.config.partition;
-        self.quorum.switch(&self.config, now, takes_part);
+        let takes_part = topology.phase != Phase::Joining && topology.has_taken_part();
+        let only_times = self.partition == config.partition;
+        self.switch(config, now, takes_part);
         if only_times {
             return;
         }
-        self.quorum.memory.begin_epoch(epoch, first_size(&self.config.partition));
-        let most = self.quorum.names_to_learn();
-        self.quorum.memory.join_names(epoch, &names, most);
-        if self.quorum.grows() {
-            self.quorum.memory.grow(self.quorum.size());
+        self.memory.begin_epoch(epoch, first_size(&self.partition));
+        let most = self.names_to_learn();
+        self.memory.join_names(epoch, &names, most);
+        if self.grows() {
+            self.memory.grow(self.size());
         }
     }
-}
 
-impl Quorum {
     fn switch(&mut self, config: &HubConfig, now: Time, takes_part: bool) {
         let (fresh, was_leased) = (Self::new(config, now), self.is_leased());
         (self.partition, self.custom) = (fresh.partition, fresh.custom);

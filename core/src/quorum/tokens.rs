@@ -5,6 +5,8 @@
 //! installing the view. Each member records the new ballot before any token with it is issued. Any two confirmed views
 //! share a member, so the later view has a higher ballot and higher tokens.
 
+use super::Quorum;
+
 /// The number of low bits of a fencing token that hold its counter. It limits the number of starts by one node in one
 /// view.
 const BITS: u32 = 32;
@@ -24,9 +26,60 @@ pub(crate) const fn ballot(token: u64) -> u64 {
 
 /// The next fencing token with this node's ballot (upper part) `own`, where `seen` is the highest token known to be in
 /// use. `None` if `seen` has a later ballot, or if the counter within `own` is used up.
-pub(crate) fn next(own: u64, seen: u64) -> Option<u64> {
+fn next(own: u64, seen: u64) -> Option<u64> {
     let token = (seen + 1).max(first(own));
     (ballot(token) == own.min(MOST)).then_some(token)
+}
+
+impl Quorum {
+    /// The highest token counter that this node has seen or issued.
+    pub(crate) fn token(&self) -> u64 {
+        self.token
+    }
+
+    /// The ballot in the tokens that this node issues.
+    pub(crate) fn ballot(&self) -> u64 {
+        self.ballot
+    }
+
+    /// The lineage (the most significant part) of the tokens that this node issues.
+    pub(crate) fn lineage(&self) -> u32 {
+        self.lineage
+    }
+
+    pub(crate) fn saw_token(&mut self, token: u64) {
+        self.token = self.token.max(token);
+    }
+
+    /// Records that tokens of this lineage were already in use.
+    pub(crate) fn saw_lineage(&mut self, lineage: u32) {
+        self.memory.continue_lineage(lineage);
+    }
+
+    /// The next fencing token, if this node may issue one.
+    pub(crate) fn next_token(&self) -> Option<u64> {
+        if !self.is_leased() {
+            return Some(self.token + 1);
+        }
+        // Issue no token if an operator's reset has begun a new lineage (series of tokens): other members may already
+        // be issuing tokens from it.
+        next(self.ballot, self.token).filter(|_| self.lineage >= self.known().lineage)
+    }
+
+    /// Issues the next fencing token. `None` if this node's ballot or lineage is outdated, until a view is confirmed.
+    pub(crate) fn issue_token(&mut self) -> Option<u64> {
+        if sabotaged!(self.defect, RepeatTokens) && self.token > 0 {
+            return Some(self.token);
+        }
+        if !self.is_leased() {
+            // Without leases no confirmed view sets the lineage. A reset or an earlier strategy may have raised it.
+            self.lineage = self.lineage.max(self.known().lineage);
+        }
+        let token = self.next_token()?;
+        invariant!(token > self.token, "fencing token {token} does not grow");
+        self.token = token;
+        Some(token)
+    }
 }
 
 #[cfg(test)]

@@ -238,7 +238,7 @@ impl Hub {
         (row.role, row.state) = (received.role, received.state);
         self.record_token(row.token);
         if self.quorum.needed().is_none() {
-            self.quorum.memory.continue_lineage(row.lineage);
+            self.quorum.saw_lineage(row.lineage);
         }
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
         // must be unregistered before it registers again.

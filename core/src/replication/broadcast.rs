@@ -205,7 +205,7 @@ impl Hub {
             // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
             // instance or installed view to report.
             part.phase(self.phase);
-            if let Some(mark) = self.quorum.marked {
+            if let Some(mark) = self.quorum.marked() {
                 part.installed(mark);
             }
         }
@@ -231,7 +231,7 @@ impl Hub {
     pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
-        if !self.has_room_for(from, 0) {
+        if !self.quorum.has_room_for(topology!(self), from, 0) {
             if let Some(peer) = self.peers.get_mut(from) {
                 peer.missed = true;
             }
@@ -293,7 +293,7 @@ impl Hub {
         }
         // Announce the installed view again: the member may have dropped this node's earlier announcement, and be
         // waiting for it.
-        if let Some(mark) = self.quorum.marked.filter(|_| had_installed || self.view.has(&member)) {
+        if let Some(mark) = self.quorum.marked().filter(|_| had_installed || self.view.has(&member)) {
             self.outbox.installed(mark);
         }
         self.end_grants_with(step, from);

@@ -46,7 +46,7 @@ impl Hub {
             hub: self.config.id.clone(),
             by: saving.by.clone(),
             token: self.quorum.token(),
-            lineage: self.quorum.memory.known().lineage,
+            lineage: self.quorum.known().lineage,
             range: (from, listing.to),
             context,
             origins: table.into_members(),
@@ -58,7 +58,7 @@ impl Hub {
     /// A digest of the state that a save would write, except for the token counter.
     #[must_use]
     pub fn saved_print(&self) -> u64 {
-        let lineage = u64::from(self.quorum.memory.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let lineage = u64::from(self.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         self.registry.root() ^ self.registry.context().print() ^ self.part.incarnations().print() ^ lineage
     }
 
@@ -110,7 +110,7 @@ impl Hub {
                 self.had_incarnation(part.by.boot);
             }
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
-            self.quorum.memory.continue_lineage(part.lineage);
+            self.quorum.saw_lineage(part.lineage);
         }
         self.merge_incarnations(&self.me.node.clone(), &part.context.names);
         let last = part.is_last();

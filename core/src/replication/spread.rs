@@ -69,7 +69,7 @@ impl Hub {
     ) {
         // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time and
         // circulate for ever.
-        if !self.has_room_for(&origin.node, 0) {
+        if !self.quorum.has_room_for(topology!(self), &origin.node, 0) {
             return;
         }
         let Some(peer) = self.peers.get(&origin.node).filter(|peer| peer.member == *origin && peer.is_accepted())

@@ -110,7 +110,7 @@ impl Hub {
             Some(Open::Start(start)) => {
                 let error = match self.phase {
                     Phase::Joining => StartError::Joining(hub),
-                    Phase::Ready if self.quorum.locked => StartError::Locked(hub),
+                    Phase::Ready if self.quorum.is_locked() => StartError::Locked(hub),
                     Phase::Leaving => StartError::Leaving,
                     Phase::Ready => StartError::Overloaded(open),
                 };
@@ -119,7 +119,7 @@ impl Hub {
             Some(Open::Stop(stop)) => {
                 let error = match self.phase {
                     Phase::Joining => StopError::Joining(hub),
-                    Phase::Ready if self.quorum.locked => StopError::Locked(hub),
+                    Phase::Ready if self.quorum.is_locked() => StopError::Locked(hub),
                     Phase::Leaving => StopError::Leaving,
                     Phase::Ready => StopError::Overloaded(open),
                 };
@@ -136,7 +136,7 @@ impl Hub {
     /// after a lock, a late stop could remove a newer start. A rollback names the exact starts to remove, so it always
     /// continues.
     fn queue_rest(&mut self, number: Number) {
-        if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.locked) {
+        if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.is_locked()) {
             self.requests.queue_rest(number);
         }
     }
@@ -144,7 +144,7 @@ impl Hub {
     pub(crate) fn expire_requests(&mut self, step: &mut Step<'_>) {
         for _ in 0..self.config.slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
-            if self.requests.is_rest(number) && (!self.quorum.locked || self.requests.is_undoing(number)) {
+            if self.requests.is_rest(number) && (!self.quorum.is_locked() || self.requests.is_undoing(number)) {
                 // The caller already has its answer, so keep extending the deadline until the remaining children are
                 // processed.
                 self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));

@@ -62,7 +62,7 @@ impl Hub {
     fn attempt(&mut self, step: &mut Step<'_>, number: u64) {
         let Some(getter) = self.getters.get(number) else { return };
         let is_declared = self.registry.declared(&getter.spec.id).next().is_some();
-        if getter.started || is_declared || self.quorum.locked {
+        if getter.started || is_declared || self.quorum.is_locked() {
             return self.answer_or_back_off(step, number);
         }
         let (spec, timeout) = (getter.spec.clone(), getter.deadline.since(step.now));
@@ -183,7 +183,7 @@ impl Hub {
     fn outcome(&self, step: &Step<'_>, number: u64) -> Option<Outcome> {
         let getter = self.getters.get(number)?;
         let id = &getter.spec.id;
-        if self.quorum.locked {
+        if self.quorum.is_locked() {
             return Some(Err(GetOrStartError::Locked(self.config.id.clone())));
         }
         let record = self.registry.record(&Key::new(id));

@@ -47,7 +47,7 @@ impl Hub {
         if self.phase == Phase::Leaving {
             return Err(StartError::Leaving);
         }
-        if self.quorum.locked {
+        if self.quorum.is_locked() {
             return Err(StartError::Locked(self.config.id.clone()));
         }
         if self.open_requests() >= limits::OPEN_REQUESTS {
@@ -87,7 +87,7 @@ impl Hub {
     /// Whether an open request can proceed. A joining node processes none, since its start could supersede a child that
     /// it does not know yet. A locked hub (one without a quorum) processes only rollbacks.
     pub(crate) fn has_requests_to_process(&self) -> bool {
-        let may = |number| !self.quorum.locked || self.requests.is_undoing(number);
+        let may = |number| !self.quorum.is_locked() || self.requests.is_undoing(number);
         self.phase != Phase::Joining && self.requests.next_busy().is_some_and(may)
     }
 

@@ -90,7 +90,7 @@ impl Hub {
     }
 
     fn note_terms(&mut self, node: &NodeId, terms: Terms) {
-        let (peers, lost) = (&self.peers, self.quorum.memory.lost_members());
+        let (peers, lost) = (&self.peers, self.quorum.lost_members());
         let is_known = |name: &NodeId| peers.contains_key(name) || lost.iter().any(|member| member.node == *name);
         self.settings.fixed.retain(|name| name != node && is_known(name));
         self.settings.fixed.extend(terms.is_fixed.then(|| node.clone()));
@@ -156,7 +156,7 @@ impl Hub {
         }
         // A rejected node is not ready. Its `reach` (the member count that ranks its settings) stays 0, so that it
         // never outranks the hub that rejected it.
-        let members = if self.readiness().is_ok() { self.quorum.connected } else { 0 };
+        let members = if self.readiness().is_ok() { self.quorum.connected() } else { 0 };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);
         if self.phase != Phase::Ready {
@@ -177,7 +177,7 @@ impl Hub {
         }
         // A node that is cut off must not impose its settings on the majority. Nor may members make a change while a
         // node that cannot change its settings is lost, since that node could not follow.
-        let lost: Vec<NodeId> = self.quorum.memory.lost_members().into_iter().map(|member| member.node).collect();
+        let lost: Vec<NodeId> = self.quorum.lost_members().into_iter().map(|member| member.node).collect();
         if lost.len() >= self.view.members().len() || lost.iter().any(|node| self.settings.fixed.contains(node)) {
             return Some(Hindrance::MembersLost(lost));
         }
@@ -197,12 +197,12 @@ impl Hub {
         fixed.extend(self.has_fixed_settings().then(|| self.me.node.clone()));
         if !fixed.is_empty() {
             Some(Hindrance::OlderRelease(fixed))
-        } else if self.quorum.locked {
+        } else if self.quorum.is_locked() {
             Some(Hindrance::Locked)
         } else if Shared::of(config).has_rule_of(&self.settings.agreed.shared) {
             None
         } else {
-            self.misfit(&config.partition)
+            self.quorum.misfit(topology!(self), &config.partition)
         }
     }
 
@@ -216,7 +216,7 @@ impl Hub {
     pub(super) fn next_generation(&self, config: &HubConfig) -> Agreement {
         let last = self.settings.agreed.generation.max(self.settings.restored_generation());
         let mut next = Agreement::new(last.saturating_add(1), Shared::of(config));
-        next.reach = self.quorum.connected;
+        next.reach = self.quorum.connected();
         next.inherit(&self.settings.agreed);
         next
     }

@@ -42,7 +42,7 @@ impl Hub {
         let before = core::mem::replace(&mut self.config, config);
         self.settings.all = (self.config.fields(), self.config.digest());
         if !same_rule {
-            self.switch_rule(step.now, theirs);
+            self.quorum.switch_rule(step.now, topology!(self), &self.config, theirs);
         }
         self.view.switch(&self.config);
         self.placement.switch(&self.config, step.now);

@@ -54,7 +54,7 @@ impl Hub {
         // An owner that starts children without another member's permission (`acts_alone`) keeps the instance even in
         // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
         let is_wanted = self.view.is_complete() || self.owns(&key) && (self.acts_alone() || !self.view.is_doubted());
-        if room && is_wanted && !self.quorum.locked {
+        if room && is_wanted && !self.quorum.is_locked() {
             return true;
         }
         self.stop_instance(

@@ -7,7 +7,6 @@ use crate::driver::{Effect, StopReason};
 use crate::handover::Taker;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState};
-use crate::quorum::tokens;
 use crate::registry::{Key, ME, Record, Row};
 use crate::supervision::Local;
 
@@ -36,7 +35,7 @@ impl Hub {
             Act::Replace => self.migrations.comes(sequence, until),
             _ => {}
         }
-        let mut row = Row::new(ME, dot, sequence, self.quorum.lineage, token);
+        let mut row = Row::new(ME, dot, sequence, self.quorum.lineage(), token);
         let (role, standby) = (self.config.redundancy.first_role(), matches!(act, Act::StandBy { .. }));
         row.role = role;
         if !standby {
@@ -57,22 +56,10 @@ impl Hub {
     /// Issues the next fencing token. `None` if this node's ballot or lineage (the upper parts of its tokens) is
     /// outdated: the child then waits until the view is confirmed again.
     pub(crate) fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
-        if sabotaged!(self, RepeatTokens) && self.quorum.token() > 0 {
-            return Some(self.quorum.token());
-        }
-        if !self.quorum.is_leased() {
-            // Update the lineage (the most significant part of a token) here, because without leases no confirmed view
-            // sets it. A reset or an earlier strategy may have raised it.
-            self.quorum.lineage = self.quorum.lineage.max(self.quorum.memory.known().lineage);
-        }
-        let token = self.next_token();
-        invariant!(token.is_none_or(|token| token > self.quorum.token()), "fencing token {token:?} does not grow");
-        match token {
-            Some(token) => self.quorum.saw_token(token),
-            None => {
-                self.reopen_view(step);
-                self.work.wait(key);
-            }
+        let token = self.quorum.issue_token();
+        if token.is_none() {
+            self.reopen_view(step);
+            self.work.wait(key);
         }
         token
     }
@@ -80,20 +67,9 @@ impl Hub {
     /// Gives this node's copy of a child the next fencing token. Returns false if the copy has to wait for a token.
     pub(crate) fn renew_token(&mut self, step: &Step<'_>, key: &Key) -> bool {
         let Some(token) = self.take_token(step, key) else { return false };
-        let lineage = self.quorum.lineage;
+        let lineage = self.quorum.lineage();
         self.registry.edit_mine(key, |row| (row.token, row.lineage) = (token, lineage));
         true
-    }
-
-    /// The next fencing token, if this node may issue one.
-    pub(crate) fn next_token(&self) -> Option<u64> {
-        if !self.quorum.is_leased() {
-            return Some(self.quorum.token() + 1);
-        }
-        // Issue no token if an operator's reset has begun a new lineage (series of tokens): other members may already
-        // be issuing tokens from it.
-        let is_old = self.quorum.lineage < self.quorum.memory.known().lineage;
-        tokens::next(self.quorum.ballot, self.quorum.token()).filter(|_| !is_old)
     }
 
     pub(crate) fn stop_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, why: StopReason) {

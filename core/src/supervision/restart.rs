@@ -21,7 +21,7 @@ impl Hub {
     /// Claims a child for an instance that is not started yet. The new row (registry entry) replaces the previous
     /// instance's row, so other members never see the child unclaimed.
     fn reserve(&mut self, key: &Key, dot: Dot) {
-        let mut row = Row::new(ME, dot, self.supervisor.reserve(key.clone()), self.quorum.lineage, Row::NO_TOKEN);
+        let mut row = Row::new(ME, dot, self.supervisor.reserve(key.clone()), self.quorum.lineage(), Row::NO_TOKEN);
         row.role = self.config.redundancy.first_role();
         self.registry.put_row(key, row);
         self.publish(key);
@@ -39,7 +39,7 @@ impl Hub {
     /// Whether this node may keep its claim on a child in order to restart it. Giving the claim up is always safe: the
     /// member that places the child has it started again if any node may take a new copy.
     fn may_keep_claim(&self, key: &Key) -> bool {
-        !self.quorum.locked
+        !self.quorum.is_locked()
             && self.owns(key)
             && !self.is_crowded(key)
             && !self.may_race_for_token(key)

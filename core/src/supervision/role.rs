@@ -27,7 +27,7 @@ impl Hub {
     /// Sets the role in this node's registry entry for a child. Returns false if a promotion has to wait for its new
     /// fencing token.
     pub(super) fn take_role(&mut self, step: &Step<'_>, key: &Key, role: Role) -> bool {
-        let may = role == Role::Passive || !self.quorum.locked && self.renew_token(step, key);
+        let may = role == Role::Passive || !self.quorum.is_locked() && self.renew_token(step, key);
         may && self.registry.edit_mine(key, |row| row.role = role).is_some()
     }
 

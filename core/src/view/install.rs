@@ -36,8 +36,8 @@ impl Hub {
         let mut new = 0;
         for Peer { member, phase, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
             let Some(phase) = *phase else { continue };
-            if self.has_room_for(&member.node, new) {
-                new += usize::from(!self.quorum.memory.names().contains(&member.node));
+            if self.quorum.has_room_for(topology!(self), &member.node, new) {
+                new += usize::from(!self.quorum.names().contains(&member.node));
                 let seat = Seat { boot: member.boot, phase, attributes: attributes.clone() };
                 members.insert(member.node.clone(), seat);
             }
@@ -135,7 +135,7 @@ impl Hub {
                 self.view.leave_behind(&key);
             }
         }
-        (self.quorum.marked, self.quorum.mark_at) = (None, None);
+        self.quorum.unmark();
         self.view.claiming = Some(0);
         self.placement.unreadable.announce_again();
         self.claim_starting(step);
@@ -144,7 +144,7 @@ impl Hub {
     /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
     /// batches again.
     fn greet_admitted(&mut self, step: &mut Step<'_>) {
-        let admitted = |peer: &&Peer| peer.missed && self.has_room_for(&peer.member.node, 0);
+        let admitted = |peer: &&Peer| peer.missed && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
         for node in nodes {
             self.send_hello(step, &node, false);
@@ -154,8 +154,7 @@ impl Hub {
     /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
     /// wait for a lost node's lease to expire), which may have to pass first.
     pub(super) fn barrier(&self) -> core::time::Duration {
-        let fence = self.quorum.needed().map_or(core::time::Duration::ZERO, |_| self.quorum.lease.spans().fence);
-        self.config.barrier_timeout + fence
+        self.config.barrier_timeout + self.quorum.fence()
     }
 
     /// The members of the installed view that are missing from `members` and were not leaving.

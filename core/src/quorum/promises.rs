@@ -14,9 +14,8 @@ use serde::{Deserialize, Serialize};
 use smol_str::{SmolStr, ToSmolStr};
 
 use super::Quorum;
-use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
-use crate::protocol::{Known, Phase, Standing};
+use crate::protocol::{Known, Standing};
 use crate::time::Time;
 use crate::wire::bounded;
 
@@ -53,7 +52,7 @@ pub(crate) struct Promises {
 
 /// Tracks which promises the disk holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Disk {
+pub(super) struct Writes {
     is_present: bool,
     /// The content of the last write.
     latest: Option<Promises>,
@@ -70,28 +69,10 @@ pub(crate) struct Disk {
     restored_ballot: Option<u64>,
 }
 
-impl Disk {
+impl Writes {
     pub(super) fn owe_answer(&mut self, to: &Member, round: u64) {
         if !self.pending.is_empty() {
             self.owed.insert(to.clone(), round);
-        }
-    }
-
-    fn requested(&mut self, number: u64) {
-        let Some(latest) = self.latest.clone() else { return };
-        // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
-        for earlier in self.pending.iter_mut().map(|(_, promises)| promises).chain(&mut self.held) {
-            earlier.grantees.retain(|member| latest.grantees.contains(member));
-        }
-        if self.pending.len() == PENDING {
-            self.pending.pop_back();
-        }
-        self.pending.push_back((number, latest));
-    }
-
-    fn confirmed(&mut self, upto: u64) {
-        while let Some((_, promises)) = self.pending.pop_front_if(|(number, _)| *number <= upto) {
-            self.held = Some(promises);
         }
     }
 }
@@ -100,7 +81,7 @@ impl Quorum {
     /// Makes this node keep its promises on a disk, and takes over `last`, the promises that its previous incarnation
     /// saved.
     pub(crate) fn mount(&mut self, last: Option<&Promises>, now: Time) {
-        self.disk.is_present = true;
+        self.writes.is_present = true;
         let Some(last) = last.filter(|last| self.guards_names() && last.rule == self.partition.to_smolstr()) else {
             return;
         };
@@ -113,36 +94,36 @@ impl Quorum {
         last.grantees.iter().for_each(|member| self.lease.give(member, 0, given));
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
         self.standing = Standing::Counted;
-        (self.disk.latest, self.disk.restored_from) = (Some(last.clone()), Some(last.by));
-        self.disk.restored_ballot = Some(last.known.ballot);
+        (self.writes.latest, self.writes.restored_from) = (Some(last.clone()), Some(last.by));
+        self.writes.restored_ballot = Some(last.known.ballot);
     }
 
     /// Returns the highest ballot (a part of fencing tokens) that an earlier incarnation voted for, if it was restored
     /// from the disk. Later calls return `None`.
     pub(crate) fn take_restored_ballot(&mut self) -> Option<u64> {
-        self.disk.restored_ballot.take().filter(|_| self.disk.restored_from.is_some())
+        self.writes.restored_ballot.take().filter(|_| self.writes.restored_from.is_some())
     }
 
     /// The promises to write with the node's other state.
     pub(crate) fn promises(&self) -> Option<Promises> {
-        self.disk.latest.clone()
+        self.writes.latest.clone()
     }
 
     /// Whether this node's promises count only once they are saved on its disk.
     fn needs_disk(&self) -> bool {
-        self.disk.is_present && self.guards_names()
+        self.writes.is_present && self.guards_names()
     }
 
     /// Whether this node's grant to `member`, which may be the node itself, counts towards a lease.
     pub(super) fn votes_for(&self, member: &Member) -> bool {
         let holds = |held: &Promises| held.known.epoch == self.memory.known().epoch && held.grantees.contains(member);
-        self.witnesses_needed.is_none() && (!self.needs_disk() || self.disk.held.as_ref().is_some_and(holds))
+        self.witnesses_needed.is_none() && (!self.needs_disk() || self.writes.held.as_ref().is_some_and(holds))
     }
 
     /// Whether the disk holds the current member names, and all newcomers that were promised a place among them. Always
     /// true if promises need not be saved.
     pub(super) fn has_saved_places(&self) -> bool {
-        !self.needs_disk() || self.disk.held.as_ref().is_some_and(|held| self.has_places_of(held))
+        !self.needs_disk() || self.writes.held.as_ref().is_some_and(|held| self.has_places_of(held))
     }
 
     fn has_places_of(&self, promises: &Promises) -> bool {
@@ -158,7 +139,7 @@ impl Quorum {
         if !self.needs_disk() {
             return known;
         }
-        let held = self.disk.held.as_ref().map(|held| held.known).unwrap_or_default();
+        let held = self.writes.held.as_ref().map(|held| held.known).unwrap_or_default();
         Known { ballot: held.ballot, lineage: held.lineage, ..known }
     }
 
@@ -185,54 +166,58 @@ impl Quorum {
             forgotten: self.memory.shrinking.ordered().cloned().collect(),
         }
     }
-}
 
-impl Hub {
-    /// Writes the promises to the disk if they have changed. A node writes none if it does not count towards a quorum,
-    /// or if it is a newcomer that too few members know yet. Its next incarnation must then recover its state from a
-    /// quorum.
-    pub(crate) fn save_promises(&mut self, step: &mut Step<'_>) {
-        let quorum = &self.quorum;
-        let has_any = quorum.needs_disk() && quorum.standing == Standing::Counted && quorum.witnesses_needed.is_none();
-        match &quorum.disk.latest {
-            Some(latest) if has_any && quorum.is_described_by(latest, &self.me) => return,
-            None if !has_any => return,
+    /// Brings [`Quorum::promises`] up to date, and returns whether they must be written. A node has none if it does not
+    /// count towards a quorum, or if it is a newcomer that too few members know yet. Its next incarnation must then
+    /// recover its state from a quorum.
+    pub(crate) fn update_promises(&mut self, me: &Member) -> bool {
+        let has_any = self.needs_disk() && self.standing == Standing::Counted && self.witnesses_needed.is_none();
+        match &self.writes.latest {
+            Some(latest) if has_any && self.is_described_by(latest, me) => return false,
+            None if !has_any => return false,
             _ => {}
         }
-        self.quorum.disk.latest = has_any.then(|| quorum.describe(&self.me));
-        let number = self.persist(step);
-        self.quorum.disk.requested(number);
+        self.writes.latest = has_any.then(|| self.describe(me));
+        true
     }
 
-    /// Handles a confirmed write: sends again the answers to lease requests that waited for the disk, and evaluates
-    /// this node's own round of lease requests.
-    pub(crate) fn promises_saved(&mut self, step: &mut Step<'_>) {
-        if self.quorum.disk.pending.is_empty() {
-            return;
+    /// Records that the write with this number has the latest promises.
+    pub(crate) fn write_requested(&mut self, number: u64) {
+        let Writes { latest: Some(latest), pending, held, .. } = &mut self.writes else { return };
+        invariant!(pending.back().is_none_or(|(last, _)| *last <= number), "write {number} is out of order");
+        // Stop relying on expired grants now: this write lacks them, and may reach the disk at any moment.
+        for earlier in pending.iter_mut().map(|(_, promises)| promises).chain(held) {
+            earlier.grantees.retain(|member| latest.grantees.contains(member));
         }
-        self.quorum.disk.confirmed(self.persisted());
-        for (member, round) in core::mem::take(&mut self.quorum.disk.owed) {
-            let is_asking = |peer: &crate::peers::peer::Peer| peer.member == member && self.has_my_rule(peer);
-            if self.quorum.needed().is_some() && self.peers.get(&member.node).is_some_and(is_asking) {
-                self.answer_round(step, &member, round);
-            }
+        if pending.len() == PENDING {
+            pending.pop_back();
         }
-        if self.quorum.standing == Standing::Counted && self.asks_leases() {
-            self.round_answered(step);
-        }
+        pending.push_back((number, latest.clone()));
     }
 
-    /// Handles evidence that this node's name once had the incarnation `boot`. If that incarnation is newer than the
+    /// Records that the disk holds the writes up to `upto`. Returns the members whose lease requests waited for the
+    /// disk, each with its round; `None` if no write of promises was pending.
+    pub(crate) fn write_confirmed(&mut self, upto: u64) -> Option<BTreeMap<Member, u64>> {
+        let Writes { pending, held, owed, .. } = &mut self.writes;
+        if pending.is_empty() {
+            return None;
+        }
+        while let Some((_, promises)) = pending.pop_front_if(|(number, _)| *number <= upto) {
+            *held = Some(promises);
+        }
+        Some(core::mem::take(owed))
+    }
+
+    /// Handles evidence that this joining node's name once had another incarnation, `boot`. If that is newer than the
     /// restored promises, they are outdated: they come from a backup, or a later run saved none. The node then waits
     /// before it counts towards a quorum, like a node without a disk.
     pub(crate) fn had_incarnation(&mut self, boot: Boot) {
         // Allow for a difference of one: peers report an incarnation that has left with its boot plus one.
-        let is_later = |writer: &mut Boot| boot != self.me.boot && boot.0 > writer.0.saturating_add(1);
-        let is_outdated = self.phase == Phase::Joining && self.quorum.disk.restored_from.take_if(is_later).is_some();
+        let is_outdated = self.writes.restored_from.take_if(|writer| boot.0 > writer.0.saturating_add(1)).is_some();
         // Wait only if the partition strategy still uses promises. The node may since have switched to a strategy
         // without them, and then no lease round would ever end the wait.
-        if is_outdated && self.quorum.guards_names() {
-            self.quorum.standing = Standing::Waiting;
+        if is_outdated && self.guards_names() {
+            self.standing = Standing::Waiting;
         }
     }
 }

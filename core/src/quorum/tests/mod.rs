@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+mod rounds;
+
 use core::time::Duration;
 
 use super::*;
@@ -149,18 +151,18 @@ fn admission_keeps_quorums_overlapping() {
     // A quorum of two allows at most three names.
     let mut quorum = quorum(fixed(2, true));
     quorum.admit(&name("a"));
-    assert!(quorum.has_room_for(&name("b"), 1) && !quorum.has_room_for(&name("b"), 2));
-    assert!(quorum.has_room_for(&name("a"), 2), "it is one of them");
+    assert!(quorum.has_place_for(&name("b"), 1) && !quorum.has_place_for(&name("b"), 2));
+    assert!(quorum.has_place_for(&name("a"), 2), "it is one of them");
     let mut growing = self::quorum(largest(1, true));
     growing.admit(&name("a"));
-    assert!(!growing.has_room_for(&name("b"), 0), "a locked hub does not grow");
+    assert!(!growing.has_place_for(&name("b"), 0), "a locked hub does not grow");
     growing.locked = false;
-    assert!(growing.has_room_for(&name("b"), 0));
+    assert!(growing.has_place_for(&name("b"), 0));
     let mut fixed_size = self::quorum(largest(1, false));
     fixed_size.admit(&name("a"));
     fixed_size.locked = false;
-    assert!(!fixed_size.has_room_for(&name("b"), 0));
-    assert!(self::quorum(Partition::Divergence).has_room_for(&name("b"), 9_999));
+    assert!(!fixed_size.has_place_for(&name("b"), 0));
+    assert!(self::quorum(Partition::Divergence).has_place_for(&name("b"), 9_999));
 }
 
 #[test]

@@ -1,0 +1,224 @@
+//! Tests of lease rounds on one node, `a`: inputs, and the exact messages that they cause.
+
+use alloc::collections::BTreeMap;
+
+use super::*;
+use crate::driver::{Effect, Effects, Packet};
+use crate::hub::Step;
+use crate::peers::Topology;
+use crate::peers::incarnations::Incarnations;
+use crate::peers::peer::Peer;
+use crate::protocol::{Attributes, HubMessage, Message, Phase};
+use crate::registry::ME;
+use crate::view::{Children, Seat, View};
+use crate::wire::version::PROTOCOL;
+
+/// The quorum of node `a` in a cluster of three, and the state that a hub would lend it.
+struct Node {
+    quorum: Quorum,
+    now: Time,
+    phase: Phase,
+    peers: BTreeMap<NodeId, Peer>,
+    view: View,
+    effects: Effects,
+}
+
+fn member(node: &str) -> Member {
+    Member { node: name(node), boot: Boot(1) }
+}
+
+impl Node {
+    fn new(quorum: Quorum, phase: Phase) -> Self {
+        let view = View::new(name("a"), &HubConfig::new(HubId::new("h").unwrap()));
+        Self { quorum, now: Time::ZERO, phase, peers: BTreeMap::new(), view, effects: Effects::new() }
+    }
+
+    /// A first start, with `b` and `c` in the view.
+    fn ready() -> Self {
+        let mut node = Self::new(quorum(largest(3, true)), Phase::Ready);
+        node.install(&["b", "c"]);
+        node
+    }
+
+    fn with<T>(&mut self, act: impl FnOnce(&mut Quorum, &mut Step<'_>, &Topology<'_>) -> T) -> T {
+        let (me, peers, view) = (&member("a"), &self.peers, &self.view);
+        let topology = Topology { me, phase: self.phase, seniority: 0, max_protocol: PROTOCOL, peers, view };
+        act(&mut self.quorum, &mut Step::new(HubId::new("h").unwrap(), self.now, &mut self.effects), &topology)
+    }
+
+    /// Takes the messages sent so far.
+    fn sent(&mut self) -> Vec<(Member, HubMessage)> {
+        let message = |effect| match effect {
+            Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } => (to, body),
+            other => panic!("{other:?} is no message"),
+        };
+        self.effects.drain().map(message).collect()
+    }
+
+    /// Installs a view of this node and `others`, who have marked it with the ballot 4.
+    fn install(&mut self, others: &[&str]) {
+        let seat = |node: &str, phase| (name(node), Seat { boot: Boot(1), phase, attributes: Attributes::default() });
+        let seats = others.iter().map(|node| seat(node, Phase::Ready)).chain([seat("a", self.phase)]);
+        self.view.install(seats.collect(), self.now);
+        self.peers.clear();
+        for node in others {
+            let mut peer = Peer::new(member(node), self.now);
+            peer.advance_phase(Phase::Ready, false);
+            (peer.protocol, peer.inb.rows) = (PROTOCOL, Some(ME));
+            peer.inb.installed = Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 });
+            self.peers.insert(name(node), peer);
+        }
+        self.quorum.unmark();
+        self.with(|quorum, step, topology| quorum.note_members(step, topology, &Incarnations::default(), &[]));
+        self.sent();
+    }
+
+    /// Begins a round, which `voters` grant after they have recorded all that this node knows.
+    fn round(&mut self, voters: &[&str]) -> Option<Gained> {
+        self.with(Quorum::begin_round);
+        self.granted_by(voters)
+    }
+
+    fn granted_by(&mut self, voters: &[&str]) -> Option<Gained> {
+        self.with(|quorum, step, topology| {
+            let (round, mark, known) = (quorum.lease.round(), topology.view.epoch(), quorum.known());
+            let answer = Answer { round, granted: true, mark, standing: Standing::Counted, known };
+            voters.iter().for_each(|voter| assert!(quorum.answered(step, &member(voter), answer)));
+            quorum.tally(step.now, topology)
+        })
+    }
+
+    /// Answers the round 1 of `asker`. Returns whether the lease is granted, and this node's standing in the answer.
+    fn asked_by(&mut self, asker: &str) -> (bool, Standing) {
+        self.with(|quorum, step, topology| {
+            let ruling = quorum.rule(step.now, topology, &member(asker), 1).unwrap();
+            if quorum.update_promises(topology.me) {
+                quorum.write_requested(1);
+            }
+            quorum.answer(step, topology, &member(asker), ruling);
+        });
+        match self.sent()[..] {
+            [(_, HubMessage::LeaseGrant { round: 1, granted, standing, .. })] => (granted, standing),
+            ref other => panic!("{other:?} is not one answer"),
+        }
+    }
+
+    fn mark(&mut self) -> Option<Mark> {
+        self.quorum.mark(self.now, &self.view)
+    }
+}
+
+#[test]
+fn hub_serves_from_a_majority_until_the_lease_ends() {
+    let mut a = Node::ready();
+    assert_eq!((a.round(&[]), a.quorum.review(a.now)), (None, None));
+    let ask = HubMessage::LeaseAsk { round: 1, ballot: 0, known: a.quorum.known() };
+    assert_eq!(a.sent(), [(member("b"), ask.clone()), (member("c"), ask)]);
+    assert_eq!((a.granted_by(&["b"]), a.quorum.review(a.now)), (Some(Gained::FirstLease), Some(Change::Unlocked)));
+    let end = a.quorum.leased_until().unwrap();
+    assert_eq!([Time(end.0 - 1), end, end].map(|now| a.quorum.review(now)), [None, Some(Change::Locked), None]);
+}
+
+#[test]
+fn only_members_of_the_view_get_a_lease() {
+    let mut a = Node::ready();
+    a.install(&["b"]);
+    assert_eq!([a.asked_by("b"), a.asked_by("c")], [(true, Standing::Counted), (false, Standing::Counted)]);
+}
+
+#[test]
+fn mark_waits_until_a_lost_members_lease_has_ended() {
+    for is_released in [false, true] {
+        let mut a = Node::ready();
+        a.asked_by("c");
+        a.install(&["b"]);
+        assert_eq!(a.mark(), None);
+        let end = a.now + a.quorum.fence();
+        assert!(!a.quorum.is_mark_due(Time(end.0 - 1)) && a.quorum.is_mark_due(end));
+        if is_released {
+            assert!(a.quorum.released(&member("c"), 1));
+        } else {
+            a.now = end;
+        }
+        assert_eq!(a.mark(), Some(Mark { view: a.view.hash(), number: a.view.epoch(), ballot: 0 }));
+    }
+}
+
+#[test]
+fn grant_is_a_vote_only_once_it_is_saved() {
+    let mut a = Node::ready();
+    a.quorum.mount(None, a.now);
+    assert_eq!(a.asked_by("b"), (true, Standing::Waited));
+    assert_eq!(a.quorum.write_confirmed(1), Some([(member("b"), 1)].into()));
+    assert_eq!(a.asked_by("b"), (true, Standing::Counted));
+
+    // The next incarnation counts at once, and still waits that lease out.
+    let mut next = Node::new(begun(largest(3, true), false, a.now), Phase::Ready);
+    next.quorum.mount(a.quorum.promises().as_ref(), a.now);
+    next.install(&["c"]);
+    assert_eq!((next.quorum.standing(), next.mark()), (Standing::Counted, None));
+}
+
+#[test]
+fn view_is_confirmed_by_all_members_above_their_ballots() {
+    let mut a = Node::ready();
+    a.round(&["b"]);
+    a.quorum.review(a.now);
+    let to_confirm = |a: &mut Node| a.with(|quorum, step, topology| quorum.to_confirm(step.now, topology));
+    assert_eq!(to_confirm(&mut a), None, "this node has not marked the view");
+    a.mark();
+    let confirm = to_confirm(&mut a).unwrap();
+    let is_confirmed = |a: &mut Node| a.with(|quorum, _, topology| quorum.confirm(topology, confirm));
+    a.granted_by(&["b", "c"]);
+    assert!(!is_confirmed(&mut a), "the round began before the marks");
+    a.round(&["b"]);
+    assert!(!is_confirmed(&mut a), "c may have left the view");
+    a.granted_by(&["c"]);
+    assert!(is_confirmed(&mut a));
+    assert_eq!(a.quorum.issue_token(), Some(tokens::first(5)));
+}
+
+#[test]
+fn restarted_node_waits_and_then_needs_a_quorum_of_others() {
+    let mut a = Node::new(begun(largest(3, true), false, Time::ZERO), Phase::Joining);
+    a.install(&["b", "c"]);
+    assert_eq!(a.asked_by("b"), (false, Standing::Waiting));
+    a.now += a.quorum.fence();
+    assert!(!a.quorum.is_round_due(a.now, a.phase));
+    a.quorum.end_wait(a.now);
+    assert!(a.quorum.is_round_due(a.now, a.phase));
+    assert_eq!([a.round(&["b"]), a.round(&["b", "c"])], [None, Some(Gained::Standing)]);
+    assert_eq!(a.quorum.known().lineage, 0, "the quorum remembers the tokens");
+}
+
+#[test]
+fn member_in_an_earlier_epoch_is_sent_the_names() {
+    let mut a = Node::ready();
+    a.with(|quorum, step, topology| quorum.reset(step, topology, 3));
+    a.sent();
+    let meet = |epoch| {
+        let theirs = Known { epoch, ..Known::default() };
+        a.with(|quorum, step, topology| quorum.meet_epoch(step, topology, &member("b"), theirs))
+    };
+    assert_eq!([0, 1, 2].map(meet), [Epoch::Earlier, Epoch::Shared, Epoch::Later]);
+    assert_eq!(a.sent(), [(member("b"), HubMessage::Memory(a.quorum.wire_memory(a.now)))]);
+}
+
+#[test]
+fn cluster_shrinks_by_names_first_and_then_by_size() {
+    let mut a = Node::ready();
+    a.install(&["b"]);
+    a.view.completed(&Children::Many);
+    assert!(a.with(|quorum, step, topology| quorum.retire_forgotten(
+        step,
+        topology,
+        &Incarnations::default(),
+        &name("c")
+    )));
+    for (steps, names, size) in [(true, 2, 3), (true, 2, 2), (false, 2, 2)] {
+        assert!(!a.with(Quorum::shrink), "no quorum has recorded this epoch");
+        a.round(&["b"]);
+        a.quorum.review(a.now);
+        assert_eq!((a.with(Quorum::shrink), a.quorum.names().len(), a.quorum.size()), (steps, names, size));
+    }
+}
