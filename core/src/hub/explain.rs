@@ -21,7 +21,7 @@ impl Hub {
             let Attributes { weight, labels, cordoned, draining, .. } = seat.attributes.clone();
             (node.clone(), NodeSteering { weight, labels, cordoned, draining })
         });
-        Steering { paused: self.is_paused(), nodes: nodes.collect() }
+        Steering { paused: self.placement.is_paused(), nodes: nodes.collect() }
     }
 
     /// Why a child is where it is, as this node sees it. Changes nothing.
@@ -79,7 +79,7 @@ impl Hub {
         if !self.view.is_complete() {
             obstacles.push(Obstacle::ViewIncomplete(self.silent().cloned().collect()));
         }
-        if self.is_paused() && !misplaced.is_empty() {
+        if self.placement.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
         let failed = self.supervisor.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node));

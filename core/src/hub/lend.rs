@@ -28,3 +28,19 @@ macro_rules! routes {
         }
     };
 }
+
+/// Lends the [`Cluster`](crate::requests::Cluster) that requests depend on.
+macro_rules! cluster {
+    ($hub:ident) => {
+        &crate::requests::Cluster {
+            config: &$hub.config,
+            topology: *topology!($hub),
+            registry: &$hub.registry,
+            quorum: &$hub.quorum,
+            finishing: &$hub.finishing,
+            start_boot: $hub.part.start_boot(),
+            is_paused: $hub.placement.is_paused(),
+            other_requests: $hub.calls.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
+        }
+    };
+}

@@ -6,6 +6,7 @@ mod lend;
 
 mod explain;
 mod quorum;
+mod requests;
 mod sabotage;
 mod step;
 mod timers;

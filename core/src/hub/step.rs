@@ -164,7 +164,7 @@ impl Hub {
                 HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
                 HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
-                HubInput::Cancel(id) => self.cancel_getter(step, id),
+                HubInput::Cancel(id) => self.getters.cancel(step, id),
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => self.send_datagram(step, &to, payload),
             }
@@ -187,9 +187,15 @@ impl Hub {
 
     pub(crate) fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
-            Request::Start { children, options, .. } => self.start(step, Caller::Driver(id), children, options),
-            Request::GetOrStart { spec, timeout, .. } => self.get_or_start(step, id, spec, timeout),
-            Request::Stop { ids, options, .. } => self.stop(step, id, ids, options),
+            Request::Start { children, options, .. } => {
+                self.requests.start(step, cluster!(self), Caller::Driver(id), children, options)
+            }
+            Request::GetOrStart { spec, timeout, .. } => {
+                if let Some(number) = self.getters.open(step, id, spec, timeout) {
+                    self.ask_starter(step, number);
+                }
+            }
+            Request::Stop { ids, options, .. } => self.requests.stop(step, cluster!(self), id, ids, options),
             Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
                 self.calls.request(step, routes!(self), id, request);
             }
@@ -259,7 +265,7 @@ impl Hub {
         if sabotaged!(self, NeverRest) {
             return true;
         }
-        let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
+        let waiting = !self.work.is_empty() || self.requests.can_proceed(cluster!(self)) || self.has_moves_to_begin();
         (self.replication.owes_acks() && self.outbox.is_empty())
             || self.work.locking.is_some()
             || self.part.incarnations().has_news()

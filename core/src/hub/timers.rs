@@ -153,7 +153,7 @@ impl Hub {
             Timer::Call => self.calls.expire(step, step.now, self.config.slice()),
             Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
             Timer::GetOrStart => self.expire_getters(step),
-            Timer::Finishing => self.announce_finishing(step),
+            Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };

@@ -61,7 +61,7 @@ impl Hub {
         if self.peers.get(&member.node).is_none_or(|peer| peer.member != *member) {
             return false;
         }
-        self.doubt_stops(&member.node);
+        self.requests.doubt_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
         if sabotaged!(self, RetractInsteadOfFilter) {
@@ -84,7 +84,7 @@ impl Hub {
 
     /// Ignores a peer until its next hello, and hides its instances in the registry.
     pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
-        self.doubt_stops(node);
+        self.requests.doubt_stops(topology!(self), node);
         let Some(peer) = self.peers.get_mut(node) else { return };
         let (rows, member) = (peer.reset(now), peer.member.clone());
         self.forget_rows(&rows, &member);

@@ -14,7 +14,6 @@ use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, WireContext, WireLife};
 use crate::registry::{ALL, Dot, digest_of_seen};
-use crate::requests::Open;
 use crate::steering::SteerError;
 
 /// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
@@ -151,12 +150,7 @@ impl Hub {
             }
         }
         self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
-        let op = self.replication.op();
-        self.requests.restate(|open| {
-            if let Open::Start(start) = open {
-                start.op = op;
-            }
-        });
+        self.requests.starts_repeated(self.replication.op());
     }
 
     /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a

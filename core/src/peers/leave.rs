@@ -27,10 +27,8 @@ impl Hub {
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
-        // Fail the requests of a node that was still joining: it lacks the hub's list of children, so it cannot carry
-        // them out.
-        while let Some(number) = self.requests.next_busy().filter(|_| joining) {
-            self.expire_untouched(step, number);
+        if joining {
+            self.requests.reject_all(step, cluster!(self));
         }
         self.part.searches_until = None;
         step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
@@ -69,7 +67,8 @@ impl Hub {
             self.expire_request(step, number);
         }
         self.calls.expire(step, END_OF_TIME, usize::MAX);
-        self.abandon_getters(step);
+        self.advance_getters(step);
+        self.getters.abandon(step);
         self.abandon_moves(step);
         self.answer_saved(step, END_OF_TIME);
         self.report_unproven(step);
@@ -112,7 +111,7 @@ impl Hub {
 
     /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
     fn all_partners_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.part.lost_peer_while_leaving && topology!(self).partners().all(|peer| peer.phase == Some(Phase::Leaving))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.

@@ -27,6 +27,16 @@ impl<'a> Topology<'a> {
         self.peers.get(&member.node).filter(|peer| peer.member == *member)
     }
 
+    /// The other members of the view, which excludes peers that were not admitted.
+    pub(crate) fn partners(&self) -> impl Iterator<Item = &'a Peer> {
+        self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
+    }
+
+    /// Whether every other member of the view has acknowledged operation `op`.
+    pub(crate) fn is_confirmed(&self, op: u64) -> bool {
+        self.partners().all(|peer| peer.acked_op() >= op)
+    }
+
     /// Whether this member is up, and its link has room.
     pub(crate) fn can_call(&self, to: &Member) -> bool {
         self.peer(to).is_some_and(|peer| !peer.congested)

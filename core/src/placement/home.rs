@@ -154,9 +154,16 @@ impl Hub {
         let owners = self.view.owners(subject);
         let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
         let passed_over = self.passed_over(subject, &owners, claims);
-        let is_barred = |node: &&NodeId| is_new(node) && (self.is_barred(node, subject) || passed_over.contains(node));
+        let is_barred =
+            |node: &&NodeId| is_new(node) && (self.view.is_barred(node, subject) || passed_over.contains(node));
         let cordoned = owners.iter().copied().filter(is_barred).collect();
-        Wanted { members: self.view.members(), owners, cordoned, copies: self.view.copies(), paused: self.is_paused() }
+        Wanted {
+            members: self.view.members(),
+            owners,
+            cordoned,
+            copies: self.view.copies(),
+            paused: self.placement.is_paused(),
+        }
     }
 
     fn how(&self, record: &Record) -> How {

@@ -81,4 +81,9 @@ impl Placement {
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.balancer.forget(node);
     }
+
+    /// Whether rebalancing is paused, so that misplaced copies stay where they are.
+    pub(crate) fn is_paused(&self) -> bool {
+        self.pause.as_ref().is_some_and(|pause| pause.paused)
+    }
 }

@@ -62,7 +62,7 @@ impl Hub {
         match self.decision(key).act_of(&self.me.node) {
             // While rebalancing is paused, start a copy only after all members have confirmed the view. Only then is it
             // known which copies stay where they are.
-            Some(Act::Run) if !self.is_paused() || self.view.is_complete() => Some(Act::Run),
+            Some(Act::Run) if !self.placement.is_paused() || self.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !self.awaits_balancer(key) && self.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
                 // If this node cannot read the child's spec, announce that again. Without grants, it cannot notice that

@@ -119,21 +119,10 @@ impl Hub {
         // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
         // to that owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
-        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
+        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.view.is_barred(node, &subject)) {
             return None;
         }
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
         (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
-    }
-
-    /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
-    /// assignment of the child to that node overrides the cordon.
-    pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
-        if sabotaged!(self, IgnoreCordon) {
-            return false;
-        }
-        self.config.distribution == Distribution::ConsistentHashing
-            && self.view.members().get(node).is_some_and(|seat| seat.attributes.cordoned)
-            && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
     }
 }

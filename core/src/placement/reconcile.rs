@@ -100,7 +100,7 @@ impl Hub {
             if self.is_concerned(key, record) {
                 step.look_at(key);
             }
-            if self.requests.awaits_starts() && self.awaits_winner(record) {
+            if self.requests.awaits_starts() && self.requests.awaits_winner(cluster!(self), record) {
                 awaited.push(key.clone());
             }
         }

@@ -167,7 +167,7 @@ impl Hub {
         }
         // A cordoned node starts a copy only if the child is explicitly assigned (pinned) to it, even if it is already
         // the owner.
-        let needs_pin = self.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
+        let needs_pin = self.view.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
         if self.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
         }
@@ -209,7 +209,7 @@ impl Hub {
         if !self.view.can_own(&moving.to, &subject) {
             return Err(SteerError::NotAMember(moving.to.clone()));
         }
-        if !self.is_confirmed(probe) {
+        if !topology!(self).is_confirmed(probe) {
             return if step.now < moving.deadline {
                 Ok(())
             } else {
@@ -277,13 +277,8 @@ impl Hub {
 
     // ---- pauses
 
-    /// Whether rebalancing is paused, so that misplaced copies stay where they are.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.placement.pause.as_ref().is_some_and(|pause| pause.paused)
-    }
-
     fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
-        if self.is_paused() == paused {
+        if self.placement.is_paused() == paused {
             return;
         }
         let version = self.placement.pause.as_ref().map_or(0, |pause| pause.version + 1);
@@ -297,11 +292,11 @@ impl Hub {
         if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
-        let was = self.is_paused();
+        let was = self.placement.is_paused();
         self.outbox.pause(pause.clone());
         self.placement.pause = Some(pause);
         self.persist(step);
-        if was != self.is_paused() {
+        if was != self.placement.is_paused() {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }
         true

@@ -10,9 +10,8 @@ use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
-use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
+use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
 use crate::request::ChildFailure;
-use crate::requests::Outcome;
 use crate::spec::{ChildSpec, Restart, Role};
 use crate::time::Time;
 
@@ -140,22 +139,12 @@ impl Hub {
         if self.registry.declare(key, dot, spec) == Declared::Known {
             return;
         }
-        if self.is_mine(dot) {
+        if cluster!(self).is_mine(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
             self.replication.counter = self.replication.counter.max(dot.counter());
         }
-        let losers: Vec<Dot> = match self.registry.record(key) {
-            Some(record) if record.starts().len() > 1 => record.starts()[1..].iter().map(|start| start.dot).collect(),
-            _ => Vec::new(),
-        };
-        for loser in losers {
-            let rows = self.registry.record(key).map_or(&[][..], Record::rows);
-            let is_up = rows.iter().any(|row| row.dot() == loser && row.state == RowState::Running);
-            if self.resolve(loser, || Outcome::Failed(None, ChildFailure::Superseded)) && !is_up {
-                self.requests.superseded.insert(loser.counter());
-            }
-        }
+        self.requests.supersede(cluster!(self), key);
         self.changed(step, &key.id);
         step.look_at(key);
     }
@@ -195,25 +184,14 @@ impl Hub {
             self.replication.tombstones.add(key, dot, now);
         }
         if let Some(start) = &removed {
-            self.is_decided(dot);
-            if start.spec.restart != Restart::Permanent && self.awaits(dot) {
-                self.awaited_job_is_removed(key, dot);
+            if self.requests.start_removed(cluster!(self), key, dot, start.spec.restart != Restart::Permanent) {
+                self.replication.count_op();
+                self.outbox.stop(&self.registry, &key.id, &[dot]);
+                self.requests.doubt(dot.counter(), self.replication.op());
             }
-            self.resolve(dot, || Outcome::Failed(None, ChildFailure::Stopped));
+            self.requests.start_stopped(cluster!(self), dot);
         }
         removed.is_some()
-    }
-
-    /// Resolves the request that waits for a start made by this node. Returns whether a request was waiting.
-    pub(crate) fn resolve(&mut self, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
-        self.is_mine(dot)
-            && self.requests.is_awaited(dot.counter())
-            && self.requests.resolve_start(dot.counter(), outcome())
-    }
-
-    pub(crate) fn is_mine(&self, dot: Dot) -> bool {
-        let origin = self.registry.origin_of(dot);
-        origin.node == self.me.node && origin.boot == self.part.start_boot()
     }
 
     /// Records a token, so that this node issues only higher ones.
@@ -256,7 +234,7 @@ impl Hub {
             row.host = host;
         }
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
-        self.await_late_row(from, &key, row.dot());
+        self.requests.await_late_row(cluster!(self), from, &key, row.dot());
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);

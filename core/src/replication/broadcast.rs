@@ -10,7 +10,7 @@ use crate::protocol::{Batch, HubMessage, Snapshot};
 use crate::registry::{Dot, Key};
 use crate::replication::outbox::Outbox;
 use crate::replication::stream::{Arrival, Outbound};
-use crate::requests::{Number, Open};
+use crate::requests::{Change, Number};
 use crate::time::Time;
 
 impl Hub {
@@ -143,41 +143,19 @@ impl Hub {
 
     /// Adds a bounded portion of the open requests' changes to `opening`. Returns the request number and child index at
     /// which to continue, if any changes remain.
-    fn restate(&self, opening: &mut Outbox, (mut number, mut at): (Number, usize)) -> Option<(Number, usize)> {
-        let mut left = self.config.slice();
-        while let Some((open, request)) = self.requests.from(number) {
-            at = if open == number { at } else { 0 };
-            let looked = match request {
-                Open::Start(start) => {
-                    let children = start.children_from(at).take(left);
-                    let looked = children.len();
-                    children.for_each(|(id, dot)| self.restate_start(opening, id, dot));
-                    looked
-                }
-                Open::Stop(stop) => {
-                    let slots = &stop.slots[at.min(stop.slots.len())..];
-                    let slots = &slots[..left.min(slots.len())];
-                    for slot in slots.iter().filter(|slot| !slot.dots.is_empty()) {
-                        opening.stop(&self.registry, &slot.id, &slot.dots);
-                    }
-                    slots.len()
-                }
-            };
-            left -= looked;
-            if left == 0 {
-                return Some((open, at + looked));
-            }
-            (number, at) = (open + 1, 0);
-        }
-        None
+    fn restate(&self, opening: &mut Outbox, from: (Number, usize)) -> Option<(Number, usize)> {
+        self.requests.list_changes(from, self.config.slice(), |change| match change {
+            Change::Start(id, dot) => self.restate_start(opening, id, dot),
+            Change::Stop(id, dots) => opening.stop(&self.registry, id, dots),
+        })
     }
 
-    fn restate_start(&self, opening: &mut Outbox, id: &ChildId, dot: Option<Dot>) {
+    fn restate_start(&self, opening: &mut Outbox, id: &ChildId, dot: Dot) {
         let key = Key::new(id);
         let record = self.registry.record(&key);
         let starts = record.map_or(&[][..], |record| record.starts());
-        let Some(start) = starts.iter().find(|start| Some(start.dot) == dot) else { return };
-        let removed = self.recently_removed(&key);
+        let Some(start) = starts.iter().find(|start| start.dot == dot) else { return };
+        let removed = self.replication.tombstones.recently_removed(&self.registry, &key);
         if !removed.is_empty() {
             opening.stop(&self.registry, id, &removed);
         }

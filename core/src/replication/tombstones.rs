@@ -5,13 +5,18 @@ use alloc::collections::{BTreeMap, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::registry::{Dot, Key};
+use smallvec::SmallVec;
+
+use crate::registry::{Dot, Key, Registry, Row};
 use crate::time::Time;
 
 /// How long a tombstone is kept. By then, any member that has missed the removal has been dropped from the hub.
 const KEPT_FOR: Duration = Duration::from_secs(60);
 /// The maximum number of tombstones.
 const MOST: usize = 4_096;
+/// The maximum number of tombstones (records of removed starts) that are broadcast with the next start of a job, that
+/// is, of a child that is not permanent.
+const JOBS: usize = 16;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Tombstones {
@@ -29,8 +34,25 @@ impl Tombstones {
     }
 
     /// The removed starts of a child, the oldest first.
-    pub(crate) fn of(&self, key: &Key) -> impl DoubleEndedIterator<Item = Dot> {
+    fn of(&self, key: &Key) -> impl DoubleEndedIterator<Item = Dot> {
         self.starts.get(key).into_iter().flatten().map(|(_, dot)| *dot)
+    }
+
+    /// The removed starts of a child that some node may still run. They are broadcast with a new start: a node that
+    /// missed their stop would treat the new start as concurrent, and remove it when the old instance finishes. They
+    /// are found in the rows (records of instances) and, for a job that left no row here, in the tombstones.
+    pub(crate) fn recently_removed(&self, registry: &Registry, key: &Key) -> SmallVec<[Dot; 1]> {
+        let record = registry.record(key);
+        let run = record.map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
+        let jobs = self.of(key).rev().take(JOBS);
+        let mut removed = SmallVec::new();
+        for dot in run.chain(jobs) {
+            let is_declared = record.is_some_and(|record| record.has(dot));
+            if registry.context().covers(dot) && !is_declared && !removed.contains(&dot) {
+                removed.push(dot);
+            }
+        }
+        removed
     }
 
     /// Drops the tombstones that `is_kept` rejects, so that the indices of the incarnations that issued those starts

@@ -1,125 +1,119 @@
 //! Answers each start or stop request exactly once: when it completes, or at its deadline.
 
-use alloc::vec::Vec;
+use core::time::Duration;
 
-use smallvec::SmallVec;
-
+use crate::config::HubConfig;
 use crate::driver::Reply;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
-use crate::registry::{Dot, Key};
 use crate::request::{OnFailure, StartError, StartOutcome, StartResult, StopError, StopOutcome};
-use crate::requests::{Caller, Number, Open, StopRequest, StopSlot};
+use crate::requests::{Caller, Cluster, Number, Open, Requests, StopRequest};
+use crate::time::Time;
 
-impl Hub {
-    /// Answers every request that has completed.
-    pub(crate) fn answer_requests(&mut self, step: &mut Step<'_>) {
-        while let Some(number) = self.requests.next_touched() {
-            match self.requests.get(number) {
-                Some(Open::Start(start)) if start.is_resolved() && start.doubts > 0 && !self.is_confirmed(start.op) => {
-                    self.requests.awaits_ack(number);
+impl Requests {
+    /// Answers the requests that have completed. Stops early to return a rollback that has starts to remove.
+    pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) -> Option<Number> {
+        while let Some(number) = self.next_touched() {
+            match self.get(number) {
+                Some(Open::Start(start))
+                    if start.is_resolved() && start.doubts > 0 && !cluster.topology.is_confirmed(start.op) =>
+                {
+                    self.awaits_ack(number);
                 }
                 Some(Open::Start(start)) if start.is_resolved() => {
                     let rollback = start.on_failure == OnFailure::Rollback && start.has_failed();
-                    let recorded = start.reply.is_none() || self.is_recorded(start.op);
+                    let recorded = start.reply.is_none() || self.is_recorded(cluster, start.op);
                     match (rollback, recorded) {
-                        (true, _) => self.roll_back(step, number),
-                        (false, true) => self.answer_start(step, number),
-                        (false, false) => self.requests.awaits_ack(number),
+                        (true, _) => {
+                            if let Some(undo) = self.roll_back(step.now, cluster, number) {
+                                return Some(undo);
+                            }
+                        }
+                        (false, true) => self.answer_start(step, cluster.config, number),
+                        (false, false) => self.awaits_ack(number),
                     }
                 }
                 Some(Open::Stop(stop)) if stop.is_resolved() => {
-                    if !self.is_confirmed(stop.op) {
-                        self.requests.awaits_ack(number);
-                    } else if !self.recheck_stop(number) {
+                    if !cluster.topology.is_confirmed(stop.op) {
+                        self.awaits_ack(number);
+                    } else if !self.recheck_stop(cluster, number) {
                         self.answer_stop(step, number, true);
                     }
                 }
                 _ => {}
             }
         }
+        None
     }
 
     /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
     /// acknowledged it. With leases, a quorum must have it.
-    fn is_recorded(&self, op: u64) -> bool {
-        if sabotaged!(self, AnswerAlone) {
+    fn is_recorded(&self, cluster: &Cluster<'_>, op: u64) -> bool {
+        if sabotaged!(cluster.config, AnswerAlone) {
             return true;
         }
-        if let Some(needed) = self.quorum.needed().filter(|_| self.quorum.is_leased()) {
-            let others = self.partners();
+        if let Some(needed) = cluster.quorum.needed().filter(|_| cluster.quorum.is_leased()) {
+            let others = cluster.topology.partners();
             let have = others.filter(|peer| peer.acked_op() >= op).count();
             return have + 1 >= needed as usize;
         }
         // Prefer ready members: a change that only leaving members hold may vanish with them.
         let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
-        let some_stay = self.partners().any(|peer| stays(&peer));
-        let mut others = self.partners().filter(|peer| !some_stay || stays(peer)).peekable();
+        let some_stay = cluster.topology.partners().any(|peer| stays(&peer));
+        let mut others = cluster.topology.partners().filter(|peer| !some_stay || stays(peer)).peekable();
         others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)
     }
 
-    /// Whether every other member of the view has acknowledged operation `op`.
-    pub(crate) fn is_confirmed(&self, op: u64) -> bool {
-        self.partners().all(|peer| peer.acked_op() >= op)
-    }
-
-    /// The other members of the view, which excludes peers that were not admitted.
-    pub(crate) fn partners(&self) -> impl Iterator<Item = &Peer> {
-        self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
-    }
-
-    fn answer_start(&mut self, step: &mut Step<'_>, number: Number) {
-        let Some(Open::Start(start)) = self.requests.remove(number) else { return };
+    fn answer_start(&mut self, step: &mut Step<'_>, config: &HubConfig, number: Number) {
+        let Some(Open::Start(start)) = self.remove(number) else { return };
         if let Some(id) = start.reply {
             let result = start.result(false);
-            if sabotaged!(self, AnswerTwice) {
+            if sabotaged!(config, AnswerTwice) {
                 answer(step, id, Ok(StartOutcome::Done(result.clone())));
             }
             step.reply(id, Reply::Start(Ok(StartOutcome::Done(result))));
         }
     }
 
-    /// Undoes a whole start request that has partly failed. Like any stop, this handles a limited number of children
-    /// per step. The caller is answered once none of the request's children runs.
-    fn roll_back(&mut self, step: &mut Step<'_>, number: Number) {
-        let Some(Open::Start(mut start)) = self.requests.remove(number) else { return };
-        if !start.has_failed() && !self.is_recorded(start.op) {
+    /// Undoes a whole start request that has partly failed. The caller is answered once none of its children runs.
+    /// Returns the number of the stop that does so, if it has starts to remove.
+    fn roll_back(&mut self, now: Time, cluster: &Cluster<'_>, number: Number) -> Option<Number> {
+        let Some(Open::Start(mut start)) = self.remove(number) else { return None };
+        if !start.has_failed() && !self.is_recorded(cluster, start.op) {
             start.unrecorded();
         }
         // The rollback shares the request's deadline. Children that have not ended by then are still stopped.
-        let deadline = start.deadline.max(step.now);
-        let undo = self.requests.insert_first(Open::Stop(StopRequest::undoing(start, deadline)));
-        if self.requests.is_undoing(undo) {
-            self.stop_slice(step, undo, self.config.slice());
+        let deadline = start.deadline.max(now);
+        let undo = self.insert_first(Open::Stop(StopRequest::undoing(start, deadline)));
+        self.is_undoing(undo).then_some(undo)
+    }
+
+    /// Fails all requests of a node that leaves before it has joined. It lacks the hub's list of children, so it cannot
+    /// carry them out.
+    pub(crate) fn reject_all(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) {
+        while let Some(number) = self.next_busy() {
+            self.expire_untouched(step, cluster, number);
         }
     }
 
-    pub(crate) fn await_stopped(&mut self, number: Number, key: &Key, dots: SmallVec<[Dot; 1]>) {
-        let pending = self.is_claimed(key, &dots);
-        let slot = StopSlot { id: key.id.clone(), dots, nodes: Vec::new(), failure: None, pending };
-        let Some(Open::Stop(stop)) = self.requests.get_mut(number) else { return };
-        let at = stop.push(slot);
-        self.requests.await_key(key, number, at);
-    }
-
     /// Fails a request that was never begun, because this node is joining, locked, leaving or congested.
-    pub(crate) fn expire_untouched(&mut self, step: &mut Step<'_>, number: Number) {
-        let (hub, open) = (self.config.id.clone(), self.open_requests());
-        let (id, reply) = match self.requests.remove(number) {
+    fn expire_untouched(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: Number) {
+        let (hub, open) = (cluster.config.id.clone(), self.len() + cluster.other_requests);
+        let (id, reply) = match self.remove(number) {
             Some(Open::Start(start)) => {
-                let error = match self.phase {
+                let error = match cluster.topology.phase {
                     Phase::Joining => StartError::Joining(hub),
-                    Phase::Ready if self.quorum.is_locked() => StartError::Locked(hub),
+                    Phase::Ready if cluster.quorum.is_locked() => StartError::Locked(hub),
                     Phase::Leaving => StartError::Leaving,
                     Phase::Ready => StartError::Overloaded(open),
                 };
                 (start.reply, Reply::Start(Err(error)))
             }
             Some(Open::Stop(stop)) => {
-                let error = match self.phase {
+                let error = match cluster.topology.phase {
                     Phase::Joining => StopError::Joining(hub),
-                    Phase::Ready if self.quorum.is_locked() => StopError::Locked(hub),
+                    Phase::Ready if cluster.quorum.is_locked() => StopError::Locked(hub),
                     Phase::Leaving => StopError::Leaving,
                     Phase::Ready => StopError::Overloaded(open),
                 };
@@ -135,57 +129,58 @@ impl Hub {
     /// Queues the unprocessed children of an expired request, unless this node is leaving or locked (has no quorum):
     /// after a lock, a late stop could remove a newer start. A rollback names the exact starts to remove, so it always
     /// continues.
-    fn queue_rest(&mut self, number: Number) {
-        if self.requests.is_undoing(number) || (self.phase != Phase::Leaving && !self.quorum.is_locked()) {
-            self.requests.queue_rest(number);
+    fn queue_rest(&mut self, cluster: &Cluster<'_>, number: Number) {
+        let continues =
+            self.is_undoing(number) || (cluster.topology.phase != Phase::Leaving && !cluster.quorum.is_locked());
+        if continues && let Some(rest) = self.open.get(&number).and_then(Open::rest) {
+            self.insert_first(rest);
         }
     }
 
-    pub(crate) fn expire_requests(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.config.slice() {
-            let Some(number) = self.requests.next_expired(step.now) else { break };
-            if self.requests.is_rest(number) && (!self.quorum.is_locked() || self.requests.is_undoing(number)) {
-                // The caller already has its answer, so keep extending the deadline until the remaining children are
-                // processed.
-                self.requests.put_off(number, step.now + core::time::Duration::from_secs(1));
-            } else {
-                self.expire_request(step, number);
-            }
+    /// Extends the deadline of the rest of an expired request, whose caller already has its answer, until its children
+    /// are processed. Returns false for any other request.
+    pub(crate) fn extend_rest(&mut self, now: Time, cluster: &Cluster<'_>, number: Number) -> bool {
+        let continues = self.is_rest(number) && (!cluster.quorum.is_locked() || self.is_undoing(number));
+        if continues {
+            self.put_off(number, now + Duration::from_secs(1));
         }
+        continues
     }
 
-    /// Answers a request with its current result, because its deadline has passed.
-    pub(crate) fn expire_request(&mut self, step: &mut Step<'_>, number: Number) {
-        match self.requests.get(number) {
-            Some(open) if open.is_untouched() => self.expire_untouched(step, number),
+    /// Answers a request with its current result, because its deadline has passed. Returns the rollback that
+    /// this begins, if it has starts to remove.
+    pub(crate) fn expire(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: Number) -> Option<Number> {
+        match self.get(number) {
+            Some(open) if open.is_untouched() => self.expire_untouched(step, cluster, number),
             Some(Open::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
-                if start.is_resolved() && !start.has_failed() && self.is_recorded(start.op) {
+                if start.is_resolved() && !start.has_failed() && self.is_recorded(cluster, start.op) {
                     // The request completed in the same step in which it expired.
-                    self.answer_start(step, number);
+                    self.answer_start(step, cluster.config, number);
                 } else {
-                    self.roll_back(step, number);
+                    return self.roll_back(step.now, cluster, number);
                 }
             }
             Some(Open::Start(start)) => {
-                let recorded = self.is_recorded(start.op);
-                self.queue_rest(number);
-                if let Some(Open::Start(start)) = self.requests.get_mut(number)
+                let recorded = self.is_recorded(cluster, start.op);
+                self.queue_rest(cluster, number);
+                if let Some(Open::Start(start)) = self.get_mut(number)
                     && !recorded
                 {
                     reached!(StartUnrecorded);
                     start.unrecorded();
                 }
-                self.answer_start(step, number);
+                self.answer_start(step, cluster.config, number);
             }
             Some(Open::Stop(stop)) => {
-                let confirmed = self.is_confirmed(stop.op);
-                self.queue_rest(number);
+                let confirmed = cluster.topology.is_confirmed(stop.op);
+                self.queue_rest(cluster, number);
                 // Check the stop again: a member may have reported a new instance after the last known one ended.
-                self.recheck_stop(number);
+                self.recheck_stop(cluster, number);
                 self.answer_stop(step, number, confirmed);
             }
             None => {}
         }
+        None
     }
 }
 
@@ -194,11 +189,11 @@ pub(super) fn answer(step: &mut Step<'_>, id: Caller, outcome: Result<StartOutco
 }
 
 /// Answers the caller whose start was undone.
-pub(crate) fn answer_rolled_back(step: &mut Step<'_>, id: Caller, result: StartResult) {
+pub(super) fn answer_rolled_back(step: &mut Step<'_>, id: Caller, result: StartResult) {
     answer(step, id, Ok(StartOutcome::Done(result)));
 }
 
 /// Answers the caller of a stop.
-pub(crate) fn answer_stopped(step: &mut Step<'_>, id: Caller, outcome: StopOutcome) {
+pub(super) fn answer_stopped(step: &mut Step<'_>, id: Caller, outcome: StopOutcome) {
     step.reply(id, Reply::Stop(Ok(outcome)));
 }

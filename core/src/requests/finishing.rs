@@ -8,12 +8,14 @@ use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::calls::Calls;
 use crate::config::limits;
-use crate::driver::ExitReason;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::id::{Member, Pid};
-use crate::protocol::{HubMessage, RowState, WireGone};
-use crate::registry::{Key, Record, Row};
+use crate::peers::Topology;
+use crate::protocol::{HubMessage, WireGone};
+use crate::registry::{Key, Record, Registry, Row};
+use crate::supervision::Supervisor;
 use crate::time::Time;
 
 /// The delay before a finishing instance is announced to all members. Most exit sooner, and need no announcement.
@@ -33,63 +35,57 @@ impl Finishing {
     pub(crate) fn deadline(&self) -> Option<Time> {
         self.due
     }
-}
 
-impl Hub {
-    pub(crate) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
-        let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
-        let mine = self.registry.record(&key).and_then(Record::mine);
-        let finishes = |row: &&Row| row.state == RowState::Running && self.is_over(&key, row.dot(), reason);
-        let Some(pid) = mine.filter(finishes).map(|row| self.registry.pid(row)) else { return };
-        if !self.finishing.pids.insert(pid) {
-            return;
+    /// Records that a local instance is finishing. Returns false if that was known.
+    pub(crate) fn begin(&mut self, now: Time, sequence: u64, pid: Pid) -> bool {
+        let is_new = self.pids.insert(pid);
+        if is_new {
+            self.unannounced.push_back(sequence);
+            self.due.get_or_insert(now + PAUSE);
         }
-        self.changed(step, &key.id);
-        self.finishing.unannounced.push_back(sequence);
-        self.finishing.due.get_or_insert(step.now + PAUSE);
-        let instance = [WireGone { id: key.id, sequence }];
-        for caller in self.calls.delivered_to(sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
-            self.send_finishing(step, caller, &instance);
+        is_new
+    }
+
+    /// Announces a finishing instance to the members whose calls it has not answered.
+    pub(crate) fn warn_callers(step: &mut Step<'_>, topology: &Topology<'_>, calls: &Calls, instance: WireGone) {
+        for caller in calls.delivered_to(instance.sequence).map(|call| &call.caller).collect::<BTreeSet<_>>() {
+            send(step, topology, caller, core::slice::from_ref(&instance));
         }
     }
 
     /// Announces to all members which of this node's instances are finishing but have not exited yet.
-    pub(crate) fn announce_finishing(&mut self, step: &mut Step<'_>) {
-        let Finishing { unannounced, due, .. } = &mut self.finishing;
-        let some = unannounced.drain(..unannounced.len().min(limits::FEW));
-        let alive = |sequence| Some(WireGone { id: self.supervisor.get(sequence)?.key.id.clone(), sequence });
+    pub(crate) fn announce(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, supervisor: &Supervisor) {
+        let some = self.unannounced.drain(..self.unannounced.len().min(limits::FEW));
+        let alive = |sequence| Some(WireGone { id: supervisor.get(sequence)?.key.id.clone(), sequence });
         let instances: Vec<WireGone> = some.filter_map(alive).collect();
-        *due = due.filter(|_| !unannounced.is_empty());
-        for peer in self.partners().filter(|_| !instances.is_empty()) {
-            self.send_finishing(step, &peer.member, &instances);
+        self.due = self.due.filter(|_| !self.unannounced.is_empty());
+        for peer in topology.partners().filter(|_| !instances.is_empty()) {
+            send(step, topology, &peer.member, &instances);
         }
     }
 
-    fn send_finishing(&self, step: &mut Step<'_>, to: &Member, instances: &[WireGone]) {
-        let body = HubMessage::Finishing { instances: instances.to_vec() };
-        if topology!(self).can_call(to) && topology!(self).protocol_with(&to.node) >= body.since() {
-            step.send(to, body);
-        }
+    /// Records a member's announcement. Returns false if it is no news, or the registry has no such instance.
+    pub(crate) fn learn(&mut self, registry: &Registry, from: &Member, instance: &WireGone) -> bool {
+        let rows = registry.record(&Key::new(&instance.id)).map_or(&[][..], Record::rows);
+        let its = |row: &&Row| row.sequence == instance.sequence && registry.host(row.host).member == *from;
+        rows.iter().find(its).is_some_and(|row| self.pids.insert(registry.pid(row)))
     }
 
-    pub(crate) fn finishing_arrived(&mut self, step: &mut Step<'_>, from: &Member, instances: &[WireGone]) {
-        for WireGone { id, sequence } in instances {
-            let rows = self.registry.record(&Key::new(id)).map_or(&[][..], Record::rows);
-            let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *from;
-            if rows.iter().find(its).is_some_and(|row| self.finishing.pids.insert(self.registry.pid(row))) {
-                self.changed(step, id);
-            }
-        }
+    pub(super) fn has(&self, registry: &Registry, row: &Row) -> bool {
+        !self.pids.is_empty() && self.pids.contains(&registry.pid(row))
     }
 
-    pub(super) fn is_finishing(&self, row: &Row) -> bool {
-        !self.finishing.pids.is_empty() && self.finishing.pids.contains(&self.registry.pid(row))
-    }
-
-    /// Stops tracking an instance as finishing, because it is being removed from the registry.
-    pub(crate) fn has_finished(&mut self, row: &Row) {
-        if !self.finishing.pids.is_empty() {
-            self.finishing.pids.remove(&self.registry.pid(row));
+    /// Stops tracking an instance, because it is being removed from the registry.
+    pub(crate) fn forget(&mut self, registry: &Registry, row: &Row) {
+        if !self.pids.is_empty() {
+            self.pids.remove(&registry.pid(row));
         }
+    }
+}
+
+fn send(step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, instances: &[WireGone]) {
+    let body = HubMessage::Finishing { instances: instances.to_vec() };
+    if topology.can_call(to) && topology.protocol_with(&to.node) >= body.since() {
+        step.send(to, body);
     }
 }

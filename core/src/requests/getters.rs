@@ -91,6 +91,10 @@ impl Getters {
         self.end_back_off(number);
         let getter = self.open.remove(&number)?;
         self.by_caller.remove(&getter.caller);
+        invariant!(
+            !self.open.is_empty() || self.due.is_empty() && self.by_child.is_empty(),
+            "a back-off outlives the last get-or-start"
+        );
         Some(getter)
     }
 
@@ -109,7 +113,7 @@ impl Getters {
     }
 
     /// Takes an open get-or-start whose back-off is over, and returns its number.
-    pub(super) fn next_due(&mut self, now: Time) -> Option<u64> {
+    pub(crate) fn next_due(&mut self, now: Time) -> Option<u64> {
         let (_, number) = *self.due.first().filter(|(at, _)| *at <= now)?;
         self.end_back_off(number);
         Some(number)
@@ -132,13 +136,13 @@ impl Getters {
         }
     }
 
-    pub(super) fn insert_forwarded(&mut self, call: CallKey) -> u64 {
+    pub(crate) fn insert_forwarded(&mut self, call: CallKey) -> u64 {
         self.next += 1;
         self.forwarded.insert(self.next, call);
         self.next
     }
 
-    pub(super) fn remove_forwarded(&mut self, number: u64) -> Option<CallKey> {
+    pub(crate) fn remove_forwarded(&mut self, number: u64) -> Option<CallKey> {
         self.forwarded.remove(&number)
     }
 }

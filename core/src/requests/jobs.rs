@@ -8,30 +8,30 @@
 
 use smallvec::smallvec;
 
-use crate::hub::Hub;
 use crate::id::Pid;
 use crate::protocol::RowState;
-use crate::registry::{Dot, Key, Record, Row};
-use crate::requests::{Open, Outcome, Requests};
-
-impl Hub {
-    /// Handles another member's removal of a job's start, for which a local request waits.
-    pub(crate) fn awaited_job_is_removed(&mut self, key: &Key, dot: Dot) {
-        let rows = self.registry.record(key).map_or(&[][..], Record::rows);
-        let runs = |row: &&Row| row.dot() == dot && row.state == RowState::Running;
-        if let Some(pid) = rows.iter().find(runs).map(|row| self.registry.pid(row)) {
-            self.resolve(dot, || Outcome::Started(smallvec![pid]));
-        } else {
-            self.replication.count_op();
-            self.outbox.stop(&self.registry, &key.id, &[dot]);
-            self.requests.doubt(dot.counter(), self.replication.op());
-        }
-    }
-}
+use crate::registry::{Dot, Key, Record};
+use crate::requests::{Cluster, Open, Outcome, Requests};
 
 impl Requests {
+    /// Handles the removal of a declared start. Returns true for a job that a request waits for, and that this node has
+    /// not seen run. The removal must then be broadcast again, and its operation passed to [`Requests::doubt`].
+    #[must_use]
+    pub(crate) fn start_removed(&mut self, cluster: &Cluster<'_>, key: &Key, dot: Dot, is_job: bool) -> bool {
+        self.is_decided(cluster, dot);
+        if !is_job || !self.awaits(cluster, dot) {
+            return false;
+        }
+        let rows = cluster.registry.record(key).map_or(&[][..], Record::rows);
+        let running = rows.iter().find(|row| row.dot() == dot && row.state == RowState::Running);
+        if let Some(row) = running {
+            self.started_as(cluster, row);
+        }
+        running.is_none()
+    }
+
     /// Lets [`Requests::has_run`] still change a start's outcome, until all members have acknowledged operation `op`.
-    fn doubt(&mut self, counter: u64, op: u64) {
+    pub(crate) fn doubt(&mut self, counter: u64, op: u64) {
         let Some((number, at)) = self.by_dot.get(&counter).copied() else { return };
         if let Some(Open::Start(start)) = self.open.get_mut(&number) {
             (start.op, start.doubts) = (op, start.doubts + 1);

@@ -1,4 +1,6 @@
-//! Open start and stop requests. Each has one deadline and gets exactly one answer.
+//! Open starts, stops and get-or-starts. Each has one deadline and gets exactly one answer.
+//!
+//! Requests decide what to declare and remove. `hub/requests.rs` makes those changes, and broadcasts them.
 
 mod answer;
 mod copies;
@@ -15,11 +17,15 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::id::{NodeId, Pid, RequestId};
-use crate::registry::{Dot, Key};
+use crate::config::HubConfig;
+use crate::id::{Boot, ChildId, NodeId, Pid, RequestId};
+use crate::peers::Topology;
+use crate::quorum::Quorum;
+use crate::registry::{Dot, Key, Registry};
 use crate::request::{ChildFailure, OnFailure};
 use crate::time::Time;
-pub(crate) use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
+use finishing::Finishing;
+use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
 
 /// The number of an open request.
 pub(crate) type Number = u64;
@@ -31,6 +37,43 @@ pub(crate) enum Caller {
     Driver(RequestId),
     /// The get-or-start, or forwarded start, with this number in [`Getters`](getters::Getters).
     GetOrStart(u64),
+}
+
+/// The cluster as this node knows it, which decides whether a request is accepted and when it is complete. Read-only.
+pub(crate) struct Cluster<'a> {
+    pub(crate) config: &'a HubConfig,
+    pub(crate) topology: Topology<'a>,
+    pub(crate) registry: &'a Registry,
+    pub(crate) quorum: &'a Quorum,
+    pub(crate) finishing: &'a Finishing,
+    /// The boot (incarnation number) in the ids of this node's starts.
+    pub(crate) start_boot: Boot,
+    /// Whether rebalancing is paused.
+    pub(crate) is_paused: bool,
+    /// The number of open calls and operators' commands. Starts and stops share one limit with them.
+    pub(crate) other_requests: usize,
+}
+
+impl Cluster<'_> {
+    /// Whether this node has issued the start.
+    pub(crate) fn is_mine(&self, dot: Dot) -> bool {
+        let origin = self.registry.origin_of(dot);
+        origin.node == self.topology.me.node && origin.boot == self.start_boot
+    }
+}
+
+/// The work that the first unprocessed request needs next.
+pub(crate) enum Slice {
+    /// Check that none of its children exists.
+    Check,
+    Start,
+    Stop,
+}
+
+/// A change that an open request has made.
+pub(crate) enum Change<'a> {
+    Start(&'a ChildId, Dot),
+    Stop(&'a ChildId, &'a [Dot]),
 }
 
 /// All open start and stop requests.
@@ -48,7 +91,7 @@ pub(crate) struct Requests {
     doubted: BTreeMap<u64, (Number, usize)>,
     /// The counters of this node's starts that were answered with `Superseded`, but are still declared and have not
     /// come up.
-    pub(crate) superseded: BTreeSet<u64>,
+    superseded: BTreeSet<u64>,
     /// For each child, the stop requests that wait for its instances to leave the registry, each with the child's index
     /// in its `slots`.
     by_key: BTreeMap<Key, SmallVec<[(Number, usize); 1]>>,
@@ -63,7 +106,7 @@ impl Requests {
         self.open.len()
     }
 
-    pub(crate) fn insert(&mut self, open: Open) -> Number {
+    fn insert(&mut self, open: Open) -> Number {
         self.next += 1;
         self.deadlines.insert((open.deadline(), self.next));
         if open.has_work() {
@@ -83,22 +126,15 @@ impl Requests {
     }
 
     /// Whether this request is the unprocessed remainder of an expired one, which continues without a caller.
-    pub(crate) fn is_rest(&self, number: Number) -> bool {
+    fn is_rest(&self, number: Number) -> bool {
         self.open.get(&number).is_some_and(|open| match open {
             Open::Start(start) => start.reply.is_none() && start.on_failure == OnFailure::Continue && open.has_work(),
             Open::Stop(stop) => stop.reply.is_none() && open.has_work(),
         })
     }
 
-    /// Queues the unprocessed rest of a request, ahead of all later requests.
-    pub(crate) fn queue_rest(&mut self, number: Number) {
-        if let Some(rest) = self.open.get(&number).and_then(Open::rest) {
-            self.insert_first(rest);
-        }
-    }
-
     /// Like [`Requests::insert`], but the request is processed before all others.
-    pub(crate) fn insert_first(&mut self, open: Open) -> Number {
+    fn insert_first(&mut self, open: Open) -> Number {
         let number = self.insert(open);
         if self.busy.back() == Some(&number) {
             self.busy.pop_back();
@@ -113,7 +149,7 @@ impl Requests {
     }
 
     /// Gives a request another deadline.
-    pub(crate) fn put_off(&mut self, number: Number, until: Time) {
+    fn put_off(&mut self, number: Number, until: Time) {
         let Some(open) = self.open.get_mut(&number) else { return };
         self.deadlines.remove(&(open.deadline(), number));
         match open {
@@ -123,15 +159,26 @@ impl Requests {
         self.deadlines.insert((until, number));
     }
 
-    pub(crate) fn next_busy(&self) -> Option<Number> {
+    fn next_busy(&self) -> Option<Number> {
         self.busy.front().copied()
     }
 
-    pub(crate) fn get_mut(&mut self, number: Number) -> Option<&mut Open> {
+    /// The first request with unprocessed children, and the work that it needs.
+    pub(crate) fn next_slice(&self) -> Option<(Number, Slice)> {
+        let number = self.next_busy()?;
+        invariant!(self.get(number).is_some_and(Open::has_work), "request {number} is queued, but has no work");
+        match self.get(number)? {
+            Open::Start(start) if start.checked.is_some() => Some((number, Slice::Check)),
+            Open::Start(_) => Some((number, Slice::Start)),
+            Open::Stop(_) => Some((number, Slice::Stop)),
+        }
+    }
+
+    fn get_mut(&mut self, number: Number) -> Option<&mut Open> {
         self.open.get_mut(&number)
     }
 
-    pub(crate) fn get(&self, number: Number) -> Option<&Open> {
+    fn get(&self, number: Number) -> Option<&Open> {
         self.open.get(&number)
     }
 
@@ -149,13 +196,39 @@ impl Requests {
         })
     }
 
-    /// The first open request whose number is at least `number`.
-    pub(crate) fn from(&self, number: Number) -> Option<(Number, &Open)> {
-        self.open.range(number..).next().map(|(number, open)| (*number, open))
+    /// Lists the changes of up to `most` children of the open requests, from a request number and child index on.
+    /// Returns the position at which to continue, if any children may remain.
+    pub(crate) fn list_changes(
+        &self,
+        (first, from): (Number, usize),
+        mut most: usize,
+        mut each: impl FnMut(Change<'_>),
+    ) -> Option<(Number, usize)> {
+        for (number, open) in self.open.range(first..) {
+            let at = if *number == first { from } else { 0 };
+            let looked = match open {
+                Open::Start(start) => {
+                    let slots = start.slots.iter().skip(at).take(most);
+                    slots.clone().filter_map(|(id, dot, _)| Some(Change::Start(id, (*dot)?))).for_each(&mut each);
+                    slots.len()
+                }
+                Open::Stop(stop) => {
+                    let slots = stop.slots.iter().skip(at).take(most);
+                    let found = slots.clone().filter(|slot| !slot.dots.is_empty());
+                    found.for_each(|slot| each(Change::Stop(&slot.id, &slot.dots)));
+                    slots.len()
+                }
+            };
+            most -= looked;
+            if most == 0 {
+                return Some((*number, at + looked));
+            }
+        }
+        None
     }
 
     /// Records that all children of a request have been processed.
-    pub(crate) fn mark_processed(&mut self, number: Number) {
+    fn mark_processed(&mut self, number: Number) {
         self.no_longer_busy(number);
         self.touched.insert(number);
     }
@@ -168,23 +241,12 @@ impl Requests {
         }
     }
 
-    pub(crate) fn await_dot(&mut self, counter: u64, number: Number, at: usize) {
-        self.by_dot.insert(counter, (number, at));
-    }
-
-    pub(crate) fn await_key(&mut self, key: &Key, number: Number, at: usize) {
-        self.by_key.entry(key.clone()).or_default().push((number, at));
-    }
-
-    pub(crate) fn is_awaited(&self, counter: u64) -> bool {
-        self.by_dot.contains_key(&counter)
-    }
-
-    /// Records the outcome of a start of this node. Returns whether a request waited for it.
-    pub(crate) fn resolve_start(&mut self, counter: u64, outcome: Outcome) -> bool {
-        let Some((number, at)) = self.by_dot.remove(&counter) else { return false };
+    /// Records the outcome of a start. Returns whether a request waited for it.
+    fn resolve(&mut self, cluster: &Cluster<'_>, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
+        let awaited = cluster.is_mine(dot).then(|| self.by_dot.remove(&dot.counter()));
+        let Some((number, at)) = awaited.flatten() else { return false };
         if let Some(Open::Start(start)) = self.open.get_mut(&number) {
-            start.resolve(at, outcome);
+            start.resolve(at, outcome());
             if start.is_resolved() {
                 self.touched.insert(number);
             }
@@ -193,7 +255,7 @@ impl Requests {
     }
 
     /// Records that `node` failed to start its copy of a local start.
-    pub(crate) fn copy_failed(&mut self, counter: u64, node: NodeId, why: ChildFailure) {
+    fn record_failure(&mut self, counter: u64, node: NodeId, why: ChildFailure) {
         let Some((at, start)) = self.start_of(counter) else { return };
         let failed = start.failed.entry(at).or_default();
         match failed.iter_mut().find(|(other, _)| *other == node) {
@@ -203,7 +265,7 @@ impl Requests {
     }
 
     /// The nodes that failed to start their copies of a local start, with the reasons.
-    pub(crate) fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
+    fn failed_copies(&self, counter: u64) -> &[(NodeId, ChildFailure)] {
         let failed = || match self.by_dot.get(&counter).and_then(|(number, at)| Some((self.open.get(number)?, at)))? {
             (Open::Start(start), at) => start.failed.get(at),
             (Open::Stop(_), _) => None,
@@ -212,7 +274,7 @@ impl Requests {
     }
 
     /// Clears the recorded failures of copies that have since come up.
-    pub(crate) fn forgive(&mut self, counter: u64, up: &[Pid]) {
+    fn forgive(&mut self, counter: u64, up: &[Pid]) {
         let Some((at, start)) = self.start_of(counter) else { return };
         if let Some(failed) = start.failed.get_mut(&at) {
             failed.retain(|(node, _)| !up.iter().any(|pid| pid.node == *node));
@@ -231,11 +293,20 @@ impl Requests {
     }
 
     /// Applies `change` to every open request, and reindexes those that wait for acknowledgements.
-    pub(crate) fn restate(&mut self, change: impl FnMut(&mut Open)) {
+    fn edit_all(&mut self, change: impl FnMut(&mut Open)) {
         self.open.values_mut().for_each(change);
         let open = &self.open;
         let unacked = core::mem::take(&mut self.unacked).into_iter();
         self.unacked = unacked.filter_map(|(_, number)| Some((open.get(&number)?.op(), number))).collect();
+    }
+
+    /// Makes the open starts wait for operation `op`, which broadcasts them again.
+    pub(crate) fn starts_repeated(&mut self, op: u64) {
+        self.edit_all(|open| {
+            if let Open::Start(start) = open {
+                start.op = op;
+            }
+        });
     }
 
     /// Whether any open request is a rollback, or a start that is rolled back on failure.
@@ -253,11 +324,11 @@ impl Requests {
 
     /// The stop requests that wait for a child's instances to leave the registry, each with the child's index in its
     /// `slots`.
-    pub(crate) fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
+    fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
         self.by_key.get(key).cloned().unwrap_or_default()
     }
 
-    pub(crate) fn stop_slot(&mut self, number: Number, at: usize) -> Option<&mut StopSlot> {
+    fn stop_slot(&mut self, number: Number, at: usize) -> Option<&mut StopSlot> {
         match self.open.get_mut(&number) {
             Some(Open::Stop(stop)) => stop.slots.get_mut(at),
             _ => None,
@@ -266,7 +337,7 @@ impl Requests {
 
     /// Records that no instance is left of the child at index `at` of a stop request. Its entry still records any
     /// further instances that end before the request is answered.
-    pub(crate) fn resolve_stop(&mut self, number: Number, at: usize) {
+    fn resolve_stop(&mut self, number: Number, at: usize) {
         if let Some(Open::Stop(stop)) = self.open.get_mut(&number)
             && let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.pending)
         {
@@ -279,12 +350,12 @@ impl Requests {
     }
 
     /// Takes the next request that has changed since it was last checked.
-    pub(crate) fn next_touched(&mut self) -> Option<Number> {
+    fn next_touched(&mut self) -> Option<Number> {
         self.touched.pop_first()
     }
 
     /// Records that a request now waits only for acknowledgements.
-    pub(crate) fn awaits_ack(&mut self, number: Number) {
+    fn awaits_ack(&mut self, number: Number) {
         if let Some(open) = self.open.get(&number) {
             self.unacked.insert((open.op(), number));
         }
@@ -307,7 +378,7 @@ impl Requests {
     }
 
     /// Removes a request from all tables, so that it can be answered.
-    pub(crate) fn remove(&mut self, number: Number) -> Option<Open> {
+    fn remove(&mut self, number: Number) -> Option<Open> {
         let open = self.open.remove(&number)?;
         self.deadlines.remove(&(open.deadline(), number));
         self.unacked.remove(&(open.op(), number));

@@ -14,7 +14,7 @@ use crate::time::Time;
 
 /// The progress of one child of a start request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Outcome {
+pub(super) enum Outcome {
     Pending,
     /// These copies are up.
     Started(SmallVec<[Pid; 1]>),
@@ -23,7 +23,7 @@ pub(crate) enum Outcome {
 
 /// An open start request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct StartRequest {
+pub(super) struct StartRequest {
     pub(super) reply: Option<Caller>,
     /// Whether to reply with the outcome, rather than as soon as the batch is accepted.
     pub(super) wait: bool,
@@ -40,13 +40,13 @@ pub(crate) struct StartRequest {
     pub(super) pending: usize,
     /// How many children look stopped, but may be jobs that have finished.
     pub(super) doubts: usize,
-    pub(crate) op: u64,
+    pub(super) op: u64,
     pub(super) deadline: Time,
     pub(super) on_failure: OnFailure,
 }
 
 impl StartRequest {
-    pub(crate) fn new(
+    pub(super) fn new(
         reply: Option<Caller>,
         children: Vec<ChildSpec>,
         check: bool,
@@ -71,7 +71,7 @@ impl StartRequest {
     }
 
     /// Adds a child that was declared, and returns the index of its slot.
-    pub(crate) fn minted(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
+    pub(super) fn minted(&mut self, id: ChildId, dot: Dot, op: u64) -> usize {
         self.op = op;
         self.pending += 1;
         self.slots.push((id, Some(dot), Outcome::Pending));
@@ -79,30 +79,25 @@ impl StartRequest {
     }
 
     /// Adds a child that was rejected.
-    pub(crate) fn refused(&mut self, id: ChildId, why: ChildFailure) {
+    pub(super) fn refused(&mut self, id: ChildId, why: ChildFailure) {
         self.slots.push((id, None, Outcome::Failed(None, why)));
     }
 
-    pub(crate) fn is_resolved(&self) -> bool {
+    pub(super) fn is_resolved(&self) -> bool {
         self.todo.is_empty() && self.pending == 0
     }
 
-    pub(crate) fn has_failed(&self) -> bool {
+    pub(super) fn has_failed(&self) -> bool {
         !self.failed.is_empty() || self.slots.iter().any(|(_, _, outcome)| matches!(outcome, Outcome::Failed(..)))
     }
 
     /// The starts that this request has declared.
-    pub(crate) fn dots(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
+    pub(super) fn dots(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
         self.slots.iter().filter_map(|(id, dot, _)| Some((id, (*dot)?)))
     }
 
-    /// The children from slot `at` on, each with its start if it was declared.
-    pub(crate) fn children_from(&self, at: usize) -> impl ExactSizeIterator<Item = (&ChildId, Option<Dot>)> {
-        self.slots[at.min(self.slots.len())..].iter().map(|(id, dot, _)| (id, *dot))
-    }
-
     /// The declared starts that have no outcome yet.
-    pub(crate) fn unresolved(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
+    pub(super) fn unresolved(&self) -> impl Iterator<Item = (&ChildId, Dot)> {
         self.slots
             .iter()
             .filter(|(_, _, outcome)| *outcome == Outcome::Pending)
@@ -116,8 +111,8 @@ impl StartRequest {
         }
     }
 
-    /// Turns successes into timeouts: too few members have acknowledged the starts for them to be durable.
-    pub(crate) fn unrecorded(&mut self) {
+    /// Turns successes into timeouts: too few members have acknowledged the starts for them to outlast this node.
+    pub(super) fn unrecorded(&mut self) {
         for (_, _, outcome) in &mut self.slots {
             if let Outcome::Started(pids) = outcome {
                 let node = pids.first().map(|pid| pid.node.clone());
@@ -127,7 +122,8 @@ impl StartRequest {
     }
 
     /// The current result. Children that are still pending count as timed out.
-    pub(crate) fn result(mut self, rollback: bool) -> StartResult {
+    pub(super) fn result(mut self, rollback: bool) -> StartResult {
+        invariant!(self.pending == self.unresolved().count(), "a start has miscounted its pending children: {self:?}");
         let (mut started, mut errors) = (Vec::new(), Vec::new());
         let unminted = self.todo.into_iter().map(|spec| (spec.id, None, Outcome::Pending));
         for (at, (id, _, outcome)) in self.slots.into_iter().chain(unminted).enumerate() {
@@ -150,9 +146,9 @@ impl StartRequest {
 
 /// One child's entry in a stop request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct StopSlot {
-    pub(crate) id: ChildId,
-    pub(crate) dots: SmallVec<[Dot; 1]>,
+pub(super) struct StopSlot {
+    pub(super) id: ChildId,
+    pub(super) dots: SmallVec<[Dot; 1]>,
     /// The nodes that ran the child.
     pub(super) nodes: Vec<NodeId>,
     pub(super) failure: Option<(Option<NodeId>, ChildFailure)>,
@@ -161,13 +157,13 @@ pub(crate) struct StopSlot {
 
 /// An open stop request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct StopRequest {
+pub(super) struct StopRequest {
     pub(super) reply: Option<Caller>,
     /// Whether to reply with the outcome, rather than as soon as the starts are removed.
     pub(super) wait: bool,
     /// The children left to process. In a rollback, each comes with the id of the one start to remove.
     pub(super) todo: VecDeque<(ChildId, Option<Dot>)>,
-    pub(crate) slots: Vec<StopSlot>,
+    pub(super) slots: Vec<StopSlot>,
     pub(super) pending: usize,
     pub(super) op: u64,
     pub(super) deadline: Time,
@@ -178,7 +174,7 @@ pub(crate) struct StopRequest {
 }
 
 impl StopRequest {
-    pub(crate) fn new(reply: Option<Caller>, ids: Vec<ChildId>, deadline: Time) -> Self {
+    pub(super) fn new(reply: Option<Caller>, ids: Vec<ChildId>, deadline: Time) -> Self {
         Self {
             reply,
             wait: true,
@@ -193,24 +189,24 @@ impl StopRequest {
     }
 
     /// A stop that rolls back `start`, and takes over its caller.
-    pub(crate) fn undoing(mut start: StartRequest, deadline: Time) -> Self {
+    pub(super) fn undoing(mut start: StartRequest, deadline: Time) -> Self {
         let todo = start.dots().map(|(id, dot)| (id.clone(), Some(dot))).collect();
         let undo = Self::new(start.reply.take(), Vec::new(), deadline);
         Self { todo, undoes: true, rollback: Some(start.result(true)), ..undo }
     }
 
-    pub(crate) fn push(&mut self, slot: StopSlot) -> usize {
+    pub(super) fn push(&mut self, slot: StopSlot) -> usize {
         self.pending += usize::from(slot.pending);
         self.slots.push(slot);
         self.slots.len() - 1
     }
 
-    pub(crate) fn is_resolved(&self) -> bool {
+    pub(super) fn is_resolved(&self) -> bool {
         self.todo.is_empty() && self.pending == 0
     }
 
     /// The current result. A child without a failure times out if it is pending or the stop is not `confirmed`.
-    pub(crate) fn result(self, confirmed: bool) -> StopResult {
+    pub(super) fn result(self, confirmed: bool) -> StopResult {
         invariant!(
             self.pending == self.slots.iter().filter(|slot| slot.pending).count(),
             "a stop has miscounted its pending children: {self:?}"
@@ -233,7 +229,7 @@ impl StopRequest {
 
 /// An open request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Open {
+pub(super) enum Open {
     Start(StartRequest),
     Stop(StopRequest),
 }
@@ -262,7 +258,7 @@ impl Open {
     }
 
     /// Whether none of the request's children has been processed yet.
-    pub(crate) fn is_untouched(&self) -> bool {
+    pub(super) fn is_untouched(&self) -> bool {
         self.has_work()
             && match self {
                 Open::Start(start) => start.slots.is_empty(),

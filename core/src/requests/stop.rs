@@ -7,20 +7,30 @@ use smallvec::SmallVec;
 
 use crate::config::limits;
 use crate::driver::{Effect, Reply};
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::id::{ChildId, NodeId, RequestId};
+use crate::peers::Topology;
 use crate::protocol::Phase;
-use crate::registry::{Dot, Key, Row};
+use crate::registry::{Dot, Key, Registry, Row};
 use crate::request::{ChildFailure, StopError, StopOptions, StopOutcome};
 use crate::requests::answer::{answer_rolled_back, answer_stopped};
-use crate::requests::{Caller, Number, Open, Outcome, StopRequest, StopSlot};
+use crate::requests::{Caller, Cluster, Number, Open, Requests, StopRequest, StopSlot};
 
-impl Hub {
-    pub(crate) fn stop(&mut self, step: &mut Step<'_>, id: RequestId, ids: Vec<ChildId>, options: StopOptions) {
-        let refused = match (ids.is_empty(), self.phase, self.open_requests()) {
+type Dots = SmallVec<[Dot; 1]>;
+
+impl Requests {
+    pub(crate) fn stop(
+        &mut self,
+        step: &mut Step<'_>,
+        cluster: &Cluster<'_>,
+        id: RequestId,
+        ids: Vec<ChildId>,
+        options: StopOptions,
+    ) {
+        let refused = match (ids.is_empty(), cluster.topology.phase, self.len() + cluster.other_requests) {
             (true, _, _) => Some(StopError::NoChildren),
             (_, Phase::Leaving, _) => Some(StopError::Leaving),
-            _ if self.quorum.is_locked() => Some(StopError::Locked(self.config.id.clone())),
+            _ if cluster.quorum.is_locked() => Some(StopError::Locked(cluster.config.id.clone())),
             (_, _, open) if open >= limits::OPEN_REQUESTS => Some(StopError::Overloaded(open)),
             _ => None,
         };
@@ -30,60 +40,71 @@ impl Hub {
         }
         let mut request = StopRequest::new(Some(Caller::Driver(id)), ids, step.now + options.timeout);
         request.wait = options.wait;
-        self.requests.insert(Open::Stop(request));
+        self.insert(Open::Stop(request));
     }
 
-    pub(crate) fn stop_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
-        let Some(Open::Stop(stop)) = self.requests.get_mut(number) else { return 0 };
-        let count = most.min(stop.todo.len());
-        let some: Vec<(ChildId, Option<Dot>)> = stop.todo.drain(..count).collect();
-        let more = !stop.todo.is_empty();
-        for (id, only) in some {
-            let key = Key::new(&id);
-            let starts = self.registry.record(&key).map_or(&[][..], |record| record.starts());
-            let dots: SmallVec<[Dot; 1]> = match only {
-                Some(dot) => SmallVec::from([dot]),
-                None => starts.iter().map(|start| start.dot).collect(),
-            };
-            if dots.is_empty() {
-                self.not_found(number, id);
-            } else {
-                let awaited = if only.is_none() { self.with_removed(&key, &dots) } else { dots.clone() };
-                self.retract(step, &key, &dots);
-                self.await_stopped(number, &key, awaited);
-            }
+    /// Takes up to `most` children of a stop request. In a rollback, each comes with the one start to remove.
+    pub(crate) fn take_stops(&mut self, number: Number, most: usize) -> Vec<(ChildId, Option<Dot>)> {
+        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return Vec::new() };
+        stop.todo.drain(..most.min(stop.todo.len())).collect()
+    }
+
+    /// The starts of a child that a stop removes, and those whose copies it then waits for. If there are none, the
+    /// request records that as its failure.
+    pub(crate) fn starts_to_stop(
+        &mut self,
+        registry: &Registry,
+        number: Number,
+        key: &Key,
+        only: Option<Dot>,
+    ) -> Option<(Dots, Dots)> {
+        if let Some(dot) = only {
+            return Some((Dots::from([dot]), Dots::from([dot])));
         }
-        if let Some(Open::Stop(stop)) = self.requests.get_mut(number) {
-            stop.op = self.replication.op();
-            if let Some(id) = stop.reply.take_if(|_| !stop.wait && !more) {
+        let Some(record) = registry.record(key).filter(|record| !record.starts().is_empty()) else {
+            self.not_found(number, key.id.clone());
+            return None;
+        };
+        let dots: Dots = record.starts().iter().map(|start| start.dot).collect();
+        // The caller expects no copy to run after the stop, so also wait for those of starts that were removed before.
+        let removed =
+            record.rows().iter().map(Row::dot).filter(|dot| !dots.contains(dot) && registry.context().covers(*dot));
+        let awaited = dots.iter().copied().chain(removed).collect();
+        Some((dots, awaited))
+    }
+
+    /// Makes a stop request wait until no copy of these starts is left.
+    pub(crate) fn await_stopped(&mut self, registry: &Registry, number: Number, key: &Key, dots: Dots) {
+        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return };
+        let pending = is_claimed(registry, key, &dots);
+        let at = stop.push(StopSlot { id: key.id.clone(), dots, nodes: Vec::new(), failure: None, pending });
+        self.by_key.entry(key.clone()).or_default().push((number, at));
+    }
+
+    /// Ends a slice of a stop request, whose removals the operations up to `op` broadcast. After the last one, answers a
+    /// caller that does not wait for the children.
+    pub(crate) fn stopped_slice(&mut self, step: &mut Step<'_>, number: Number, op: u64) {
+        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return };
+        stop.op = op;
+        if stop.todo.is_empty() {
+            if let Some(id) = stop.reply.take_if(|_| !stop.wait) {
                 answer_stopped(step, id, StopOutcome::Initiated);
             }
+            self.mark_processed(number);
         }
-        if !more {
-            self.requests.mark_processed(number);
-        }
-        count
-    }
-
-    /// Returns the start ids in `dots`, plus those of already removed starts that still have copies, because the caller
-    /// expects no copy to run after the stop.
-    fn with_removed(&self, key: &Key, dots: &[Dot]) -> SmallVec<[Dot; 1]> {
-        let rows = self.registry.record(key).map_or(&[][..], |record| record.rows()).iter().map(Row::dot);
-        let removed = rows.filter(|dot| !dots.contains(dot) && self.registry.context().covers(*dot));
-        dots.iter().copied().chain(removed).collect()
     }
 
     /// Makes open stops also wait for a copy of an already removed start, whose row has arrived only now.
     /// A member reports such rows before it acknowledges the stop, so later starts of the child cannot prolong the wait
     /// without end.
-    pub(crate) fn await_late_row(&mut self, from: &NodeId, key: &Key, dot: Dot) {
-        for (number, at) in self.requests.stops_of(key) {
-            let is_declared = self.registry.record(key).is_some_and(|record| record.has(dot));
-            if is_declared || !self.registry.context().covers(dot) {
+    pub(crate) fn await_late_row(&mut self, cluster: &Cluster<'_>, from: &NodeId, key: &Key, dot: Dot) {
+        for (number, at) in self.stops_of(key) {
+            let is_declared = cluster.registry.record(key).is_some_and(|record| record.has(dot));
+            if is_declared || !cluster.registry.context().covers(dot) {
                 return;
             }
-            let Some(Open::Stop(stop)) = self.requests.get_mut(number) else { continue };
-            let is_unacked = self.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
+            let Some(Open::Stop(stop)) = self.get_mut(number) else { continue };
+            let is_unacked = cluster.topology.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
             let dots = &mut stop.slots[at].dots;
             // A new stream repeats `dots` as one list.
             if is_unacked && !stop.undoes && dots.len() < limits::BATCH && !dots.contains(&dot) {
@@ -95,36 +116,19 @@ impl Hub {
     fn not_found(&mut self, number: Number, id: ChildId) {
         let failure = Some((None, ChildFailure::NotFound));
         let slot = StopSlot { id, dots: SmallVec::new(), nodes: Vec::new(), failure, pending: false };
-        if let Some(Open::Stop(stop)) = self.requests.get_mut(number) {
+        if let Some(Open::Stop(stop)) = self.get_mut(number) {
             stop.push(slot);
         }
     }
 
-    /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
-    pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        self.replication.count_op();
-        self.outbox.stop(&self.registry, &key.id, dots);
-        for dot in dots {
-            self.resolve(*dot, || Outcome::Failed(None, ChildFailure::Stopped));
-        }
-        self.undeclare(step, key, dots);
-    }
-
-    /// Whether any member has a row (a record of an instance) for one of the starts in `dots`. A lost member's rows
-    /// count until they are cleaned up.
-    pub(crate) fn is_claimed(&self, key: &Key, dots: &[Dot]) -> bool {
-        let rows = self.registry.record(key).map_or(&[][..], |record| record.rows());
-        rows.iter().any(|row| dots.contains(&row.dot()))
-    }
-
     /// Updates the stop requests that wait for an instance which is now gone.
-    pub(crate) fn note_stopped(&mut self, key: &Key, row: &Row, confirmed: bool) {
-        if sabotaged!(self, KeepStopsOpen) {
+    pub(crate) fn note_stopped(&mut self, cluster: &Cluster<'_>, key: &Key, row: &Row, confirmed: bool) {
+        if sabotaged!(cluster.config, KeepStopsOpen) {
             return;
         }
-        for (number, at) in self.requests.stops_of(key) {
-            let node = self.registry.host(row.host).member.node.clone();
-            let Some(slot) = self.requests.stop_slot(number, at).filter(|slot| slot.dots.contains(&row.dot())) else {
+        for (number, at) in self.stops_of(key) {
+            let node = cluster.registry.host(row.host).member.node.clone();
+            let Some(slot) = self.stop_slot(number, at).filter(|slot| slot.dots.contains(&row.dot())) else {
                 continue;
             };
             if confirmed {
@@ -134,8 +138,8 @@ impl Hub {
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
             let dots = slot.dots.clone();
-            if !self.is_claimed(key, &dots) {
-                self.requests.resolve_stop(number, at);
+            if !is_claimed(cluster.registry, key, &dots) {
+                self.resolve_stop(number, at);
             }
         }
     }
@@ -144,10 +148,10 @@ impl Hub {
     /// dropped and may have missed them. A member that can own children might start any of the stopped children, so
     /// then all of them report it, not only those that it ran. Call this while the installed view still contains the
     /// member.
-    pub(crate) fn doubt_stops(&mut self, node: &NodeId) {
-        let Some(peer) = self.peers.get(node) else { return };
-        let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && self.view.has(&peer.member));
-        self.requests.restate(|open| {
+    pub(crate) fn doubt_stops(&mut self, topology: &Topology<'_>, node: &NodeId) {
+        let Some(peer) = topology.peers.get(node) else { return };
+        let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && topology.view.has(&peer.member));
+        self.edit_all(|open| {
             let Open::Stop(stop) = open else { return };
             let unacked = stop.op > acked;
             for slot in stop.slots.iter_mut().filter(|slot| unacked && (may_own || slot.nodes.contains(node))) {
@@ -158,13 +162,13 @@ impl Hub {
 
     /// Makes a stop request wait again for the children on which members have new claims (records of instances), and
     /// returns whether there were any. New claims can appear until every member knows of the stop.
-    pub(crate) fn recheck_stop(&mut self, number: Number) -> bool {
-        let Some(Open::Stop(stop)) = self.requests.get(number) else { return false };
+    pub(super) fn recheck_stop(&mut self, cluster: &Cluster<'_>, number: Number) -> bool {
+        let Some(Open::Stop(stop)) = self.get(number) else { return false };
         let ended = |slot: &StopSlot| !slot.pending && slot.failure.is_none();
-        let is_claimed = |slot: &StopSlot| self.is_claimed(&Key::new(&slot.id), &slot.dots);
+        let is_claimed = |slot: &StopSlot| is_claimed(cluster.registry, &Key::new(&slot.id), &slot.dots);
         let slots = stop.slots.iter().enumerate();
         let claimed: Vec<usize> = slots.filter(|(_, slot)| ended(slot) && is_claimed(slot)).map(|(at, _)| at).collect();
-        if let Some(Open::Stop(stop)) = self.requests.get_mut(number) {
+        if let Some(Open::Stop(stop)) = self.get_mut(number) {
             for at in &claimed {
                 stop.slots[*at].pending = true;
                 stop.pending += 1;
@@ -174,12 +178,19 @@ impl Hub {
         !claimed.is_empty()
     }
 
-    pub(crate) fn answer_stop(&mut self, step: &mut Step<'_>, number: Number, confirmed: bool) {
-        let Some(Open::Stop(mut stop)) = self.requests.remove(number) else { return };
+    pub(super) fn answer_stop(&mut self, step: &mut Step<'_>, number: Number, confirmed: bool) {
+        let Some(Open::Stop(mut stop)) = self.remove(number) else { return };
         let Some(id) = stop.reply else { return };
         match stop.rollback.take() {
             Some(result) => answer_rolled_back(step, id, result),
             None => answer_stopped(step, id, StopOutcome::Done(stop.result(confirmed))),
         }
     }
+}
+
+/// Whether any member has a row (a record of an instance) for one of the starts in `dots`. A lost member's rows
+/// count until they are cleaned up.
+fn is_claimed(registry: &Registry, key: &Key, dots: &[Dot]) -> bool {
+    let rows = registry.record(key).map_or(&[][..], |record| record.rows());
+    rows.iter().any(|row| dots.contains(&row.dot()))
 }

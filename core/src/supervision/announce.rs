@@ -27,8 +27,8 @@ impl Hub {
             self.changed(step, &key.id);
             step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
-        self.has_finished(row);
-        self.note_stopped(key, row, confirmed);
+        self.finishing.forget(&self.registry, row);
+        self.requests.note_stopped(cluster!(self), key, row, confirmed);
     }
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.

@@ -12,7 +12,6 @@ use crate::id::Pid;
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Record, Row};
 use crate::request::ChildFailure;
-use crate::requests::Outcome;
 use crate::spec::{Restart, Role};
 
 impl Hub {
@@ -174,8 +173,7 @@ impl Hub {
         if is_over && !given {
             if row.state == RowState::Running {
                 // Report the start as successful now: copies that are still pending will never come up.
-                let pid = self.registry.pid(&row);
-                self.resolve(row.dot(), || Outcome::Started(smallvec::smallvec![pid]));
+                self.requests.started_as(cluster!(self), &row);
             }
             // Also remove the concurrent starts that lost to this one, or the child would run again for callers that
             // got `Superseded`.

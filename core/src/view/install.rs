@@ -63,7 +63,7 @@ impl Hub {
         let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
         // Call `doubt_stops` before the view changes, while the view still shows which of these members may own
         // children.
-        unseated.iter().for_each(|node| self.doubt_stops(node));
+        unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
         let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);

@@ -241,6 +241,23 @@ impl View {
         self.members.get(&member.node).is_some_and(|seat| seat.boot == member.boot)
     }
 
+    /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
+    /// assignment of the child to that node overrides the cordon.
+    pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
+        if sabotaged!(self.defect, IgnoreCordon) {
+            return false;
+        }
+        self.distribution == Distribution::ConsistentHashing
+            && self.members.get(node).is_some_and(|seat| seat.attributes.cordoned)
+            && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
+    }
+
+    /// Whether an owner's copy will not start: the owner is cordoned (takes no new children), and no other node can
+    /// replace it.
+    pub(crate) fn is_idle(&self, node: &NodeId, subject: &Subject<'_>, owners: &Owners<'_>) -> bool {
+        self.is_barred(node, subject) && self.takers(subject).iter().all(|taker| owners.contains(taker))
+    }
+
     pub(crate) fn is_leaving(&self, node: &NodeId) -> bool {
         self.members.get(node).is_some_and(|seat| seat.phase == Phase::Leaving)
     }
