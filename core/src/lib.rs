@@ -72,8 +72,8 @@ mod api;
 mod calls;
 mod compat;
 pub mod config;
+mod disk;
 pub mod driver;
-mod durable;
 mod handover;
 pub mod hashing;
 #[cfg(feature = "internals")]

@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 
 use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
+use crate::disk::Disk;
 use crate::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
-use crate::durable::Disk;
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::durable::DurableState;
+pub use crate::disk::DurableState;
 use crate::id::{HubId, Member};
 use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;

@@ -103,7 +103,7 @@ pub enum Input {
         /// The request's id.
         id: RequestId,
     },
-    /// The driver has durable storage for a hub, and carries out [`Effect::Persist`](super::Effect::Persist). Send this
+    /// The driver has a disk for a hub, and carries out [`Effect::Persist`](super::Effect::Persist). Send this
     /// right before the [`Request::OpenHub`]. Without it, the hub remembers nothing across restarts.
     Disk {
         /// The hub.

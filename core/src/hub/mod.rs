@@ -21,8 +21,8 @@ use smol_str::SmolStr;
 
 use crate::calls::Calls;
 use crate::config::{ConfigError, HubConfig, HubOptions};
+use crate::disk::{Disk, DurableState};
 use crate::driver::{ChildEvent, LoadSample, Request};
-use crate::durable::{Disk, DurableState};
 use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
@@ -160,7 +160,7 @@ pub struct Hub {
     pub(crate) me: Member,
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
-    // The state of each subsystem. A subsystem's module holds both its state and the `Hub` methods that use it.
+    // The state of each topic. `docs/architecture.md` lists the parts, which keep theirs private.
     pub(crate) part: Participation,
     pub(crate) settings: Settings,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
@@ -205,7 +205,7 @@ impl Hub {
         Self::create(config, me, attributes, alone, Disk::default(), now)
     }
 
-    /// Like [`Hub::new`], for a node with durable storage. `last` is the state saved there, if any: see
+    /// Like [`Hub::new`], for a node with a disk. `last` is the state saved there, if any: see
     /// [`Input::Disk`](crate::driver::Input::Disk).
     ///
     /// # Errors
@@ -279,6 +279,12 @@ impl Hub {
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.config
+    }
+
+    /// Whether the driver stores this hub's [`DurableState`].
+    #[must_use]
+    pub fn has_disk(&self) -> bool {
+        self.disk.is_present()
     }
 
     /// The declared children and their instances. Read-only.

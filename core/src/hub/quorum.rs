@@ -277,8 +277,11 @@ impl Hub {
 
     /// Handles a confirmed write: answers again the lease requests that waited for the disk, and counts this node's vote
     /// in its own round.
-    pub(crate) fn promises_saved(&mut self, step: &mut Step<'_>) {
-        let Some(owed) = self.quorum.write_confirmed(self.persisted()) else { return };
+    pub(super) fn confirm_write(&mut self, step: &mut Step<'_>, number: u64) {
+        if !self.disk.confirm(step, number) {
+            return;
+        }
+        let Some(owed) = self.quorum.write_confirmed(number) else { return };
         for (member, round) in owed {
             if self.quorum.needed().is_some()
                 && topology!(self).peer(&member).is_some_and(|peer| self.has_my_rule(peer))

@@ -1,13 +1,14 @@
 //! One step of a hub: it handles an input, processes a bounded part of the work backlog, and emits the effects of both.
 //!
-//! The methods of [`Hub`] that handle inputs are in the modules of their subsystems. Each updates the hub's tables and
-//! records which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
+//! The methods of [`Hub`] that handle inputs route them to a part, or to a topic's flows. These update their tables and
+//! record which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
+use crate::disk::Sections;
 use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
@@ -235,7 +236,9 @@ impl Hub {
         self.note_acting(step.now);
         self.note_readiness();
         self.follow_wishes(step);
-        self.replace_outdated_state(step);
+        if self.disk.is_outdated() {
+            self.persist(step);
+        }
         self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);
@@ -369,6 +372,17 @@ impl Hub {
                 self.receive_handover(step, &from, &id, source, to, attempt, handover);
             }
         }
+    }
+
+    /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has it.
+    pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
+        let sections = Sections {
+            pause: self.placement.pause().clone(),
+            settings: self.settings.saved(),
+            quorum: self.quorum.promises(),
+            ..self.disk.sections_of(&self.attributes)
+        };
+        self.disk.write(step, &self.me, sections)
     }
 
     pub(crate) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {

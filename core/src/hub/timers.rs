@@ -161,7 +161,7 @@ impl Hub {
                 }
             }
             Timer::Deferral => self.expire_deferrals(step),
-            Timer::Disk => self.answer_saved(step, step.now),
+            Timer::Disk => self.disk.answer_due(step, step.now),
             Timer::Departure => self.repeat_wish(step),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end

@@ -70,7 +70,7 @@ impl Hub {
         self.advance_getters(step);
         self.getters.abandon(step);
         self.abandon_moves(step);
-        self.answer_saved(step, END_OF_TIME);
+        self.disk.answer_due(step, END_OF_TIME);
         self.report_unproven(step);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.

@@ -61,7 +61,7 @@ impl Hub {
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered.clone()),
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Unset { name } => self.withdraw_order(step, &name),
@@ -83,7 +83,10 @@ impl Hub {
             }
         };
         match done {
-            Ok(()) if lasts => self.answer_when_saved(step, id, Steered::Done),
+            Ok(()) if lasts => {
+                let write = self.persist(step);
+                self.disk.answer_when_saved(step, id, Steered::Done, write);
+            }
             done => answer(step, id, done.map(|()| Steered::Done)),
         }
     }
@@ -110,8 +113,8 @@ impl Hub {
     }
 
     fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
-        let lasting = self.attributes.labels.without(&self.disk.offered);
-        let offered = if on { self.disk.offered.with(labels) } else { self.disk.offered.without(labels) };
+        let lasting = self.attributes.labels.without(self.disk.offered());
+        let offered = if on { self.disk.offered().with(labels) } else { self.disk.offered().without(labels) };
         self.replace_labels(step, &lasting, offered)
     }
 
@@ -120,7 +123,7 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
-        self.disk.offered = offered;
+        self.disk.set_offered(offered);
         self.describe(step, |attributes| attributes.labels = labels);
         Ok(())
     }
@@ -268,7 +271,8 @@ impl Hub {
         let left = self.supervisor.len() as u64;
         for (caller, deadline) in core::mem::take(&mut self.placement.moves.draining) {
             if over || deadline <= step.now {
-                self.answer_when_saved(step, caller, Steered::Drained(left));
+                let write = self.persist(step);
+                self.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
             } else {
                 self.placement.moves.draining.push((caller, deadline));
             }

@@ -25,7 +25,7 @@ impl Disk {
     }
 
     /// Converts `attributes` to the sections in which they are saved on disk. All other sections keep their defaults.
-    pub(super) fn sections_of(&self, attributes: &Attributes) -> Sections {
+    pub(crate) fn sections_of(&self, attributes: &Attributes) -> Sections {
         Sections {
             cordoned: attributes.cordoned,
             draining: attributes.draining,
@@ -35,9 +35,12 @@ impl Disk {
         }
     }
 
-    /// Whether the restored state overrides a configured weight or set of labels that has since changed.
-    pub(super) fn has_outdated_attributes(&self) -> bool {
-        let Some(saved) = self.restored().map(super::DurableState::sections) else { return false };
+    /// Whether the saved state overrides a configured weight or set of labels that has since changed. It must then be
+    /// overwritten, or a return to the old configuration would bring the outdated values back.
+    pub(crate) fn is_outdated(&self) -> bool {
+        let Some(saved) = self.restored().filter(|_| self.requested == 0).map(super::DurableState::sections) else {
+            return false;
+        };
         saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.weight)
             || saved.labels.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.labels)
     }

@@ -1,9 +1,9 @@
-//! Delays the answer to an operator's command until its result is durable.
+//! Delays the answer to an operator's command until its result is saved.
 
 use core::time::Duration;
 
 use crate::driver::{Effect, Reply};
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::id::RequestId;
 use crate::steering::{SteerError, Steered};
 use crate::time::Time;
@@ -30,23 +30,20 @@ impl super::Disk {
     pub(crate) fn open_requests(&self) -> usize {
         self.answers.len()
     }
-}
 
-impl Hub {
-    /// Writes the current state, and answers `caller` once it is durable.
-    pub(crate) fn answer_when_saved(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Steered) {
-        let number = self.persist(step);
-        self.disk.answers.push(Waiting { caller, outcome, number, deadline: step.now + TIMEOUT });
-        self.answer_saved(step, step.now);
+    /// Answers `caller` once the write with this number is confirmed.
+    pub(crate) fn answer_when_saved(&mut self, step: &mut Step<'_>, caller: RequestId, outcome: Steered, number: u64) {
+        invariant!(number == self.requested, "an answer waits for write {number}, which is not the latest");
+        self.answers.push(Waiting { caller, outcome, number, deadline: step.now + TIMEOUT });
+        self.answer_due(step, step.now);
     }
 
     /// Answers the callers whose write is confirmed, and fails those whose deadline is not after `now`.
-    pub(crate) fn answer_saved(&mut self, step: &mut Step<'_>, now: Time) {
-        let persisted = self.persisted();
+    pub(crate) fn answer_due(&mut self, step: &mut Step<'_>, now: Time) {
         // The list is sorted by both write number and deadline, so the answers that are due form a prefix.
-        let due = self.disk.answers.partition_point(|waiting| waiting.number <= persisted || waiting.deadline <= now);
-        for Waiting { caller, outcome, number, .. } in self.disk.answers.drain(..due) {
-            let result = if number <= persisted { Ok(outcome) } else { Err(SteerError::NotSaved) };
+        let due = self.answers.partition_point(|waiting| waiting.number <= self.confirmed || waiting.deadline <= now);
+        for Waiting { caller, outcome, number, .. } in self.answers.drain(..due) {
+            let result = if number <= self.confirmed { Ok(outcome) } else { Err(SteerError::NotSaved) };
             step.fx.push(Effect::Reply { id: caller, reply: Reply::Steered(result) });
         }
     }

@@ -1,4 +1,4 @@
-//! The content of the durable state, and its encoding.
+//! The content of the saved state, and its encoding.
 //!
 //! The bytes hold the hub, the writer, and a list of named sections. A reader skips the sections that it does not know,
 //! and leaves them out of its own writes, since it cannot keep them current. A missing section has its default value.
@@ -23,7 +23,7 @@ use crate::wire::{DecodeError, EncodeError, bounded, record};
 /// Defines [`Sections`]. The name of each field is the name of its section on the disk.
 macro_rules! sections {
     ($($(#[$doc:meta])* $name:ident: $type:ty,)*) => {
-        /// The values that a node remembers across restarts. `Hub::sections` collects them.
+        /// The values that a node remembers across restarts. `Hub::persist` collects them.
         #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
         pub(crate) struct Sections {
             $($(#[$doc])* pub(crate) $name: $type,)*

@@ -1,0 +1,93 @@
+//! The small state that a node keeps on its disk for one hub, and restores after a restart.
+//!
+//! The driver saves the list of children lazily, but it writes this state on demand and confirms each write. Code that
+//! must not act before a change is saved waits for the confirmation of the number that [`Disk::write`] returns.
+//!
+//! | file | its job |
+//! |---|---|
+//! | `state` | the content, and its encoding in named sections |
+//! | `attributes` | the cordon, drain, weight and labels of this node |
+//! | `answers` | operators' commands that wait for the disk |
+
+mod answers;
+mod attributes;
+mod state;
+
+use alloc::vec::Vec;
+
+pub use state::DurableState;
+pub(crate) use state::Sections;
+
+use crate::driver::Effect;
+use crate::hub::Step;
+use crate::id::{HubId, Member};
+use crate::protocol::Attributes;
+use crate::spec::Labels;
+
+/// A hub's access to the driver's storage. The default has no storage.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Disk {
+    is_present: bool,
+    /// The state that an earlier incarnation of this node wrote last.
+    restored: Option<DurableState>,
+    /// The last state that this incarnation asked the driver to write. Its number is `requested`.
+    latest: Option<DurableState>,
+    requested: u64,
+    confirmed: u64,
+    /// The attributes that this node is configured with.
+    configured: Attributes,
+    /// The labels that describe a current capability of this node (`Steer::Offer`). They are not saved, because the
+    /// program sets them again after a restart.
+    offered: Labels,
+    answers: Vec<answers::Waiting>,
+}
+
+impl Disk {
+    /// Creates a `Disk` whose stored state is `last`. A state that belongs to another hub or node name is ignored,
+    /// since it was copied from elsewhere or the node was renamed.
+    pub(crate) fn holding(last: Option<DurableState>, hub: &HubId, me: &Member) -> Self {
+        let restored = last.filter(|state| state.hub() == hub && state.by().node == me.node);
+        Self { is_present: true, restored, ..Self::default() }
+    }
+
+    pub(crate) fn is_present(&self) -> bool {
+        self.is_present
+    }
+
+    /// The state that an earlier incarnation of this node wrote last, confirmed or not.
+    pub(crate) fn restored(&self) -> Option<&DurableState> {
+        self.restored.as_ref()
+    }
+
+    /// The labels that describe a current capability of this node.
+    pub(crate) fn offered(&self) -> &Labels {
+        &self.offered
+    }
+
+    pub(crate) fn set_offered(&mut self, offered: Labels) {
+        self.offered = offered;
+    }
+
+    /// Asks the driver to write `sections`, unless they are unchanged since the last request. Returns the number of the
+    /// write that contains them. Without a disk it returns 0, which counts as confirmed.
+    pub(crate) fn write(&mut self, step: &mut Step<'_>, me: &Member, sections: Sections) -> u64 {
+        let state = DurableState::new(step.hub.clone(), me.clone(), sections);
+        if self.is_present && self.latest.as_ref() != Some(&state) {
+            self.requested += 1;
+            self.latest = Some(state.clone());
+            step.fx.push(Effect::Persist { number: self.requested, state: state.into() });
+        }
+        self.requested
+    }
+
+    /// Records the driver's confirmation of a write, and so of all earlier ones. Returns false if the number is outdated
+    /// or was never requested.
+    pub(crate) fn confirm(&mut self, step: &mut Step<'_>, number: u64) -> bool {
+        let is_news = self.confirmed < number && number <= self.requested;
+        if is_news {
+            self.confirmed = number;
+            self.answer_due(step, step.now);
+        }
+        is_news
+    }
+}
