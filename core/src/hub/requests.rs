@@ -9,6 +9,7 @@ use crate::config::limits;
 use crate::driver::{CallKey, ExitReason};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId};
+use crate::peers::peer::Compared;
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::request::{ChildFailure, StartOptions};
@@ -154,8 +155,8 @@ impl Hub {
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.registry.record(&key).is_some_and(|record| record.theirs(&self.registry).next().is_some());
-        let compared =
-            self.replication.pulls.deadline().is_none() || topology!(self).partners().all(|peer| peer.ever_compared);
+        let compared = self.replication.pulls.deadline().is_none()
+            || topology!(self).partners().all(|peer| peer.compared != Compared::Never);
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }

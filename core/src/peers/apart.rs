@@ -77,7 +77,7 @@ impl Hub {
     #[must_use]
     pub fn mismatches(&self) -> Vec<Mismatch> {
         let differing = |peer: &crate::peers::peer::Peer| {
-            peer.mismatch.clone().map(|fields| Mismatch { member: peer.member.clone(), fields })
+            peer.mismatch().cloned().map(|fields| Mismatch { member: peer.member.clone(), fields })
         };
         self.peers.values().filter_map(differing).collect()
     }
@@ -87,7 +87,7 @@ impl Hub {
             return Stance::TakesNone(NotTaking::NotInHub);
         };
         let by_weight = self.config.distribution == Distribution::ConsistentHashing;
-        Stance::TakesNone(match (&peer.mismatch, peer.phase) {
+        Stance::TakesNone(match (peer.mismatch(), peer.phase()) {
             (Some(fields), _) => NotTaking::OtherSettings(fields.clone()),
             (None, None) => NotTaking::NotInHub,
             (None, Some(Phase::Leaving)) => return Stance::Leaves,

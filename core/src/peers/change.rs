@@ -48,7 +48,7 @@ impl Hub {
     /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
     pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
-            peer.phase = Some(Phase::Leaving);
+            peer.advance_phase(Phase::Leaving, false);
         }
         // The quorum allows a limited number of node names. Release any place among them that was reserved for this
         // member.
@@ -63,7 +63,7 @@ impl Hub {
         }
         self.requests.doubt_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
-        self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
+        self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase() != Some(Phase::Leaving);
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }

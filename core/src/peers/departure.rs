@@ -206,7 +206,7 @@ impl Hub {
     /// others wait.
     fn all_wish_to_leave(&self) -> bool {
         let mut members = self.peers.values().filter(|peer| peer.is_accepted());
-        members.all(|peer| peer.phase == Some(Phase::Leaving) || self.has_ticket(peer))
+        members.all(|peer| peer.phase() == Some(Phase::Leaving) || self.has_ticket(peer))
     }
 
     /// Whether all other members also wish to leave, and at least one of them is still waiting for its turn.

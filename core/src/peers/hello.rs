@@ -74,7 +74,7 @@ impl Hub {
         }
         self.end_solitude();
         let Some(peer) = self.peers.get_mut(from) else { return };
-        (peer.mismatch, peer.has_other_settings, peer.lone) = (None, false, hello.terms.lone);
+        peer.lone = hello.terms.lone;
         // A relayed hello may be stale, so never move the peer's phase backwards. If the peer became ready after it
         // learned of this node, it has announced that in its stream of changes.
         peer.advance_phase(hello.phase, true);
@@ -142,13 +142,9 @@ impl Hub {
             self.refresh_view(step);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.has_other_settings = hello.phase != Phase::Joining;
-        if peer.mismatch.as_ref() == Some(&fields) {
-            return;
+        if peer.reject(fields.clone(), hello.phase) {
+            step.hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+            self.send_hello(step, from, false);
         }
-        peer.mismatch = Some(fields.clone());
-        let node = peer.member.clone();
-        step.hook(HookEvent::ConfigMismatch { node, fields });
-        self.send_hello(step, from, false);
     }
 }

@@ -4,7 +4,7 @@
 use core::time::Duration;
 
 use super::SEARCH;
-use super::peer::Peer;
+use super::peer::{Compared, Peer};
 use super::readiness::{NotReady, WasReady};
 use crate::config::Migration;
 use crate::hub::{Hub, Step};
@@ -31,14 +31,14 @@ impl Hub {
         let knowing = accepted().any(Peer::has_declared_set);
         let waited = self.part.searches_until.is_none_or(|until| until <= step.now) && self.obstacle().is_none();
         let informed = if knowing {
-            accepted().any(|peer| peer.compared && peer.has_declared_set())
+            accepted().any(|peer| peer.compared == Compared::InThisPhase && peer.has_declared_set())
         } else {
             // All peers are joining too, and may not have found an established member yet, so wait out the search.
-            waited && accepted().count() > 0 && accepted().all(|peer| peer.compared)
+            waited && accepted().count() > 0 && accepted().all(|peer| peer.compared == Compared::InThisPhase)
         };
         // Extend the grace period after a restore if members with incompatible settings outnumber the accepted peers:
         // those members probably run the restored children.
-        let apart = self.peers.values().filter(|peer| peer.has_other_settings).count();
+        let apart = self.peers.values().filter(|peer| peer.has_other_settings()).count();
         let is_outnumbered = apart > accepted().count();
         if self.part.grace.is_some() && is_outnumbered {
             self.part.grace = self.part.grace.max(Some(step.now + APART));
@@ -70,7 +70,8 @@ impl Hub {
     /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
     fn are_all_back(&self) -> bool {
         let is_back = |node: &NodeId| {
-            *node == self.me.node || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared)
+            *node == self.me.node
+                || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared == Compared::InThisPhase)
         };
         self.part.incarnations.remembered().all(is_back)
     }
@@ -79,7 +80,7 @@ impl Hub {
     /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement removes
     /// the doubt.
     pub(crate) fn may_have_cofounder(&self) -> bool {
-        let unaware = |peer: &Peer| peer.phase == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
+        let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
         self.part.founds && self.peers.values().any(unaware)
     }
 

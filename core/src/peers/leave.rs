@@ -53,8 +53,8 @@ impl Hub {
         }
         let has_all =
             |peer: &Peer| self.quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= self.replication.op();
-        let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
-        self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
+        let learns = |peer: &Peer| peer.phase() == Some(Phase::Joining) && !has_all(peer);
+        self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase() == Some(Phase::Ready))
     }
 
     /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
@@ -111,7 +111,8 @@ impl Hub {
 
     /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
     fn all_partners_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && topology!(self).partners().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.part.lost_peer_while_leaving
+            && topology!(self).partners().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
@@ -123,6 +124,6 @@ impl Hub {
     /// Whether all other members are leaving too, so that none remains to confirm a view or take over a child's saved
     /// state.
     fn all_peers_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 }

@@ -19,14 +19,36 @@ const HELLO_MAX: Duration = Duration::from_secs(15);
 /// How long new work waits for a peer whose send window stays half full.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How far a peer is in the hub.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Status {
+    /// No hello has arrived since the peer came up or was reset.
+    Unknown,
+    /// The settings in `fields` keep the peer from sharing the hub. It `has_joined` a hub with its own, or is joining.
+    Incompatible { fields: Vec<Difference>, has_joined: bool },
+    /// The peer shares the hub. If it `has_acted`, it took part before it knew of this node, in views without it.
+    Accepted { phase: Phase, has_acted: bool },
+}
+
+/// Whether the peer's list of children has been compared with this node's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Compared {
+    Never,
+    /// Only before the peer entered its current phase. A joining peer may have lacked some children.
+    Earlier,
+    InThisPhase,
+}
+
 /// Another member, in one incarnation.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
     /// When the peer came up, or was last reset.
     pub(crate) since: Time,
-    /// The peer's phase; `None` until its hello is accepted.
-    pub(crate) phase: Option<Phase>,
+    status: Status,
+    pub(crate) compared: Compared,
+    /// Whether a comparison has found that the peer has the same list of children as this node.
+    pub(crate) was_in_sync: bool,
     /// The peer's weight, labels and other attributes.
     pub(crate) attributes: Attributes,
     /// The boot (incarnation number) that appears in the pids of the peer's instances.
@@ -37,23 +59,11 @@ pub(crate) struct Peer {
     pub(crate) terms: Option<Terms>,
     /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
     pub(crate) needs_settings: bool,
-    /// The settings that keep the peer from sharing the hub, once `ConfigMismatch` has reported them.
-    pub(crate) mismatch: Option<Vec<Difference>>,
-    /// The peer has finished joining a hub with incompatible settings.
-    pub(crate) has_other_settings: bool,
     /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
     /// the quorum allows.
     pub(crate) refused: bool,
     /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
     pub(crate) missed: bool,
-    /// Whether the peer's list of children has been compared with this node's since the peer entered its current phase.
-    pub(crate) compared: bool,
-    /// Like `compared`, but not reset by a phase change: the peer's own later starts arrive in its stream.
-    pub(crate) ever_compared: bool,
-    /// Whether a comparison has found that the peer has the same list of children as this node.
-    pub(crate) was_in_sync: bool,
-    /// The peer took part in the hub before it knew of this node, so it may have acted in views without this node.
-    pub(crate) has_acted: bool,
     /// The number of the last round of lease requests for which the peer has released its lease.
     pub(crate) released: Option<u64>,
     /// When a child last came up on the peer.
@@ -81,19 +91,15 @@ impl Peer {
             minted: member.boot,
             member,
             since: now,
-            phase: None,
+            status: Status::Unknown,
+            compared: Compared::Never,
+            was_in_sync: false,
             attributes: Attributes::default(),
             lone: 0,
             terms: None,
             needs_settings: false,
-            mismatch: None,
-            has_other_settings: false,
             refused: false,
             missed: false,
-            compared: false,
-            ever_compared: false,
-            was_in_sync: false,
-            has_acted: false,
             released: None,
             busy_at: Time(0),
             out: None,
@@ -108,8 +114,36 @@ impl Peer {
         }
     }
 
+    /// The peer's phase; `None` until its hello is accepted.
+    pub(crate) fn phase(&self) -> Option<Phase> {
+        if let Status::Accepted { phase, .. } = self.status { Some(phase) } else { None }
+    }
+
     pub(crate) fn is_accepted(&self) -> bool {
-        self.phase.is_some()
+        self.phase().is_some()
+    }
+
+    /// Whether the peer may have acted in views without this node.
+    pub(crate) fn has_acted(&self) -> bool {
+        matches!(self.status, Status::Accepted { has_acted: true, .. })
+    }
+
+    /// The settings that keep the peer from sharing the hub.
+    pub(crate) fn mismatch(&self) -> Option<&Vec<Difference>> {
+        if let Status::Incompatible { fields, .. } = &self.status { Some(fields) } else { None }
+    }
+
+    /// Whether the peer has finished joining a hub with incompatible settings.
+    pub(crate) fn has_other_settings(&self) -> bool {
+        matches!(self.status, Status::Incompatible { has_joined: true, .. })
+    }
+
+    /// Records that the peer, in `phase`, has incompatible settings. Returns whether the differences are new.
+    pub(crate) fn reject(&mut self, fields: Vec<Difference>, phase: Phase) -> bool {
+        invariant!(!self.is_accepted(), "{} is rejected before its streams are reset", self.member.node);
+        let is_news = self.mismatch() != Some(&fields);
+        self.status = Status::Incompatible { fields, has_joined: phase != Phase::Joining };
+        is_news
     }
 
     /// Stores the peer's attributes unless they are stale. Returns whether they changed.
@@ -124,18 +158,19 @@ impl Peer {
     /// Whether the peer has the hub's list of children (the declared set): it is ready, or was ready before it began to
     /// leave.
     pub(crate) fn has_declared_set(&self) -> bool {
-        self.phase == Some(Phase::Ready) || (self.phase == Some(Phase::Leaving) && self.attributes.seniority > 0)
+        self.phase() == Some(Phase::Ready) || (self.phase() == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
-    /// Advances the peer's phase, which never goes back within an incarnation, and returns whether it changed. A change
-    /// invalidates earlier registry comparisons, since a joining peer may have lacked some children. `before_it_knew`
-    /// means that the peer may have reached this phase, and acted, before it knew of this node.
+    /// Advances the peer's phase, which never goes back within an incarnation, and returns whether it changed.
+    /// `before_it_knew` means that the peer may have reached this phase, and acted, before it knew of this node.
     pub(crate) fn advance_phase(&mut self, phase: Phase, before_it_knew: bool) -> bool {
-        let advanced = Some(phase) > self.phase;
+        let advanced = Some(phase) > self.phase();
         if advanced {
-            self.has_acted |= phase != Phase::Joining && before_it_knew;
-            self.phase = Some(phase);
-            self.compared = false;
+            let has_acted = self.has_acted() || (phase != Phase::Joining && before_it_knew);
+            self.status = Status::Accepted { phase, has_acted };
+            if self.compared == Compared::InThisPhase {
+                self.compared = Compared::Earlier;
+            }
         }
         advanced
     }
@@ -148,12 +183,12 @@ impl Peer {
 
     /// Whether the peer belongs in the view: it has finished joining.
     pub(crate) fn takes_part(&self) -> bool {
-        matches!(self.phase, Some(Phase::Ready | Phase::Leaving))
+        matches!(self.phase(), Some(Phase::Ready | Phase::Leaving))
     }
 
     /// Whether the peer is leaving, and has released the lease that it asked for in `round`.
     pub(crate) fn has_released(&self, round: u64) -> bool {
-        self.phase == Some(Phase::Leaving) && self.released.is_some_and(|released| round <= released)
+        self.phase() == Some(Phase::Leaving) && self.released.is_some_and(|released| round <= released)
     }
 
     /// The number of the last change of this node that the peer has acknowledged. Acknowledgements are cumulative.
@@ -164,8 +199,9 @@ impl Peer {
     /// Ignores the peer until its next hello. Returns its inbound stream, so that the caller can remove the instance
     /// records that came from that stream.
     pub(crate) fn reset(&mut self, now: Time) -> Inbound {
-        self.phase = None;
-        self.has_acted = false;
+        if self.is_accepted() {
+            self.status = Status::Unknown;
+        }
         self.since = now;
         // The peer misses all changes from here on, so the stream cannot be resumed.
         self.out = None;

@@ -130,7 +130,7 @@ impl Hub {
         if self.part.was_ready.0 {
             return Ok(());
         }
-        if self.peers.values().any(|peer| peer.has_other_settings) {
+        if self.peers.values().any(|peer| peer.has_other_settings()) {
             return Err(NotReady::ConfigMismatch);
         }
         let others_serve = self.peers.values().any(Peer::has_declared_set);
@@ -155,7 +155,7 @@ impl Hub {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.is_locked();
         // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
         if serves && !self.part.was_ready.0 {
-            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings);
+            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings());
         }
     }
 }

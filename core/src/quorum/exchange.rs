@@ -234,7 +234,7 @@ impl Quorum {
         self.memory.grow(u32::try_from(names).unwrap_or(u32::MAX));
         self.evaluate_custom_rule(topology);
         topology.send_to_all(step, &HubMessage::Reset(self.wire_memory(step.now)));
-        let joining = topology.peers.values().filter(|peer| peer.is_accepted() && peer.phase == Some(Phase::Joining));
+        let joining = topology.peers.values().filter(|peer| peer.is_accepted() && peer.phase() == Some(Phase::Joining));
         let joining: Vec<Member> = joining.map(|peer| peer.member.clone()).collect();
         self.last_reset = (!joining.is_empty()).then(|| (self.known().epoch, joining));
     }
@@ -243,7 +243,7 @@ impl Quorum {
     /// A later incarnation of that peer does not get it: it may have made promises after the reset.
     pub(crate) fn repeat_reset(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member) {
         let Some((epoch, joining)) = &self.last_reset else { return };
-        let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase == Some(Phase::Joining));
+        let is_joining = topology.peers.get(&to.node).is_some_and(|peer| peer.phase() == Some(Phase::Joining));
         if is_joining && *epoch == self.known().epoch && joining.contains(to) {
             step.send_first(to, HubMessage::Reset(self.wire_memory(step.now)));
         }

@@ -185,7 +185,7 @@ impl Quorum {
         };
         let (counting, leaving) = (seated(Phase::Ready), seated(Phase::Leaving));
         let joiners =
-            topology.peers.values().filter(|peer| peer.phase == Some(Phase::Joining)).map(|peer| &peer.member);
+            topology.peers.values().filter(|peer| peer.phase() == Some(Phase::Joining)).map(|peer| &peer.member);
         let me = (topology.phase == Phase::Joining).then_some(topology.me);
         let mut waiting: Vec<NodeId> = joiners.chain(me).map(|member| member.node.clone()).collect();
         waiting.sort_unstable();

@@ -265,7 +265,7 @@ impl Quorum {
     /// place among the allowed node names. Newcomers are ordered by name, so that all members promise the last place to
     /// the same newcomer.
     fn standing_for(&mut self, topology: &Topology<'_>, from: &Member, round: u64) -> Standing {
-        let wants = |peer: &&Peer| peer.phase == Some(Phase::Joining) && peer.member.node < from.node;
+        let wants = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && peer.member.node < from.node;
         let memory = &self.memory;
         let behind = topology.peers.values().filter(wants).filter(|peer| !memory.has_place(&peer.member.node)).count();
         if self.gives_place(from, round, behind) {

@@ -182,7 +182,7 @@ impl Quorum {
         // quorum of the earlier names, with which later quorums need not overlap. A leaving member that has released
         // its lease is skipped.
         for peer in topology.peers.values().filter(|peer| topology.view.has(&peer.member)) {
-            if peer.phase == Some(Phase::Ready) || self.lease.grantees().any(|member| *member == peer.member) {
+            if peer.phase() == Some(Phase::Ready) || self.lease.grantees().any(|member| *member == peer.member) {
                 self.lease.give(&peer.member, 0, now);
             }
         }

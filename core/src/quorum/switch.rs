@@ -29,7 +29,7 @@ impl Quorum {
         let count = |len: usize| u32::try_from(len).unwrap_or(u32::MAX);
         let mut names = self.names_that_stay(topology);
         // Count the joining nodes too: if the present rule has room for one, the next rule must also have room for it.
-        let joins = |peer: &&Peer| peer.phase == Some(Phase::Joining) && self.has_place_for(&peer.member.node, 0);
+        let joins = |peer: &&Peer| peer.phase() == Some(Phase::Joining) && self.has_place_for(&peer.member.node, 0);
         names.extend(topology.peers.values().filter(joins).map(|peer| peer.member.node.clone()));
         let (members, names) = (count(staying.len()), count(names.len()));
         let size = match partition {

@@ -32,7 +32,7 @@ impl Hub {
         }
         // A member that is still joining runs nothing, so any rows (records of instances) that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
-        let peer = self.peers.get(from).filter(|peer| runs(peer.phase.max(batch.phase)));
+        let peer = self.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
         if let Some(host) = peer.and_then(|peer| peer.inb.host()) {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();

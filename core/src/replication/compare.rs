@@ -11,6 +11,7 @@ use crate::hashing::stable_hash;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::WINDOW;
+use crate::peers::peer::Compared;
 use crate::protocol::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::replication::apply::resolve;
@@ -183,7 +184,7 @@ impl Hub {
             }
             self.compact();
             if let Some(peer) = self.peers.get_mut(&from.node) {
-                (peer.compared, peer.ever_compared) = (true, true);
+                peer.compared = Compared::InThisPhase;
             }
             return self.join(step);
         }

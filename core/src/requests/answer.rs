@@ -59,7 +59,7 @@ impl Requests {
             return have + 1 >= needed as usize;
         }
         // Prefer ready members: a change that only leaving members hold may vanish with them.
-        let stays = |peer: &&Peer| peer.phase == Some(Phase::Ready);
+        let stays = |peer: &&Peer| peer.phase() == Some(Phase::Ready);
         let some_stay = cluster.topology.partners().any(|peer| stays(&peer));
         let mut others = cluster.topology.partners().filter(|peer| !some_stay || stays(peer)).peekable();
         others.peek().is_none() || others.any(|peer| peer.acked_op() >= op)

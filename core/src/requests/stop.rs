@@ -150,7 +150,7 @@ impl Requests {
     /// member.
     pub(crate) fn doubt_stops(&mut self, topology: &Topology<'_>, node: &NodeId) {
         let Some(peer) = topology.peers.get(node) else { return };
-        let (acked, may_own) = (peer.acked_op(), peer.phase == Some(Phase::Ready) && topology.view.has(&peer.member));
+        let (acked, may_own) = (peer.acked_op(), peer.phase() == Some(Phase::Ready) && topology.view.has(&peer.member));
         self.edit_all(|open| {
             let Open::Stop(stop) = open else { return };
             let unacked = stop.op > acked;

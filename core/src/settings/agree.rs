@@ -31,7 +31,7 @@ impl Hub {
         // Ignore a relayed hello that is older than the known one. A direct hello always counts, because the known
         // version may have been forged.
         if delivery == Delivery::Relayed && peer.terms.as_ref().is_some_and(|known| known.version > terms.version) {
-            return peer.mismatch.clone().map_or(Ok(()), Err);
+            return peer.mismatch().cloned().map_or(Ok(()), Err);
         }
         let had_my_rule = self.has_my_rule(peer);
         // An operator's new order to change a setting overrides the configured values of all current members, even

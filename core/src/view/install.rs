@@ -34,8 +34,8 @@ impl Hub {
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
-        for Peer { member, phase, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
-            let Some(phase) = *phase else { continue };
+        for peer @ Peer { member, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
+            let Some(phase) = peer.phase() else { continue };
             if self.quorum.has_room_for(topology!(self), &member.node, new) {
                 new += usize::from(!self.quorum.names().contains(&member.node));
                 let seat = Seat { boot: member.boot, phase, attributes: attributes.clone() };
@@ -66,7 +66,7 @@ impl Hub {
         unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
-        let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
+        let acted = |node: &NodeId| self.peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.view.pause.clone_from(self.placement.pause());
         self.view.install(members, step.now + self.barrier());
