@@ -86,12 +86,12 @@ mod placement;
 mod protocol;
 pub mod quorum;
 pub mod registry;
-mod replication;
 mod requests;
 mod sabotage;
 mod settings;
 mod supervision;
 mod swim;
+mod sync;
 mod view;
 pub mod wire;
 

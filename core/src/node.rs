@@ -383,7 +383,7 @@ impl Node {
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
         self.only_calls = hub.run_step(self.now, [input], effects);
-        if let Some(known) = hub.part.take_outlived() {
+        if let Some(known) = hub.presence.take_outlived() {
             self.only_calls = false;
             self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
         }

@@ -10,10 +10,10 @@ mod messages;
 mod peers;
 mod placement;
 mod quorum;
-mod replication;
 mod requests;
 mod settings;
 mod supervision;
+mod sync;
 mod wire;
 mod world;
 

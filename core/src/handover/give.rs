@@ -16,9 +16,9 @@ use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// The fate of the instance that is to receive a state, judged by its node's rows (registry records of instances).
+/// The progress of the instance that is to receive a state, judged by its node's rows (registry records of instances).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Receiver {
     Pending,
     /// The receiver serves, or has served.
     Served,
@@ -204,24 +204,24 @@ impl Hub {
     fn follow_sending(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, sending: &Sending) {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
-        match self.fate(key, sending) {
+        match self.receiver(key, sending) {
             // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
-            Fate::Pending => self.work.wait(key),
+            Receiver::Pending => self.work.wait(key),
             // The receiver of a merge serves throughout the transfer, so `Running` does not mean that the merge is
             // done.
-            Fate::Served
+            Receiver::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
-            Fate::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
-            Fate::Replaced => self.handed_over(step, key, sequence, &sending.to.0.node),
-            Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
+            Receiver::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
+            Receiver::Replaced => self.handed_over(step, key, sequence, &sending.to.0.node),
+            Receiver::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
             // Another copy has begun to serve without the state.
-            Fate::Served | Fate::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
+            Receiver::Served | Receiver::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
                 self.abort_sending(step, sequence);
                 step.look_at(key);
             }
-            Fate::Served | Fate::Gone if frozen && !sending.committed => self.give_up(step, key, sequence),
-            Fate::Gone if frozen => self.resume(step, key, sequence, sending.to.clone()),
-            Fate::Served | Fate::Gone => {
+            Receiver::Served | Receiver::Gone if frozen && !sending.committed => self.give_up(step, key, sequence),
+            Receiver::Gone if frozen => self.resume(step, key, sequence, sending.to.clone()),
+            Receiver::Served | Receiver::Gone => {
                 if let Some(source) = self.migrations.source_mut(sequence) {
                     source.sending = None;
                 }
@@ -230,9 +230,9 @@ impl Hub {
         }
     }
 
-    fn fate(&self, key: &Key, sending: &Sending) -> Fate {
+    fn receiver(&self, key: &Key, sending: &Sending) -> Receiver {
         let (member, sequence) = &sending.to;
-        let Some(record) = self.registry.record(key) else { return Fate::Gone };
+        let Some(record) = self.registry.record(key) else { return Receiver::Gone };
         let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *member;
         let start = record.mine().map(Row::dot);
         // Matches a successor of the receiver: an instance from the same start request, with a later fencing token.
@@ -243,20 +243,20 @@ impl Hub {
         };
         reached!(SuccessorInDoubt, if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete());
         match record.theirs(&self.registry).find(its).map(|row| row.state) {
-            _ if sending.served == Some(true) => Fate::Served,
-            Some(RowState::Running | RowState::Kept) => Fate::Served,
-            Some(RowState::Starting | RowState::Standby) => Fate::Pending,
-            Some(RowState::Stopping) if sending.committed => Fate::Pending,
-            Some(RowState::Stopping) => Fate::Gone,
+            _ if sending.served == Some(true) => Receiver::Served,
+            Some(RowState::Running | RowState::Kept) => Receiver::Served,
+            Some(RowState::Starting | RowState::Standby) => Receiver::Pending,
+            Some(RowState::Stopping) if sending.committed => Receiver::Pending,
+            Some(RowState::Stopping) => Receiver::Gone,
             // With leases, the lost member's instance is known to have ended only once all members confirm the new
             // view.
-            None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
-            None if !self.view.has(member) => Fate::Gone,
+            None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Receiver::Pending,
+            None if !self.view.has(member) => Receiver::Gone,
             // The receiver's node has not yet reported all its instances for the current view (list of members).
-            None if !self.has_marked_view(&member.node) => Fate::Pending,
-            None if sending.served == Some(false) => Fate::Gone,
-            None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Replaced,
-            None => Fate::Gone,
+            None if !self.has_marked_view(&member.node) => Receiver::Pending,
+            None if sending.served == Some(false) => Receiver::Gone,
+            None if sending.committed && record.theirs(&self.registry).any(after) => Receiver::Replaced,
+            None => Receiver::Gone,
         }
     }
 

@@ -165,7 +165,7 @@ impl Hub {
     /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
     /// current boot, this number never changes while the process runs.
     pub(super) fn process_of(&self, node: &NodeId) -> Member {
-        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.part.pid_boot(), |peer| peer.minted) }
+        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.minted) }
     }
 
     /// The members of the view that can report their history, this node included.

@@ -38,7 +38,7 @@ macro_rules! cluster {
             registry: &$hub.registry,
             quorum: &$hub.quorum,
             finishing: &$hub.finishing,
-            start_boot: $hub.part.start_boot(),
+            start_boot: $hub.presence.start_boot(),
             is_paused: $hub.placement.is_paused(),
             other_requests: $hub.calls.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
         }

@@ -27,20 +27,20 @@ use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::peers::Participation;
+use crate::peers::Presence;
 use crate::peers::peer::Peer;
 use crate::placement::Placement;
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
-use crate::replication::Replication;
-use crate::replication::outbox::Outbox;
 use crate::requests::Requests;
 use crate::requests::finishing::Finishing;
 use crate::requests::getters::Getters;
 use crate::sabotage::Injected;
 use crate::settings::Settings;
 use crate::supervision::Supervisor;
+use crate::sync::Synchronizer;
+use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::View;
 pub(crate) use step::{Delivery, Step, bounded};
@@ -124,7 +124,7 @@ pub enum HubInput {
     },
     /// The caller no longer waits for this request. See [`Input::Cancel`](crate::driver::Input::Cancel).
     Cancel(RequestId),
-    /// The state with this number has been saved durably. See [`Input::Persisted`](crate::driver::Input::Persisted).
+    /// The state with this number is on the disk. See [`Input::Persisted`](crate::driver::Input::Persisted).
     Persisted(u64),
     /// Sends bytes to another member's driver. See [`Input::Datagram`](crate::driver::Input::Datagram).
     Datagram {
@@ -161,13 +161,13 @@ pub struct Hub {
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
     // The state of each topic. `docs/architecture.md` lists the parts, which keep theirs private.
-    pub(crate) part: Participation,
+    pub(crate) presence: Presence,
     pub(crate) settings: Settings,
     pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) view: View,
     pub(crate) quorum: Quorum,
     pub(crate) registry: Registry,
-    pub(crate) replication: Replication,
+    pub(crate) sync: Synchronizer,
     pub(crate) placement: Placement,
     pub(crate) supervisor: Supervisor,
     pub(crate) migrations: Migrations,
@@ -250,13 +250,13 @@ impl Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
             // A node that is ready at once is the first of its cluster, so it gets seniority 1, the most senior rank.
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
-            part: Participation::new(&me, alone, is_ready, now),
+            presence: Presence::new(&me, alone, is_ready, now),
             settings,
             peers: BTreeMap::new(),
             view,
             quorum,
             registry,
-            replication: Replication::new(&config, &me.node, now),
+            sync: Synchronizer::new(&config, &me.node, now),
             placement: Placement::new(&config, restored.and_then(|restored| restored.pause.clone()), now),
             supervisor: Supervisor::default(),
             migrations: Migrations::default(),
@@ -428,7 +428,7 @@ impl Hub {
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
         let unacknowledged =
-            self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::replication::stream::Outbound::bytes);
+            self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::bytes);
         (unacknowledged.max().unwrap_or(0), self.calls.most_waiting())
     }
 
@@ -450,10 +450,6 @@ impl Hub {
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.peers
-            .values()
-            .filter_map(|peer| peer.out.as_ref())
-            .map(crate::replication::stream::Outbound::in_flight)
-            .sum()
+        self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::in_flight).sum()
     }
 }

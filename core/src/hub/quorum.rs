@@ -10,7 +10,7 @@ use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId, RequestId};
 use crate::protocol::{Known, Phase, WireMemory};
 use crate::quorum::margin::{Lock, Margin};
-use crate::quorum::{Answer, Change, Epoch, Gained, Merged};
+use crate::quorum::{Answer, Epoch, Gained, LockChange, Merged};
 use crate::registry::Key;
 use crate::time::Time;
 
@@ -38,8 +38,8 @@ impl Hub {
     /// admit new members.
     pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         match self.quorum.review(step.now) {
-            Some(Change::Locked) => self.lock(step),
-            Some(Change::Unlocked) => self.unlock(step),
+            Some(LockChange::Locked) => self.lock(step),
+            Some(LockChange::Unlocked) => self.unlock(step),
             None => return false,
         }
         true
@@ -125,7 +125,7 @@ impl Hub {
     }
 
     pub(crate) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
-        if self.quorum.note_members(step, topology!(self), self.part.incarnations(), lost) {
+        if self.quorum.note_members(step, topology!(self), self.presence.incarnations(), lost) {
             self.requests.recount();
         }
     }
@@ -260,7 +260,7 @@ impl Hub {
 
     /// Begins to take a forgotten node's name out of the quorum. Returns false if the node is up or has no place in it.
     pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
-        let retires = self.quorum.retire_forgotten(step, topology!(self), self.part.incarnations(), node);
+        let retires = self.quorum.retire_forgotten(step, topology!(self), self.presence.incarnations(), node);
         if retires {
             self.save_promises(step);
         }

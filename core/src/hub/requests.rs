@@ -33,7 +33,7 @@ impl Hub {
     }
 
     fn mint_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
-        let me = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
+        let me = Member { node: self.me.node.clone(), boot: self.presence.start_boot() };
         let Some(origin) = self.registry.origin(&me) else { return most };
         self.rank_lone_starts(step.now, origin);
         let specs = self.requests.take_specs(number, most, self.config.window());
@@ -48,16 +48,16 @@ impl Hub {
         if !self.requests.may_declare(&self.registry, number, &key) {
             return;
         }
-        self.replication.count_op();
-        let dot = Dot::new(origin, self.replication.mint());
-        let mut nodes = self.requests.await_start(number, &spec.id, dot, self.replication.op());
+        self.sync.count_op();
+        let dot = Dot::new(origin, self.sync.mint());
+        let mut nodes = self.requests.await_start(number, &spec.id, dot, self.sync.op());
         if sabotaged!(self.config, OneOfMapping) {
             nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
         }
         let spec = Arc::new(spec);
         let by = self.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
-        let removed = self.replication.tombstones.recently_removed(&self.registry, &key);
+        let removed = self.sync.tombstones.recently_removed(&self.registry, &key);
         if !removed.is_empty() {
             self.outbox.stop(&self.registry, &key.id, &removed);
         }
@@ -82,13 +82,13 @@ impl Hub {
                 self.requests.await_stopped(&self.registry, number, &key, awaited);
             }
         }
-        self.requests.stopped_slice(step, number, self.replication.op());
+        self.requests.stopped_slice(step, number, self.sync.op());
         children.len()
     }
 
     /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
     pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
         for dot in dots {
             self.requests.start_stopped(cluster!(self), *dot);
@@ -155,7 +155,7 @@ impl Hub {
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.registry.record(&key).is_some_and(|record| record.theirs(&self.registry).next().is_some());
-        let compared = self.replication.pulls.deadline().is_none()
+        let compared = self.sync.pulls.deadline().is_none()
             || topology!(self).partners().all(|peer| peer.compared != Compared::Never);
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;

@@ -18,7 +18,7 @@ use crate::sabotage::Sabotage;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Defects {
     /// For `RetractInsteadOfFilter`: how far each lost member's stream of changes had been received.
-    pub(crate) retracted: BTreeMap<Member, crate::replication::stream::Inbound>,
+    pub(crate) retracted: BTreeMap<Member, crate::sync::stream::Inbound>,
     /// For `AcceptOldBoot`: each member's last batch of instance records (rows), which is replayed after the member
     /// restarts.
     late: BTreeMap<crate::id::NodeId, (crate::id::Boot, alloc::sync::Arc<crate::protocol::Batch>)>,
@@ -109,7 +109,7 @@ impl Hub {
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
     pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
-        let round = self.replication.pulls.of(node);
+        let round = self.sync.pulls.of(node);
         if let Some(seen) = round.and_then(|round| round.context.clone()) {
             self.registry.join_context(&seen);
         }

@@ -269,9 +269,9 @@ impl Hub {
             return true;
         }
         let waiting = !self.work.is_empty() || self.requests.can_proceed(cluster!(self)) || self.has_moves_to_begin();
-        (self.replication.owes_acks() && self.outbox.is_empty())
+        (self.sync.owes_acks() && self.outbox.is_empty())
             || self.work.locking.is_some()
-            || self.part.incarnations().has_news()
+            || self.presence.incarnations().has_news()
             || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
@@ -294,7 +294,7 @@ impl Hub {
         if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
             return;
         }
-        if self.part.incarnations().is_past(&from) {
+        if self.presence.incarnations().is_past(&from) {
             reached!(PastIncarnationRejected);
             return self.reject_past(step, &from, &body);
         }
@@ -334,14 +334,8 @@ impl Hub {
                 self.pull_range_asked(step, &from, round, (first, to), &context);
             }
             HubMessage::Listing { round, from: first, to, context, origins, dots, entries, assigns } => {
-                let listing = crate::replication::compare::Listing {
-                    range: (first, to),
-                    context,
-                    origins,
-                    dots,
-                    entries,
-                    assigns,
-                };
+                let listing =
+                    crate::sync::compare::Listing { range: (first, to), context, origins, dots, entries, assigns };
                 self.pull_listing(step, &from, round, listing);
             }
             HubMessage::Rumor { origin, view, told, batch } => {

@@ -36,8 +36,8 @@ impl Hub {
     /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
     /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
     pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
-        let Company::NotSince(opened) = self.part.company else { return };
-        let skipped = self.replication.skip_to(lone_counter(self.part.pid_boot, now.since(opened).as_millis()));
+        let Company::NotSince(opened) = self.presence.company else { return };
+        let skipped = self.sync.skip_to(lone_counter(self.presence.pid_boot, now.since(opened).as_millis()));
         // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any
         // node.
         self.registry.see_upto(origin, skipped);
@@ -45,8 +45,8 @@ impl Hub {
 
     /// Records that this node has accepted another's hello.
     pub(crate) fn end_solitude(&mut self) {
-        if let Company::NotSince(_) = self.part.company {
-            self.part.company = Company::Met { lone: self.supervisor.last_sequence() };
+        if let Company::NotSince(_) = self.presence.company {
+            self.presence.company = Company::Met { lone: self.supervisor.last_sequence() };
         }
     }
 
@@ -57,7 +57,7 @@ impl Hub {
     }
 
     fn last_lone(&self) -> u64 {
-        match self.part.company {
+        match self.presence.company {
             Company::NotSince(_) => self.supervisor.last_sequence(),
             Company::Met { lone } => lone,
         }
@@ -67,7 +67,7 @@ impl Hub {
     /// each other: later duplicates come from one taking over the other's children, and the original instances on a
     /// cluster's first node must not lose to such duplicates.
     pub(crate) fn forget_lone_instances(&mut self) {
-        if let Company::Met { lone } = &mut self.part.company {
+        if let Company::Met { lone } = &mut self.presence.company {
             *lone = 0;
         }
         self.peers.values_mut().for_each(|peer| peer.lone = 0);
@@ -78,7 +78,7 @@ impl Hub {
     pub(crate) fn started_alone(&self, node: &NodeId, row: &Row) -> Option<Boot> {
         let (lone, boot) = match self.peers.get(node) {
             Some(peer) => (peer.lone, peer.minted),
-            None => (self.last_lone(), self.part.pid_boot),
+            None => (self.last_lone(), self.presence.pid_boot),
         };
         (lone > 0 && row.sequence <= lone && !self.config.partition.is_leased()).then_some(boot)
     }

@@ -9,7 +9,7 @@ use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::registry::HostIx;
-use crate::replication::stream::Inbound;
+use crate::sync::stream::Inbound;
 use crate::time::Time;
 
 impl Hub {
@@ -18,7 +18,7 @@ impl Hub {
         if member.node == self.me.node {
             return;
         }
-        if self.part.has_withdrawn {
+        if self.presence.has_withdrawn {
             return step.send(&member, HubMessage::Bye);
         }
         match self.peers.get(&member.node) {
@@ -63,7 +63,7 @@ impl Hub {
         }
         self.requests.doubt_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
-        self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase() != Some(Phase::Leaving);
+        self.presence.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase() != Some(Phase::Leaving);
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
@@ -74,8 +74,8 @@ impl Hub {
         if sabotaged!(self, CountBrokenOff) {
             self.count_broken_off(&member.node);
         }
-        self.replication.forget(&member.node);
-        self.part.forgotten_by.remove(&member.node);
+        self.sync.forget(&member.node);
+        self.presence.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);
         self.calls.member_down(step, member);
         self.requests.recount();
@@ -132,7 +132,7 @@ impl Hub {
         if is_accepted {
             self.release(&member.node);
             self.resend(step, &member.node);
-            self.replication.pulls.again(&member.node);
+            self.sync.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
@@ -171,11 +171,11 @@ impl Hub {
     /// name. Existing pids and ids of child starts keep the old boot.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.part
+        self.presence
             .incarnations
-            .meet(&me.node, Incarnation { boot: me.boot, mints: self.part.start_boot, forgotten: false });
+            .meet(&me.node, Incarnation { boot: me.boot, mints: self.presence.start_boot, forgotten: false });
         self.me = me;
-        self.part.forgotten_by.clear();
+        self.presence.forgotten_by.clear();
         self.refresh_view(step);
     }
 }

@@ -35,7 +35,9 @@ impl Hub {
                 _ => true,
             };
             if taken {
-                self.part.incarnations.meet(node, Incarnation { boot: *boot, mints: *mints, forgotten: *forgotten });
+                self.presence
+                    .incarnations
+                    .meet(node, Incarnation { boot: *boot, mints: *mints, forgotten: *forgotten });
             }
         }
     }
@@ -45,10 +47,10 @@ impl Hub {
     /// incarnations.
     fn past(&self) -> Vec<(NodeId, Boot, u64)> {
         let is_past = |member: &Member| {
-            self.part.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
+            self.presence.incarnations.get(&member.node).is_some_and(|incarnation| incarnation.is_past(member.boot))
         };
         let spared = |node: &NodeId| {
-            let forgotten = self.part.incarnations.get(node).is_some_and(|incarnation| incarnation.forgotten);
+            let forgotten = self.presence.incarnations.get(node).is_some_and(|incarnation| incarnation.forgotten);
             if forgotten || sabotaged!(self, CompactEarly) { 0 } else { self.config.past_lives as usize }
         };
         self.registry.past(spared, is_past)
@@ -60,10 +62,10 @@ impl Hub {
     pub(crate) fn acknowledged(&mut self, from: &NodeId, theirs: &WireContext) {
         for seen in theirs.seen.iter().filter(|seen| seen.upto != ALL) {
             if self.registry.context().closed(&seen.origin.node) >= Some(seen.origin.boot) {
-                self.part.incarnations.prioritize(&seen.origin.node);
+                self.presence.incarnations.prioritize(&seen.origin.node);
             }
         }
-        if theirs.lives != self.part.incarnations.print() {
+        if theirs.lives != self.presence.incarnations.print() {
             return;
         }
         let past = self.past();
@@ -82,7 +84,7 @@ impl Hub {
         }
         for (node, _, seen) in &past {
             if received.get(node) == Some(&(self.registry.context().closed(node), *seen)) {
-                self.part.incarnations.acknowledge(node, *seen, from);
+                self.presence.incarnations.acknowledge(node, *seen, from);
             }
         }
     }
@@ -91,17 +93,18 @@ impl Hub {
     /// their indices in the registry.
     pub(crate) fn compact(&mut self) {
         for (node, upto, seen) in self.past() {
-            if sabotaged!(self, CompactEarly) || self.part.incarnations.is_acknowledged(&self.me.node, &node, seen) {
+            if sabotaged!(self, CompactEarly) || self.presence.incarnations.is_acknowledged(&self.me.node, &node, seen)
+            {
                 reached!(IncarnationsClosed);
                 self.registry.close(&node, upto);
-                self.part.incarnations.settled(&node);
+                self.presence.incarnations.settled(&node);
             }
         }
         // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
         // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
         // tracks more than `MANY` incarnations.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
-        if (idle || self.registry.lives() > MANY) && !self.replication.pulls.keeps_context() {
+        if (idle || self.registry.lives() > MANY) && !self.sync.pulls.keeps_context() {
             let named: BTreeSet<u16> = self
                 .requests
                 .dots()
@@ -109,7 +112,7 @@ impl Hub {
                 .chain(self.placement.grants.starts())
                 .map(Dot::origin)
                 .collect();
-            self.replication.tombstones.retain(|dot| !self.registry.is_closed(dot));
+            self.sync.tombstones.retain(|dot| !self.registry.is_closed(dot));
             // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
             // reused.
             self.outbox.close();
@@ -122,19 +125,19 @@ impl Hub {
     /// means that this node's clock was set back.
     pub(crate) fn mint_above(&mut self, closed: Boot) {
         let member = |boot| Member { node: self.me.node.clone(), boot };
-        let former = member(self.part.start_boot);
+        let former = member(self.presence.start_boot);
         // Derive the increment from the current boot, so that it differs for each incarnation. The next incarnation may
         // begin with the same disk and an equally wrong clock, and must not arrive at the same new boot.
         let stride = 1 + (self.me.boot.0 & 0xf_ffff);
         let new = member(Boot(closed.0.max(self.me.boot.0).saturating_add(stride)));
-        self.part.start_boot = new.boot;
-        self.part
+        self.presence.start_boot = new.boot;
+        self.presence
             .incarnations
-            .meet(&self.me.node, Incarnation { boot: self.me.boot, mints: self.part.start_boot, forgotten: false });
+            .meet(&self.me.node, Incarnation { boot: self.me.boot, mints: self.presence.start_boot, forgotten: false });
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
         for (key, dot) in live {
-            self.replication.count_op();
+            self.sync.count_op();
             let Some(record) = self.registry.record(&key) else { continue };
             let Some(start) = record.starts().iter().find(|start| start.dot == dot) else { continue };
             // Send the child's assignment to nodes (its pin) before the start itself, as for a new start.
@@ -150,7 +153,7 @@ impl Hub {
             }
         }
         self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
-        self.requests.starts_repeated(self.replication.op());
+        self.requests.starts_repeated(self.sync.op());
     }
 
     /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
@@ -170,24 +173,24 @@ impl Hub {
             return;
         }
         if known.member.boot > self.me.boot {
-            self.part.outlived = self.part.outlived.max(Some(known.member.boot));
-        } else if known.forgotten && !self.part.has_withdrawn {
-            if self.part.forgotten_by.is_empty() {
-                self.part.forgotten_at = step.now;
+            self.presence.outlived = self.presence.outlived.max(Some(known.member.boot));
+        } else if known.forgotten && !self.presence.has_withdrawn {
+            if self.presence.forgotten_by.is_empty() {
+                self.presence.forgotten_at = step.now;
                 step.hook(HookEvent::NameForgotten { by: from.clone() });
             }
-            self.part.forgotten_by.insert(from.clone());
+            self.presence.forgotten_by.insert(from.clone());
             // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
-            let (by, waited) = (self.part.forgotten_by.len(), step.now.since(self.part.forgotten_at) >= SEARCH);
+            let (by, waited) = (self.presence.forgotten_by.len(), step.now.since(self.presence.forgotten_at) >= SEARCH);
             let listens =
-                |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.part.forgotten_by.contains(*node);
+                |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.presence.forgotten_by.contains(*node);
             let listen = self.peers.iter().filter(listens).count();
             // Require a majority before withdrawing, so that a single lying member cannot evict this node.
             if 2 * by > self.peers.len() || (waited && by > listen) {
-                self.part.has_withdrawn = true;
+                self.presence.has_withdrawn = true;
                 self.withdraw_forgotten(step);
             } else if waited {
-                self.part.outlived = self.part.outlived.max(Some(self.me.boot));
+                self.presence.outlived = self.presence.outlived.max(Some(self.me.boot));
             }
         }
     }
@@ -211,10 +214,10 @@ impl Hub {
         if *node == self.me.node || self.peers.contains_key(node) {
             return Err(SteerError::StillHere(node.clone()));
         }
-        if self.part.incarnations.get(node).is_none_or(|incarnation| incarnation.forgotten) {
+        if self.presence.incarnations.get(node).is_none_or(|incarnation| incarnation.forgotten) {
             return Err(SteerError::UnknownName(node.clone()));
         }
-        self.part.incarnations.forget(node);
+        self.presence.incarnations.forget(node);
         self.compact();
         Ok(())
     }

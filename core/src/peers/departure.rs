@@ -98,14 +98,14 @@ impl Hub {
     /// withdraws the wish.
     pub(crate) fn wish_to_leave(&mut self, step: &mut Step<'_>, ticket: Option<u64>) {
         let (ask_at, was_held, answers) = (step.now + REPEAT, self.has_enough_members(), BTreeMap::new());
-        let departure = &mut self.part.departure;
+        let departure = &mut self.presence.departure;
         departure.clock = departure.clock.max(ticket.unwrap_or(0));
         departure.wish = ticket.map(|ticket| Wish { ticket, ask_at, is_repeated: false, was_held, answers });
         self.announce_departure(step);
     }
 
     pub(crate) fn repeat_wish(&mut self, step: &mut Step<'_>) {
-        let Some(wish) = &mut self.part.departure.wish else { return };
+        let Some(wish) = &mut self.presence.departure.wish else { return };
         (wish.ask_at, wish.is_repeated) = (step.now + REPEAT, true);
         wish.answers.retain(|member, _| self.peers.get(&member.node).is_some_and(|peer| peer.member == *member));
         self.announce_departure(step);
@@ -113,12 +113,12 @@ impl Hub {
 
     fn announce_departure(&self, step: &mut Step<'_>) {
         for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
-            self.send_departure(step, &peer.member, self.part.departure.wish.is_some());
+            self.send_departure(step, &peer.member, self.presence.departure.wish.is_some());
         }
     }
 
     fn send_departure(&self, step: &mut Step<'_>, to: &Member, answer: bool) {
-        let Departure { clock, wish } = &self.part.departure;
+        let Departure { clock, wish } = &self.presence.departure;
         let ticket = if self.is_leaving() { Some(0) } else { wish.as_ref().map(|wish| wish.ticket) };
         if topology!(self).protocol_with(&to.node) >= SINCE {
             step.send_first(to, HubMessage::Departure { ticket, clock: *clock, answer });
@@ -132,7 +132,7 @@ impl Hub {
         (ticket, clock): (Option<u64>, u64),
         answer: bool,
     ) {
-        let departure = &mut self.part.departure;
+        let departure = &mut self.presence.departure;
         departure.clock = departure.clock.max(clock);
         // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could
         // still take an earlier ticket, and leave first.
@@ -153,20 +153,20 @@ impl Hub {
     }
 
     fn is_leaving(&self) -> bool {
-        self.phase == Phase::Leaving || self.part.leave_deferred
+        self.phase == Phase::Leaving || self.presence.leave_deferred
     }
 
     /// The details of how the hub would lose its quorum if this node left now. `None` if the quorum would hold, if it
     /// is lost already, or if all members are leaving.
     #[must_use]
     pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
-        self.objection(self.part.departure.wish.as_ref().is_some_and(|wish| wish.is_repeated))
+        self.objection(self.presence.departure.wish.as_ref().is_some_and(|wish| wish.is_repeated))
     }
 
     /// Whether this node wishes to leave, and waits because the quorum needs it.
     #[must_use]
     pub fn waits_to_leave(&self) -> bool {
-        self.part.departure.wish.is_some() && self.needed_for_quorum().is_some()
+        self.presence.departure.wish.is_some() && self.needed_for_quorum().is_some()
     }
 
     /// Like [`Hub::needed_for_quorum`]. With `needs_answers`, a member that has not answered does not count.
@@ -177,13 +177,15 @@ impl Hub {
         let margin = self.margin()?;
         // A joining node can raise the quorum's size a moment before it counts towards the quorum. A node that waits to
         // leave must not mistake that for a lost quorum, which would let it leave.
-        let was_held = self.part.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
+        let was_held = self.presence.departure.wish.as_ref().is_some_and(|wish| wish.was_held);
         let may_hold = was_held && self.quorum.holds_with(self.quorum.connected() as usize + margin.waiting.len());
         if !self.has_enough_members() && !may_hold {
             return None;
         }
         let stays = |node: &NodeId| {
-            let Some((wish, peer)) = self.part.departure.wish.as_ref().zip(self.peers.get(node)) else { return true };
+            let Some((wish, peer)) = self.presence.departure.wish.as_ref().zip(self.peers.get(node)) else {
+                return true;
+            };
             match wish.answers.get(&peer.member) {
                 Some(ticket) => ticket.is_none_or(|ticket| (ticket, node) > (wish.ticket, &self.me.node)),
                 None => !needs_answers || peer.protocol.min(self.max_protocol()) < SINCE,
@@ -199,7 +201,11 @@ impl Hub {
     }
 
     fn has_ticket(&self, peer: &Peer) -> bool {
-        self.part.departure.wish.as_ref().is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
+        self.presence
+            .departure
+            .wish
+            .as_ref()
+            .is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
     }
 
     /// Whether all other members wish to leave. A joiner counts as staying: it may be the replacement for which the
@@ -257,10 +263,10 @@ impl Attempt {
 /// requests to leave. All hubs get the same ticket: if the order differed between hubs, two nodes could wait for each
 /// other.
 pub(crate) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
-    let ticket = node.hubs().map(|hub| hub.part.departure.clock).max().unwrap_or(0).saturating_add(1);
+    let ticket = node.hubs().map(|hub| hub.presence.departure.clock).max().unwrap_or(0).saturating_add(1);
     let change = |hub: &Hub| {
         let wishes = hub.quorum.has_margin() && attempts.iter().any(|attempt| attempt.concerns(hub));
-        (wishes != hub.part.departure.wish.is_some()).then(|| (hub.config.id.clone(), wishes.then_some(ticket)))
+        (wishes != hub.presence.departure.wish.is_some()).then(|| (hub.config.id.clone(), wishes.then_some(ticket)))
     };
     node.hubs().filter_map(change).collect()
 }

@@ -45,7 +45,7 @@ impl Hub {
     /// The size of this hub's history of nodes, if an operator should reduce it.
     #[must_use]
     pub fn crowded(&self) -> Option<Crowded> {
-        let (known, incarnations) = (self.part.incarnations(), self.registry.lives());
+        let (known, incarnations) = (self.presence.incarnations(), self.registry.lives());
         let is_absent = |node: &&NodeId| **node != self.me.node && !self.peers.contains_key(*node);
         let absent: Vec<NodeId> = known.names().filter(is_absent).cloned().collect();
         let is_crowded = absent.len() >= MANY_ABSENT || incarnations >= MAX_ORIGINS / 4 || known.is_crowded();
@@ -55,7 +55,7 @@ impl Hub {
     /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
     /// registries with this node, so they learn of it before their next periodic sync.
     pub(crate) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
-        if !self.part.incarnations.take_news() {
+        if !self.presence.incarnations.take_news() {
             return;
         }
         let accepted = self.peers.values().filter(|peer| peer.is_accepted());
@@ -67,10 +67,10 @@ impl Hub {
     /// Records a member that is down and that only the membership protocol knows of, so that an operator can forget it.
     /// It may have died before its first hello, or never have run this hub.
     pub(crate) fn introduce_absent(&mut self, member: &Member) {
-        let is_known = self.part.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
+        let is_known = self.presence.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
         if !is_known && !self.quorum.is_locked() && self.phase != Phase::Leaving {
             let incarnation = Incarnation { boot: member.boot, mints: member.boot, forgotten: false };
-            self.part.incarnations.meet(&member.node, incarnation);
+            self.presence.incarnations.meet(&member.node, incarnation);
         }
     }
 }
@@ -78,7 +78,7 @@ impl Hub {
 /// Whether a node with these hubs can drop a member: one hub has forgotten it, and no other still knows its name.
 pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Hub>, member: &Member) -> bool {
     let mut is_forgotten = false;
-    for known in hubs.filter_map(|hub| hub.part.incarnations.get(&member.node)) {
+    for known in hubs.filter_map(|hub| hub.presence.incarnations.get(&member.node)) {
         if !known.forgotten {
             return false;
         }
@@ -89,5 +89,5 @@ pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Hub>, member: &Mem
 
 /// A digest that changes whenever [`is_forgotten`] may change for these hubs.
 pub(crate) fn digest<'a>(hubs: impl Iterator<Item = &'a Hub>) -> u64 {
-    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.part.incarnations.print()))
+    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.presence.incarnations.print()))
 }

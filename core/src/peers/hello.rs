@@ -37,13 +37,13 @@ impl Hub {
             config,
             terms: WireTerms { protocol: self.protocol_for_hello(), lone: self.lone_for_hello(), ..terms },
             phase,
-            minted: self.part.pid_boot,
+            minted: self.presence.pid_boot,
             position,
             told,
             answer,
             attributes: self.attributes.clone(),
             memory: self.quorum.wire_memory(step.now),
-            known: self.part.incarnations.past(&member),
+            known: self.presence.incarnations.past(&member),
         };
         step.send(&member, HubMessage::Hello(hello.into()));
     }
@@ -54,7 +54,7 @@ impl Hub {
     /// `docs/placement.md`).
     pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
-            Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
+            Phase::Ready if self.presence.acts_since.is_none() => Phase::Joining,
             phase => phase,
         }
     }
@@ -80,7 +80,7 @@ impl Hub {
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
         let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.part.incarnations.meet(from, incarnation);
+        self.presence.incarnations.meet(from, incarnation);
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the
             // highest version.
@@ -110,8 +110,8 @@ impl Hub {
         }
         // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
         // so ask again.
-        self.replication.pulls.again(from);
-        self.replication.pulls.want(from);
+        self.sync.pulls.again(from);
+        self.sync.pulls.want(from);
         if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
             self.remember(step, from, &hello.memory);
         }

@@ -29,7 +29,7 @@ impl Hub {
         }
         let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
         let knowing = accepted().any(Peer::has_declared_set);
-        let waited = self.part.searches_until.is_none_or(|until| until <= step.now) && self.obstacle().is_none();
+        let waited = self.presence.searches_until.is_none_or(|until| until <= step.now) && self.obstacle().is_none();
         let informed = if knowing {
             accepted().any(|peer| peer.compared == Compared::InThisPhase && peer.has_declared_set())
         } else {
@@ -40,18 +40,18 @@ impl Hub {
         // those members probably run the restored children.
         let apart = self.peers.values().filter(|peer| peer.has_other_settings()).count();
         let is_outnumbered = apart > accepted().count();
-        if self.part.grace.is_some() && is_outnumbered {
-            self.part.grace = self.part.grace.max(Some(step.now + APART));
+        if self.presence.grace.is_some() && is_outnumbered {
+            self.presence.grace = self.presence.grace.max(Some(step.now + APART));
         }
         // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
         // continues, because more nodes may be back soon with their children.
-        self.part.grace = self.part.grace.filter(|until| *until > step.now && !knowing);
+        self.presence.grace = self.presence.grace.filter(|until| *until > step.now && !knowing);
         let alone = waited && accepted().count() == 0;
-        if (informed || alone) && (self.part.grace.is_none() || !is_outnumbered && self.are_all_back()) {
+        if (informed || alone) && (self.presence.grace.is_none() || !is_outnumbered && self.are_all_back()) {
             self.phase = Phase::Ready;
-            self.replication.count_op();
-            self.part.ready_op = self.replication.op();
-            (self.part.searches_until, self.part.grace, self.part.founds) = (None, None, !knowing);
+            self.sync.count_op();
+            self.presence.ready_op = self.sync.op();
+            (self.presence.searches_until, self.presence.grace, self.presence.founds) = (None, None, !knowing);
             self.outbox.phase(Phase::Ready);
             self.calls.reject_undeclared(step, &self.registry);
             // Send this node's seniority together with its new phase, so that all members that have it in their view
@@ -59,10 +59,10 @@ impl Hub {
             let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
             self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
             self.refresh_view(step);
-        } else if self.part.searches_until.is_some_and(|until| until <= step.now) {
+        } else if self.presence.searches_until.is_some_and(|until| until <= step.now) {
             // The search time is over, but a peer has yet to answer. Clear the timer, and keep waiting for the registry
             // comparison.
-            self.part.searches_until = None;
+            self.presence.searches_until = None;
         }
     }
 
@@ -73,33 +73,33 @@ impl Hub {
             *node == self.me.node
                 || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared == Compared::InThisPhase)
         };
-        self.part.incarnations.remembered().all(is_back)
+        self.presence.incarnations.remembered().all(is_back)
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same
     /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement removes
     /// the doubt.
     pub(crate) fn may_have_cofounder(&self) -> bool {
-        let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.part.ready_op;
-        self.part.founds && self.peers.values().any(unaware)
+        let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.presence.ready_op;
+        self.presence.founds && self.peers.values().any(unaware)
     }
 
     /// Stops waiting for joining nodes that may have become ready at the same time as this node. Called when all
     /// members have confirmed a view, or when the joining nodes have not answered in time.
     pub(crate) fn end_founding(&mut self) {
-        self.part.founds = false;
+        self.presence.founds = false;
     }
 
     /// Extends the search: other nodes exist, though they have not admitted this one yet.
     pub(crate) fn extend_search(&mut self, now: Time) {
         if self.phase == Phase::Joining {
-            self.part.searches_until = Some(now + SEARCH);
+            self.presence.searches_until = Some(now + SEARCH);
         }
     }
 
     /// Whether this node has finished joining, even if it has begun to leave since.
     pub(crate) fn has_joined(&self) -> bool {
-        self.part.ready_op != u64::MAX
+        self.presence.ready_op != u64::MAX
     }
 
     /// Records why this node cannot find its cluster, such as a failed name lookup or a rejected handshake. When that
@@ -108,14 +108,14 @@ impl Hub {
         if obstacle.is_none() && self.obstacle().is_some() {
             self.extend_search(now);
         }
-        self.part.obstacle = obstacle;
+        self.presence.obstacle = obstacle;
     }
 
     /// The reason why this node may not become the hub's first member, however long it has searched for others. `None`
     /// if the operator founds a cluster on purpose, or if several connected nodes make a quorum, since no other part of
     /// the cluster can then serve.
     pub(crate) fn obstacle(&self) -> Option<NotReady> {
-        let obstacle = self.part.obstacle.filter(|_| !self.config.first_start)?;
+        let obstacle = self.presence.obstacle.filter(|_| !self.config.first_start)?;
         let nodes = self.peers.values().filter(|peer| peer.is_accepted()).count() + 1;
         let is_quorum = nodes > 1 && self.quorum.needed().is_some_and(|needed| nodes >= needed as usize);
         (!is_quorum && !self.peers.values().any(Peer::has_declared_set)).then_some(obstacle)
@@ -123,21 +123,26 @@ impl Hub {
 
     /// When a joining node stops waiting for others.
     pub(crate) fn join_deadline(&self) -> Option<Time> {
-        let grace = self.part.grace.filter(|_| self.phase == Phase::Joining);
-        self.part.searches_until.into_iter().chain(grace).min().filter(|_| self.quorum.standing() == Standing::Counted)
+        let grace = self.presence.grace.filter(|_| self.phase == Phase::Joining);
+        self.presence
+            .searches_until
+            .into_iter()
+            .chain(grace)
+            .min()
+            .filter(|_| self.quorum.standing() == Standing::Counted)
     }
 
     /// Begins the grace period after a restore from disk: the nodes that went down with this one may be back soon.
     pub(crate) fn await_recovery(&mut self, step: &mut Step<'_>) {
-        self.part.grace = Some(step.now + self.config.recovery_grace);
+        self.presence.grace = Some(step.now + self.config.recovery_grace);
         if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
             reached!(RestoreRejoins);
             // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to
             // wait for them.
             self.phase = Phase::Joining;
-            self.part.searches_until = Some(step.now + NEXT_STEP);
-            (self.part.acts_since, self.part.ready_op) = (None, u64::MAX);
-            self.part.was_ready = WasReady::default();
+            self.presence.searches_until = Some(step.now + NEXT_STEP);
+            (self.presence.acts_since, self.presence.ready_op) = (None, u64::MAX);
+            self.presence.was_ready = WasReady::default();
             self.refresh_view(step);
         }
     }
@@ -145,8 +150,8 @@ impl Hub {
     /// Records the time from which this node may have started children.
     pub(crate) fn note_acting(&mut self, now: Time) {
         let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
-        if self.part.acts_since.is_none() && self.phase != Phase::Joining && acts {
-            self.part.acts_since = Some(now);
+        if self.presence.acts_since.is_none() && self.phase != Phase::Joining && acts {
+            self.presence.acts_since = Some(now);
         }
     }
 }

@@ -21,8 +21,8 @@ impl Hub {
         }
         // Defer the leave while a joining node needs the list of children from this node. This node stays ready
         // meanwhile, and its children move like any others.
-        self.part.leave_deferred = self.phase == Phase::Ready && self.is_needed();
-        if self.part.leave_deferred {
+        self.presence.leave_deferred = self.phase == Phase::Ready && self.is_needed();
+        if self.presence.leave_deferred {
             reached!(LeaveDeferred);
             return;
         }
@@ -30,7 +30,7 @@ impl Hub {
         if joining {
             self.requests.reject_all(step, cluster!(self));
         }
-        self.part.searches_until = None;
+        self.presence.searches_until = None;
         step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         self.outbox.phase(Phase::Leaving);
         self.refresh_view(step);
@@ -38,7 +38,7 @@ impl Hub {
 
     /// Begins a deferred leave once no joiner needs this node.
     pub(crate) fn resume_deferred_leave(&mut self, step: &mut Step<'_>) {
-        if self.part.leave_deferred && !self.is_needed() {
+        if self.presence.leave_deferred && !self.is_needed() {
             self.leave(step);
         }
     }
@@ -46,13 +46,12 @@ impl Hub {
     /// Whether a joining node needs the hub's list of children, and no other ready member can send it. The phase alone
     /// does not show that: a node that waits for a quorum stays `Joining` even when it has the list.
     fn is_needed(&self) -> bool {
-        if !self.has_joined() && self.part.obstacle.is_some() {
+        if !self.has_joined() && self.presence.obstacle.is_some() {
             // This node lacks the list of children too, and the obstacle that kept it from joining may keep the other
             // node waiting for ever.
             return false;
         }
-        let has_all =
-            |peer: &Peer| self.quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= self.replication.op();
+        let has_all = |peer: &Peer| self.quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= self.sync.op();
         let learns = |peer: &Peer| peer.phase() == Some(Phase::Joining) && !has_all(peer);
         self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase() == Some(Phase::Ready))
     }
@@ -74,7 +73,7 @@ impl Hub {
         self.report_unproven(step);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
-        self.replication.hurry();
+        self.sync.hurry();
         self.flush(step);
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
@@ -86,8 +85,8 @@ impl Hub {
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
     pub(crate) fn send_goodbye(&mut self) {
-        if self.phase == Phase::Leaving && !self.part.parted && self.is_idle_and_acknowledged() {
-            self.part.parted = true;
+        if self.phase == Phase::Leaving && !self.presence.parted && self.is_idle_and_acknowledged() {
+            self.presence.parted = true;
             self.outbox.phase(Phase::Leaving);
         }
     }
@@ -97,7 +96,7 @@ impl Hub {
     #[must_use]
     pub fn has_left(&self) -> bool {
         let locked = self.phase == Phase::Leaving && self.quorum.is_locked() && self.supervisor.is_empty();
-        (locked || (self.part.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
+        (locked || (self.presence.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
     }
 
     /// Whether nothing runs here, and all changes are sent and acknowledged.
@@ -111,7 +110,7 @@ impl Hub {
 
     /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
     fn all_partners_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving
+        !self.presence.lost_peer_while_leaving
             && topology!(self).partners().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 
@@ -124,6 +123,6 @@ impl Hub {
     /// Whether all other members are leaving too, so that none remains to confirm a view or take over a child's saved
     /// state.
     fn all_peers_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase() == Some(Phase::Leaving))
+        !self.presence.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 }

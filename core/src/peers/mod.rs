@@ -29,9 +29,9 @@ pub(crate) use topology::Topology;
 /// as forgotten looks equally long for a member that still accepts it.
 const SEARCH: Duration = Duration::from_secs(3);
 
-/// The state of this node's participation in a hub, from joining to leaving.
+/// This node's presence in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Participation {
+pub(crate) struct Presence {
     pid_boot: Boot,
     start_boot: Boot,
     incarnations: Incarnations,
@@ -69,7 +69,7 @@ pub(crate) struct Participation {
     company: alone::Company,
 }
 
-impl Participation {
+impl Presence {
     /// Creates the initial state. With `alone` the node does not search for others; with `is_ready` it skips joining.
     pub(crate) fn new(me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
         let mut incarnations = Incarnations::default();

@@ -5,9 +5,9 @@ use core::time::Duration;
 
 use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
-use crate::replication::stream::{Inbound, Outbound};
 use crate::settings::Difference;
 use crate::settings::terms::Terms;
+use crate::sync::stream::{Inbound, Outbound};
 use crate::time::{Time, earlier};
 use crate::view::View;
 

@@ -46,7 +46,7 @@ impl Hub {
 
     /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
     pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
-        self.part.incarnations.remembered()
+        self.presence.incarnations.remembered()
     }
 
     /// The version to announce in a hello; `None` for version 2, whose hellos carry none.

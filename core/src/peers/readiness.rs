@@ -113,7 +113,7 @@ impl Hub {
     /// # Errors
     /// The reason why the node is not ready.
     pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.phase == Phase::Leaving || self.part.leave_deferred || self.part.has_withdrawn {
+        if self.phase == Phase::Leaving || self.presence.leave_deferred || self.presence.has_withdrawn {
             return Err(NotReady::Leaving);
         }
         if self.waits_to_leave() {
@@ -124,10 +124,10 @@ impl Hub {
         if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
             return Err(obstacle);
         }
-        if self.quorum.is_locked() && (self.part.was_ready.0 || self.lacks_members()) {
+        if self.quorum.is_locked() && (self.presence.was_ready.0 || self.lacks_members()) {
             return Err(NotReady::Locked);
         }
-        if self.part.was_ready.0 {
+        if self.presence.was_ready.0 {
             return Ok(());
         }
         if self.peers.values().any(|peer| peer.has_other_settings()) {
@@ -154,8 +154,8 @@ impl Hub {
     pub(crate) fn note_readiness(&mut self) {
         let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.is_locked();
         // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
-        if serves && !self.part.was_ready.0 {
-            self.part.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings());
+        if serves && !self.presence.was_ready.0 {
+            self.presence.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings());
         }
     }
 }

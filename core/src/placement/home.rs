@@ -46,7 +46,7 @@ impl Hub {
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
             reached!(StartUnseenByHome);
-            self.replication.pulls.want(node);
+            self.sync.pulls.want(node);
         }
         if decision.is_provisional && self.view.is_complete() {
             if self.pin(step, key) {
@@ -77,14 +77,14 @@ impl Hub {
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             self.send_grant(key, *start, member.clone(), None, None);
             reached!(GrantWithdrawn);
-            self.placement.grants.withdraw(key, member, self.replication.op());
+            self.placement.grants.withdraw(key, member, self.sync.op());
         }
         others.is_empty()
     }
 
     fn send_grant(&mut self, key: &Key, start: Dot, to: NodeId, claim: Option<Stamp>, act: Option<Act>) {
-        self.replication.count_op();
-        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.replication.op(), self.quorum.token());
+        self.sync.count_op();
+        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.sync.op(), self.quorum.token());
         let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }

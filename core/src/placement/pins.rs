@@ -33,7 +33,7 @@ impl Hub {
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
         let is_preference = self.config.distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
         self.assigned(step, key, dot, assignment.clone());
         Some(assignment)

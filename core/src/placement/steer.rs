@@ -177,9 +177,9 @@ impl Hub {
         if self.open_requests() >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(self.open_requests()));
         }
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.phase(self.phase);
-        let (dot, stage) = (start.dot, Stage::Probing(self.replication.op()));
+        let (dot, stage) = (start.dot, Stage::Probing(self.sync.op()));
         if let Some(former) = self.placement.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
             answer(step, former.caller, Err(SteerError::Superseded(child.clone())));
         }

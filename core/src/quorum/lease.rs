@@ -12,7 +12,7 @@ use core::time::Duration;
 use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
 use crate::protocol::{Known, Standing};
-use crate::replication::stream::RETRANSMIT;
+use crate::sync::stream::RETRANSMIT;
 use crate::time::Time;
 
 /// The durations that govern leases.

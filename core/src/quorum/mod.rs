@@ -28,7 +28,7 @@ use lease::{Confirm, Lease, Purpose, Spans};
 use memory::Memory;
 pub(crate) use promises::Promises;
 pub(crate) use rounds::Gained;
-pub(crate) use serve::Change;
+pub(crate) use serve::LockChange;
 pub use verdict::{Count, Verdict, grants, majority, most_names, verdict};
 
 use crate::config::{HubConfig, Partition};

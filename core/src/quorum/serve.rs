@@ -8,14 +8,14 @@ use crate::view::View;
 
 /// A change in whether this node may serve.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub(crate) enum LockChange {
     Locked,
     Unlocked,
 }
 
 impl Quorum {
     /// Locks if this node may no longer serve, or unlocks if it may serve again.
-    pub(crate) fn review(&mut self, now: Time) -> Option<Change> {
+    pub(crate) fn review(&mut self, now: Time) -> Option<LockChange> {
         if self.partition == Partition::Divergence && !self.locked {
             return None;
         }
@@ -25,13 +25,13 @@ impl Quorum {
                 reached!(LockByLease, if self.needed().is_some_and(|needed| self.connected >= needed));
                 self.locked = true;
                 self.lease.clear();
-                Some(Change::Locked)
+                Some(LockChange::Locked)
             }
             (true, true) if sabotaged!(self.defect, NeverUnlock) && self.seen => None,
             (true, true) => {
                 invariant!(!self.must_confirm() || self.lease.is_held(now), "the hub unlocks without a lease");
                 self.locked = false;
-                Some(Change::Unlocked)
+                Some(LockChange::Unlocked)
             }
             _ => None,
         }

@@ -86,7 +86,7 @@ branches! {
     LockedStateProven,
     /// A child's state that was kept while the hub was locked is dropped, because it may be stale.
     LockedStateDropped,
-    // Replication
+    // Synchronization
     /// A stop arrives before the start that it removes.
     StopBeforeStart,
     /// A child's assignment to nodes (its pin) arrives before the start that it belongs to.

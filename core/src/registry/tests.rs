@@ -163,7 +163,7 @@ impl World {
         }
     }
 
-    /// Mimics `replication/compare.rs` without messages: `a` fetches at most `most` listings from `b`.
+    /// Mimics `sync/compare.rs` without messages: `a` fetches at most `most` listings from `b`.
     fn compare(&mut self, a: usize, b: usize, most: usize) {
         let opening = self.context(b, a);
         let theirs = self.replicas[b].buckets().to_vec();

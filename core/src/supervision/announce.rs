@@ -33,7 +33,7 @@ impl Hub {
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.
     pub(crate) fn child_is_hidden(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let pid = Pid { node: self.me.node.clone(), boot: self.part.pid_boot(), sequence };
+        let pid = Pid { node: self.me.node.clone(), boot: self.presence.pid_boot(), sequence };
         self.changed(step, &key.id);
         step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
     }

@@ -92,9 +92,9 @@ impl Hub {
     /// Broadcasts the probe: an update that changes nothing, but that members acknowledge. Returns its operation number
     /// and its deadline.
     fn send_probe(&mut self, now: Time) -> (u64, Time) {
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.phase(self.phase);
-        (self.replication.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
+        (self.sync.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
     }
 
     /// Counts a large message or a handover message as progress by its sender. Such a message is not part of the

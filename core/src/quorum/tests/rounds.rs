@@ -114,9 +114,9 @@ fn hub_serves_from_a_majority_until_the_lease_ends() {
     assert_eq!((a.round(&[]), a.quorum.review(a.now)), (None, None));
     let ask = HubMessage::LeaseAsk { round: 1, ballot: 0, known: a.quorum.known() };
     assert_eq!(a.sent(), [(member("b"), ask.clone()), (member("c"), ask)]);
-    assert_eq!((a.granted_by(&["b"]), a.quorum.review(a.now)), (Some(Gained::FirstLease), Some(Change::Unlocked)));
+    assert_eq!((a.granted_by(&["b"]), a.quorum.review(a.now)), (Some(Gained::FirstLease), Some(LockChange::Unlocked)));
     let end = a.quorum.leased_until().unwrap();
-    assert_eq!([Time(end.0 - 1), end, end].map(|now| a.quorum.review(now)), [None, Some(Change::Locked), None]);
+    assert_eq!([Time(end.0 - 1), end, end].map(|now| a.quorum.review(now)), [None, Some(LockChange::Locked), None]);
 }
 
 #[test]

@@ -8,9 +8,9 @@ use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId};
 use crate::protocol::{Batch, HubMessage, Snapshot};
 use crate::registry::{Dot, Key};
-use crate::replication::outbox::Outbox;
-use crate::replication::stream::{Arrival, Outbound};
 use crate::requests::{Change, Number};
+use crate::sync::outbox::Outbox;
+use crate::sync::stream::{Arrival, Outbound};
 use crate::time::Time;
 
 impl Hub {
@@ -18,14 +18,14 @@ impl Hub {
     /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
     /// acknowledged batch caused here.
     pub(crate) fn flush(&mut self, step: &mut Step<'_>) {
-        if self.has_changes_to_send() && step.now >= self.replication.pace.next() {
-            self.replication.pace.record(step.now);
+        if self.has_changes_to_send() && step.now >= self.sync.pace.next() {
+            self.sync.pace.record(step.now);
             self.broadcast(step);
         }
         if !self.outbox.is_empty() {
             return;
         }
-        for node in core::mem::take(&mut self.replication.acks) {
+        for node in core::mem::take(&mut self.sync.acks) {
             let Some(peer) = self.peers.get_mut(&node) else { continue };
             if let Some((epoch, number)) = peer.ack.take() {
                 let (to, told) = (peer.member.clone(), peer.position());
@@ -36,7 +36,7 @@ impl Hub {
 
     /// When the pending changes are due for broadcast, if there are any.
     pub(crate) fn broadcast_at(&self) -> Option<Time> {
-        self.has_changes_to_send().then(|| self.replication.pace.next())
+        self.has_changes_to_send().then(|| self.sync.pace.next())
     }
 
     fn broadcast(&mut self, step: &mut Step<'_>) {
@@ -46,14 +46,14 @@ impl Hub {
             let batches = self.outbox.take();
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
-                self.replication.log += u64::from(gossip);
-                batch.log = self.replication.log;
-                let op = if at == last { self.replication.op() } else { 0 };
+                self.sync.log += u64::from(gossip);
+                batch.log = self.sync.log;
+                let op = if at == last { self.sync.op() } else { 0 };
                 self.spread(step, &nodes, &Arc::new(batch), bytes, op);
             }
         }
-        if !self.replication.listing.is_empty() {
-            for node in self.replication.listing.clone() {
+        if !self.sync.listing.is_empty() {
+            for node in self.sync.listing.clone() {
                 self.list_rows(step, &node);
             }
         }
@@ -66,7 +66,7 @@ impl Hub {
     /// Whether more of the listing of this node's instances can be sent to some member right now.
     pub(crate) fn has_rows_to_list(&self) -> bool {
         let out = |node: &NodeId| self.peers.get(node).filter(|peer| peer.is_accepted())?.out.as_ref();
-        self.replication.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
+        self.sync.listing.iter().any(|node| out(node).is_some_and(|out| out.listing_from().is_some()))
     }
 
     /// Sends a member the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of
@@ -88,9 +88,9 @@ impl Hub {
     pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
-        self.replication.epoch = self.replication.epoch.max(above.min(u32::MAX / 2)) + 1;
-        peer.out = Some(Outbound::new(self.replication.epoch, self.config.window(), step.now));
-        self.replication.listing.insert(node.clone());
+        self.sync.epoch = self.sync.epoch.max(above.min(u32::MAX / 2)) + 1;
+        peer.out = Some(Outbound::new(self.sync.epoch, self.config.window(), step.now));
+        self.sync.listing.insert(node.clone());
         let mut opening = Outbox::of(&self.config);
         let phase = self.greeting_phase();
         opening.phase(phase);
@@ -124,7 +124,7 @@ impl Hub {
         }
         let next = |hub: &mut Self| hub.peers.get_mut(node)?.out.as_mut()?.next_opening();
         while let Some((batch, bytes, last)) = next(self) {
-            let op = if last { self.replication.op() } else { 0 };
+            let op = if last { self.sync.op() } else { 0 };
             self.push(step, node, &batch, bytes, op);
         }
     }
@@ -155,7 +155,7 @@ impl Hub {
         let record = self.registry.record(&key);
         let starts = record.map_or(&[][..], |record| record.starts());
         let Some(start) = starts.iter().find(|start| start.dot == dot) else { return };
-        let removed = self.replication.tombstones.recently_removed(&self.registry, &key);
+        let removed = self.sync.tombstones.recently_removed(&self.registry, &key);
         if !removed.is_empty() {
             opening.stop(&self.registry, id, &removed);
         }
@@ -190,19 +190,19 @@ impl Hub {
         let mut batches = part.take();
         let end = batches.len().saturating_sub(1);
         for (at, (batch, _)) in batches.iter_mut().enumerate() {
-            (batch.snapshot, batch.log) = (Snapshot::Part, self.replication.log);
+            (batch.snapshot, batch.log) = (Snapshot::Part, self.sync.log);
             if complete && at == end {
                 (batch.snapshot, batch.token) = (Snapshot::Last, self.quorum.token());
             }
         }
         for (batch, bytes) in batches {
-            self.push(step, node, &Arc::new(batch), bytes, self.replication.op());
+            self.push(step, node, &Arc::new(batch), bytes, self.sync.op());
         }
         if let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) {
             out.listed_to((!complete).then_some(last));
         }
         if complete {
-            self.replication.listing.remove(node);
+            self.sync.listing.remove(node);
         }
     }
 
@@ -222,7 +222,7 @@ impl Hub {
             Arrival::Gap => return peer.inb.hold(epoch, number, batch),
             Arrival::Again(upto) => {
                 peer.ack = Some((epoch, upto));
-                self.replication.acks.push(from.clone());
+                self.sync.acks.push(from.clone());
                 return;
             }
             Arrival::Lost => {
@@ -245,7 +245,7 @@ impl Hub {
                 return self.apply(step, from, &batch);
             }
             peer.ack = Some((epoch, number));
-            self.replication.acks.push(from.clone());
+            self.sync.acks.push(from.clone());
             self.apply(step, from, &batch);
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
             next = self.peers.get_mut(from).and_then(|peer| peer.inb.next_held());
@@ -265,7 +265,7 @@ impl Hub {
         for gone in peer.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0) {
             self.retire(gone, &member);
         }
-        self.replication.pulls.want(from);
+        self.sync.pulls.want(from);
         if had_installed {
             self.doubt_view(step, from);
         }

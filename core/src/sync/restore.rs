@@ -7,9 +7,9 @@ use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member};
 use crate::protocol::Phase;
 use crate::registry::Context;
-use crate::replication::compare::{LISTING_BYTES, Listing};
-use crate::replication::outbox::Table;
 use crate::saved::{RestoreError, SavedPart, Saving};
+use crate::sync::compare::{LISTING_BYTES, Listing};
+use crate::sync::outbox::Table;
 
 /// A restore advances the fencing token counter by this much, since tokens may have been issued after the last save.
 const TOKENS: u64 = 1 << 20;
@@ -22,7 +22,7 @@ impl Hub {
     /// Starts a save of the declared children. Does not modify the hub.
     #[must_use]
     pub fn begin_saving(&self) -> Saving {
-        let by = Member { node: self.me.node.clone(), boot: self.part.start_boot() };
+        let by = Member { node: self.me.node.clone(), boot: self.presence.start_boot() };
         Saving { by, contexts: self.whole_context(), next: Some(0) }
     }
 
@@ -59,7 +59,7 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.root() ^ self.registry.context().print() ^ self.part.incarnations().print() ^ lineage
+        self.registry.root() ^ self.registry.context().print() ^ self.presence.incarnations().print() ^ lineage
     }
 
     /// Restores one saved part. A joining hub stays in the joining phase until it has restored the last part, or has
@@ -68,7 +68,7 @@ impl Hub {
         let is_last = part.is_last();
         let restored = self.merge_part(step, part);
         if restored.is_ok() && !is_last && self.phase == Phase::Joining {
-            self.replication.restoring_until = Some(step.now + NEXT_PART);
+            self.sync.restoring_until = Some(step.now + NEXT_PART);
         } else {
             self.end_restore(step);
         }
@@ -78,13 +78,13 @@ impl Hub {
     /// Whether a joining hub is waiting for further saved parts. It accepts no member meanwhile: the member could
     /// declare children that the saved state records as stopped, or mistake the partly restored state for the whole.
     pub(crate) fn is_restoring(&self) -> bool {
-        self.replication.restoring_until.is_some()
+        self.sync.restoring_until.is_some()
     }
 
     /// Stops waiting for saved parts, and sends a `Hello` to the members whose own `Hello` was dropped during the
     /// restore.
     pub(crate) fn end_restore(&mut self, step: &Step<'_>) {
-        if self.replication.restoring_until.take().is_some() && !self.peers.is_empty() {
+        if self.sync.restoring_until.take().is_some() && !self.peers.is_empty() {
             self.extend_search(step.now);
             self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
         }
@@ -95,16 +95,16 @@ impl Hub {
             return Err(RestoreError::OtherHub { hub: self.config.id.clone(), of: part.hub });
         }
         let (from, to) = part.range;
-        if from > to || (from != 0 && from != self.replication.restored_to) {
-            return Err(RestoreError::OutOfOrder { begins: from, expected: self.replication.restored_to });
+        if from > to || (from != 0 && from != self.sync.restored_to) {
+            return Err(RestoreError::OutOfOrder { begins: from, expected: self.sync.restored_to });
         }
-        self.replication.restored_to = to.wrapping_add(1);
+        self.sync.restored_to = to.wrapping_add(1);
         // If a saved boot (incarnation number) of this node is not below the current boot, the clock was set back.
         // Check the saved list of incarnations too: the boot may have been raised above the one in `part.by`.
         let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
         let earlier = went_by.filter(|by| by.node == self.me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
         reached!(DiskFromLaterBoot, if earlier >= Some(self.me.boot));
-        self.part.outlive(earlier.filter(|boot| *boot >= self.me.boot));
+        self.presence.outlive(earlier.filter(|boot| *boot >= self.me.boot));
         if from == 0 {
             if part.by.node == self.me.node {
                 self.had_incarnation(part.by.boot);
@@ -119,12 +119,12 @@ impl Hub {
         }
         let SavedPart { mut context, origins, entries, assigns, .. } = part;
         if from == 0 {
-            self.replication.restored_context.clear();
+            self.sync.restored_context.clear();
         }
-        if !self.replication.restored_context.ends_with(&context.seen) {
-            self.replication.restored_context.append(&mut context.seen);
+        if !self.sync.restored_context.ends_with(&context.seen) {
+            self.sync.restored_context.append(&mut context.seen);
         }
-        context.seen = core::mem::take(&mut self.replication.restored_context);
+        context.seen = core::mem::take(&mut self.sync.restored_context);
         let listing = Listing { range: (from, to), context, origins, dots: Vec::new(), entries, assigns };
         let mut next = Some(from);
         while let Some(from) = next {
@@ -134,7 +134,7 @@ impl Hub {
             let seen = self.context(&listing.context);
             self.registry.join_context(&seen);
         } else {
-            self.replication.restored_context = listing.context.seen;
+            self.sync.restored_context = listing.context.seen;
         }
         Ok(())
     }
@@ -239,7 +239,7 @@ mod tests {
         // An invalid boot is ignored, and the starts are still restored.
         let by = Member { boot: Boot(u64::MAX), ..part.by.clone() };
         assert_eq!(restore(&mut later, &SavedPart { by, ..part }), Ok(()));
-        assert_eq!((later.registry().len(), later.part.clone().take_outlived()), (1, None));
+        assert_eq!((later.registry().len(), later.presence.clone().take_outlived()), (1, None));
     }
 
     /// Restoring must apply all removals, even if there are more than one step normally handles.
@@ -289,7 +289,7 @@ mod tests {
         }
         let told = |hub: &Hub| hub.whole_context().into_iter().flat_map(|part| part.seen).collect::<Vec<_>>();
         assert_eq!(told(&later), told(&hub));
-        assert_eq!(later.replication.restored_context, []);
+        assert_eq!(later.sync.restored_context, []);
     }
 
     /// The hub keeps running between two parts. A child stopped meanwhile is restored only if an earlier part has it,

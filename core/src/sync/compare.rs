@@ -14,9 +14,9 @@ use crate::peers::incarnations::WINDOW;
 use crate::peers::peer::Compared;
 use crate::protocol::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
-use crate::replication::apply::resolve;
-use crate::replication::outbox::Table;
-use crate::replication::recipients::choose;
+use crate::sync::apply::resolve;
+use crate::sync::outbox::Table;
+use crate::sync::recipients::choose;
 
 /// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
 /// [`limits::SPEC`].
@@ -61,12 +61,12 @@ pub(crate) struct Taken {
 impl Hub {
     /// Runs once per sync interval: queues a comparison of the declared children with every member in a small hub, or
     /// with a few members in a large one.
-    pub(crate) fn sync(&mut self, step: &mut Step<'_>) {
+    pub(crate) fn anti_entropy(&mut self, step: &mut Step<'_>) {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
         let sync_interval = self.config.synchronization.sync_interval().max(core::time::Duration::from_millis(1));
-        self.replication.sync_at = step.now + sync_interval;
+        self.sync.sync_at = step.now + sync_interval;
         let late = self.compare_wrongly(step);
-        self.replication.sync_at += late;
+        self.sync.sync_at += late;
         let accepted = self.peers.iter().filter(|(_, peer)| peer.is_accepted()).map(|(node, _)| (node.clone(), ()));
         let mut accepted: Vec<(NodeId, ())> = accepted.collect();
         let recipients = self.config.synchronization.recipients();
@@ -80,20 +80,20 @@ impl Hub {
             accepted.truncate(COMPARISONS);
         }
         for (node, ()) in choose(accepted, &self.me.node, step.now.0, recipients.unwrap_or(usize::MAX)) {
-            self.replication.pulls.want(&node);
+            self.sync.pulls.want(&node);
         }
         // Check the requests that wait for acknowledgements again: the quorum may have changed without any
         // acknowledgement arriving.
         self.requests.recount();
         self.compact();
-        self.replication.tombstones.expire(step.now);
+        self.sync.tombstones.expire(step.now);
         self.calls.prune(step.now);
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 
     /// Begins the next queued comparison.
     pub(crate) fn begin_pull(&mut self, step: &mut Step<'_>) {
-        if let Some(peer) = self.replication.pulls.begin(step.now) {
+        if let Some(peer) = self.sync.pulls.begin(step.now) {
             self.ask(step, &peer);
         }
     }
@@ -101,12 +101,12 @@ impl Hub {
     /// Sends the next request of the comparison with a peer: first for its digests, then for each range that differs.
     pub(crate) fn ask(&mut self, step: &mut Step<'_>, peer: &NodeId) {
         let to = self.peers.get(peer).filter(|peer| peer.is_accepted()).map(|peer| peer.member.clone());
-        let (Some(to), Some(round)) = (to, self.replication.pulls.of(peer)) else {
-            return self.replication.pulls.forget(peer);
+        let (Some(to), Some(round)) = (to, self.sync.pulls.of(peer)) else {
+            return self.sync.pulls.forget(peer);
         };
         let body = match (round.number, round.ranges.front()) {
             (round, None) => {
-                HubMessage::Pull { round, root: self.registry.root(), lives: self.part.incarnations().print() }
+                HubMessage::Pull { round, root: self.registry.root(), lives: self.presence.incarnations().print() }
             }
             (round, Some(&(from, to))) => {
                 let carries = |life| self.registry.carries(life);
@@ -120,10 +120,10 @@ impl Hub {
     }
 
     pub(crate) fn pull_asked(&mut self, step: &mut Step<'_>, from: &Member, round: u32, (root, lives): (u64, u64)) {
-        let names = self.part.incarnations().list(round);
+        let names = self.presence.incarnations().list(round);
         let listed = names.iter().map(|life| &life.member.node);
         let mut context = self.wire_context(round, |life| self.registry.carries(life), listed);
-        if lives != self.part.incarnations().print() {
+        if lives != self.presence.incarnations().print() {
             context.names = names;
         }
         let body = if root == self.registry.root() {
@@ -136,7 +136,7 @@ impl Hub {
 
     pub(crate) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.answer_context(&from.node, context);
-        if let Some(round) = self.replication.pulls.unanswered(&from.node, round) {
+        if let Some(round) = self.sync.pulls.unanswered(&from.node, round) {
             round.context = Some(context);
             round.ranges.clear();
             if let Some(peer) = self.peers.get_mut(&from.node) {
@@ -167,7 +167,7 @@ impl Hub {
                 _ => ranges.push((first, last)),
             }
         }
-        if let Some(round) = self.replication.pulls.unanswered(&from.node, round) {
+        if let Some(round) = self.sync.pulls.unanswered(&from.node, round) {
             round.context = Some(context);
             round.ranges = ranges.into();
             self.next_range(step, from);
@@ -177,7 +177,7 @@ impl Hub {
     /// Requests the next hash range that differs. After the last range, merges the peer's context (the set of starts
     /// that it has seen) and ends the comparison.
     fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
-        let Some(round) = self.replication.pulls.take(&from.node) else { return };
+        let Some(round) = self.sync.pulls.take(&from.node) else { return };
         if round.ranges.is_empty() {
             if let Some(seen) = &round.context {
                 self.registry.join_context(seen);
@@ -188,7 +188,7 @@ impl Hub {
             }
             return self.join(step);
         }
-        self.replication.pulls.go_on(round, step.now);
+        self.sync.pulls.go_on(round, step.now);
         self.ask(step, &from.node);
     }
 
@@ -229,14 +229,14 @@ impl Hub {
 
     pub(crate) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
         let (first, last) = listing.range;
-        let Some(asked) = self.replication.pulls.round(&from.node, round) else { return };
+        let Some(asked) = self.sync.pulls.round(&from.node, round) else { return };
         if !asked.ranges.front().is_some_and(|range| range.0 == first && first <= last && last <= range.1) {
             return;
         }
         let end = asked.ranges.pop_front().map_or(last, |range| range.1);
         let Taken { to: last, before, lacking } = self.take_listing(step, first, last, &listing);
         self.repeat_removals(&listing);
-        let Some(asked) = self.replication.pulls.round(&from.node, round) else { return };
+        let Some(asked) = self.sync.pulls.round(&from.node, round) else { return };
         if last < end {
             asked.ranges.push_front((last + 1, end));
         }
@@ -261,7 +261,7 @@ impl Hub {
             let Some(dot) = resolve(&origins, entry.dot) else { continue };
             let declared = self.registry.record(&Key::new(&entry.spec.id)).is_some_and(|record| record.has(dot));
             if !declared && self.registry.context().covers(dot) {
-                self.replication.count_op();
+                self.sync.count_op();
                 self.outbox.stop(&self.registry, &entry.spec.id, &[dot]);
             }
         }
@@ -295,7 +295,7 @@ impl Hub {
         wanted: impl Fn(u16) -> bool,
         named: impl Iterator<Item = &'a NodeId>,
     ) -> WireContext {
-        let known = self.part.incarnations();
+        let known = self.presence.incarnations();
         let open = self.registry.context().iter().map(|(life, ..)| &self.registry.origin_at(life).node);
         let only = known.is_abridged().then(|| known.names().chain(open).chain(named).collect());
         let tagged = |(life, seen): (Option<u16>, WireSeen)| (life.is_some_and(&wanted), seen);
@@ -313,7 +313,7 @@ impl Hub {
             seen.truncate(limits::BATCH);
         }
         let seen = seen.into_iter().map(|(_, seen)| seen).collect();
-        WireContext { seen, lives: self.part.incarnations().print(), names: Vec::new() }
+        WireContext { seen, lives: self.presence.incarnations().print(), names: Vec::new() }
     }
 
     /// The node names of the incarnations whose indices `wanted` accepts.
@@ -324,7 +324,7 @@ impl Hub {
     /// This node's whole context (the set of starts that it has seen), in parts that each fit a message. The first
     /// parts also list all nodes' incarnations.
     pub(crate) fn whole_context(&self) -> VecDeque<WireContext> {
-        let (lives, names) = (self.part.incarnations().print(), self.part.incarnations().to_wire());
+        let (lives, names) = (self.presence.incarnations().print(), self.presence.incarnations().to_wire());
         let parts =
             names.chunks(limits::BATCH).map(|names| WireContext { seen: Vec::new(), lives, names: names.to_vec() });
         let mut parts: VecDeque<WireContext> = parts.collect();
@@ -401,11 +401,11 @@ impl Hub {
     /// Decodes the answerer's context (the set of starts that it has seen). Also records the incarnations that it
     /// lists, and which past incarnations it acknowledges.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
-        let known = self.part.incarnations().count();
+        let known = self.presence.incarnations().count();
         self.merge_incarnations(from, &wire.names);
-        if wire.names.len() >= WINDOW && self.part.incarnations().count() > known {
+        if wire.names.len() >= WINDOW && self.presence.incarnations().count() > known {
             // The list of incarnations may be incomplete, so queue another comparison, which brings its next part.
-            self.replication.pulls.want(from);
+            self.sync.pulls.want(from);
         }
         self.acknowledged(from, wire);
         self.context(wire)
@@ -417,7 +417,7 @@ impl Hub {
         let mut context = Context::default();
         for seen in &wire.seen {
             if seen.upto == ALL && seen.origin.boot <= Boot::MAX {
-                if seen.origin.node == self.me.node && seen.origin.boot >= self.part.start_boot() {
+                if seen.origin.node == self.me.node && seen.origin.boot >= self.presence.start_boot() {
                     self.mint_above(seen.origin.boot);
                 }
                 self.registry.close_in(&mut context, &seen.origin.node, seen.origin.boot);
@@ -430,11 +430,11 @@ impl Hub {
             for &counter in seen.beyond.iter().filter(|counter| **counter < Dot::END) {
                 context.insert(Dot::new(origin, counter));
             }
-            if seen.origin.node == self.me.node && seen.origin.boot == self.part.start_boot() {
+            if seen.origin.node == self.me.node && seen.origin.boot == self.presence.start_boot() {
                 // This node may have forgotten its own starts, if it restarted without a disk and under the same
                 // incarnation number. Never reuse their counters.
                 let last = seen.beyond.last().copied().unwrap_or(0).max(seen.upto);
-                self.replication.counter = self.replication.counter.max(last.min(Dot::END - 1));
+                self.sync.counter = self.sync.counter.max(last.min(Dot::END - 1));
             }
         }
         context

@@ -1,4 +1,4 @@
-//! Replication of the registry between members.
+//! Synchronization of the registry between members.
 
 mod idle;
 mod large_starts;

@@ -116,11 +116,11 @@ impl Hub {
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
         // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
         // gossip. A peer that is already ready in that listing became ready before it knew of this node.
-        let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
+        let knew = batch.snapshot == Snapshot::Not && self.presence.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
-            self.replication.pulls.again(from);
-            self.replication.pulls.want(from);
+            self.sync.pulls.again(from);
+            self.sync.pulls.want(from);
         }
         if described || advanced || paused {
             self.refresh_view(step);
@@ -142,7 +142,7 @@ impl Hub {
         if cluster!(self).is_mine(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
-            self.replication.counter = self.replication.counter.max(dot.counter());
+            self.sync.counter = self.sync.counter.max(dot.counter());
         }
         self.requests.supersede(cluster!(self), key);
         self.changed(step, &key.id);
@@ -181,13 +181,13 @@ impl Hub {
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
-            self.replication.tombstones.add(key, dot, now);
+            self.sync.tombstones.add(key, dot, now);
         }
         if let Some(start) = &removed {
             if self.requests.start_removed(cluster!(self), key, dot, start.spec.restart != Restart::Permanent) {
-                self.replication.count_op();
+                self.sync.count_op();
                 self.outbox.stop(&self.registry, &key.id, &[dot]);
-                self.requests.doubt(dot.counter(), self.replication.op());
+                self.requests.doubt(dot.counter(), self.sync.op());
             }
             self.requests.start_stopped(cluster!(self), dot);
         }

@@ -14,8 +14,8 @@ use crate::config::Synchronization;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::protocol::{Batch, HubMessage};
-use crate::replication::recipients::{Reached, choose};
-use crate::replication::stream::{Arrival, Outbound};
+use crate::sync::recipients::{Reached, choose};
+use crate::sync::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
 impl Hub {
@@ -52,7 +52,7 @@ impl Hub {
     /// streams' offsets from log position to batch number are wrong. The log position also jumps, so that a receiver
     /// still on an old stream finds gossiped batches too far ahead to buffer.
     pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
-        self.replication.log += 1 << 32;
+        self.sync.log += 1 << 32;
         for node in self.listeners().cloned().collect::<Vec<_>>() {
             self.begin_epoch(step, &node, 0);
         }

@@ -1,4 +1,4 @@
-//! Replication between members: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
+//! Synchronization of the registry: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
 //! declared children, and gossip.
 
 pub(crate) mod apply;
@@ -23,7 +23,7 @@ use crate::time::Time;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Replication {
+pub(crate) struct Synchronizer {
     pub(crate) pulls: pulls::Pulls,
     pub(crate) tombstones: tombstones::Tombstones,
     /// The counter of the last start that this node created.
@@ -48,7 +48,7 @@ pub(crate) struct Replication {
     pub(crate) restoring_until: Option<Time>,
 }
 
-impl Replication {
+impl Synchronizer {
     pub(crate) fn new(config: &HubConfig, me: &NodeId, now: Time) -> Self {
         let interval = config.synchronization.sync_interval();
         // Offset by node name, so that members do not all run anti-entropy at the same time.
