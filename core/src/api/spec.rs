@@ -34,7 +34,8 @@ pub enum MetaValue {
     Json(SmolStr),
 }
 
-/// User data that is sent to all members with a child's spec. Children can be looked up by the value under the key `tag`.
+/// User data that is sent to all members with a child's spec. Children can be looked up by the value under the key
+/// `tag`.
 ///
 /// Empty metadata takes one machine word.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]

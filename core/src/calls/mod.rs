@@ -102,7 +102,7 @@ impl Call {
 }
 
 /// All messages in flight on this node.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Calls {
     /// The boot (incarnation number) that this process began with. Call numbers continue when it raises its boot.
     first_boot: Boot,
@@ -123,17 +123,7 @@ pub(crate) struct Calls {
 
 impl Calls {
     pub(crate) fn new(config: &HubConfig, first_boot: Boot) -> Self {
-        Self {
-            first_boot,
-            next: 0,
-            open: BTreeMap::new(),
-            deadlines: BTreeSet::new(),
-            waiting: BTreeMap::new(),
-            delivered: BTreeSet::new(),
-            inquiry: None,
-            callers: Callers::default(),
-            defect: Injected::of(config),
-        }
+        Self { first_boot, defect: Injected::of(config), ..Self::default() }
     }
 
     pub(crate) fn len(&self) -> usize {

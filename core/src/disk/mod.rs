@@ -80,8 +80,8 @@ impl Disk {
         self.requested
     }
 
-    /// Records the driver's confirmation of a write, and so of all earlier ones. Returns false if the number is outdated
-    /// or was never requested.
+    /// Records the driver's confirmation of a write, and so of all earlier ones. Returns false if the number is
+    /// outdated or was never requested.
     pub(crate) fn confirm(&mut self, step: &mut Step<'_>, number: u64) -> bool {
         let is_news = self.confirmed < number && number <= self.requested;
         if is_news {

@@ -25,7 +25,7 @@ pub(super) struct History {
     /// The history has no gaps after this ballot (the number that rises with each confirmed view). It is the ballot of
     /// the first recorded view, or the ballot restored from the node's disk.
     first: Option<u64>,
-    /// The highest ballot (sequence number of a confirmed view) among the views that were dropped from `views`.
+    /// The highest ballot among the views that were dropped from `views`.
     forgotten: u64,
     views: VecDeque<Confirmed>,
     /// The standbys that have accepted a state but have not served, each with the node that sent the state.
@@ -44,7 +44,7 @@ struct Confirmed {
 }
 
 impl History {
-    /// Records that, before its restart, this node voted for no view whose ballot (sequence number) is above `ballot`.
+    /// Records that, before its restart, this node voted for no view whose ballot is above `ballot`.
     pub(super) fn begin_after(&mut self, ballot: u64) {
         self.first = Some(ballot);
     }
@@ -89,7 +89,7 @@ impl History {
         }
     }
 
-    /// The instances that this node started in views that lack `asker` and are newer than the ballot (view number)
+    /// The instances that this node started in views that lack `asker` and are newer than the ballot
     /// `since`.
     pub(super) fn instances(&self, asker: &Member, since: u64) -> impl Iterator<Item = u64> {
         self.without(asker, since).flat_map(|view| view.started.iter().flat_map(BTreeMap::values)).copied()

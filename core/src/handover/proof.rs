@@ -30,7 +30,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Proof {
     pub(super) history: History,
-    /// The id of the view that `history` recorded last, and the ballot (sequence number) under which it was confirmed.
+    /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
     recorded: ((u64, u64), u64),
     /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
     last: Option<Basis>,
@@ -105,7 +105,7 @@ impl Hub {
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
         let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked().is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
-            // Use the highest known ballot (view number), since the asker's may be old. Otherwise a restarted node
+            // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
             self.record_view(ballot.max(self.quorum.known().ballot));
         }

@@ -275,8 +275,8 @@ impl Hub {
         }
     }
 
-    /// Handles a confirmed write: answers again the lease requests that waited for the disk, and counts this node's vote
-    /// in its own round.
+    /// Handles a confirmed write: answers again the lease requests that waited for the disk, and counts this node's
+    /// vote in its own round.
     pub(super) fn confirm_write(&mut self, step: &mut Step<'_>, number: u64) {
         if !self.disk.confirm(step, number) {
             return;

@@ -1,5 +1,5 @@
-//! Carries out the open requests: declares and removes their starts, broadcasts those changes, and routes a get-or-start
-//! to its starter.
+//! Carries out the open requests: declares and removes their starts, broadcasts those changes, and routes a
+//! get-or-start to its starter.
 
 use alloc::sync::Arc;
 use alloc::vec;

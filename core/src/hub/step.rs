@@ -368,7 +368,8 @@ impl Hub {
         }
     }
 
-    /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has it.
+    /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has
+    /// it.
     pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
         let sections = Sections {
             pause: self.placement.pause().clone(),

@@ -172,7 +172,8 @@ impl Quorum {
         }
     }
 
-    /// Records an operator's reset on another node, even if this node has already learned its epoch from another message.
+    /// Records an operator's reset on another node, even if this node has already learned its epoch from another
+    /// message.
     pub(crate) fn note_reset(&mut self, epoch: u32) {
         self.reset_by_operator |= epoch >= self.known().epoch;
     }

@@ -7,15 +7,15 @@ use crate::driver::Reply;
 use crate::hub::Step;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
-use crate::request::{OnFailure, StartError, StartOutcome, StartResult, StopError, StopOutcome};
-use crate::requests::{Caller, Cluster, Number, Open, Requests, StopRequest};
+use crate::request::{OnFailure, StartError, StartOutcome, StopError};
+use crate::requests::{Cluster, Number, Open, Requests, StopRequest};
 use crate::time::Time;
 
 impl Requests {
     /// Answers the requests that have completed. Stops early to return a rollback that has starts to remove.
     pub(crate) fn answer_completed(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>) -> Option<Number> {
-        while let Some(number) = self.next_touched() {
-            match self.get(number) {
+        while let Some(number) = self.touched.pop_first() {
+            match self.open.get(&number) {
                 Some(Open::Start(start))
                     if start.is_resolved() && start.doubts > 0 && !cluster.topology.is_confirmed(start.op) =>
                 {
@@ -70,7 +70,7 @@ impl Requests {
         if let Some(id) = start.reply {
             let result = start.result(false);
             if sabotaged!(config, AnswerTwice) {
-                answer(step, id, Ok(StartOutcome::Done(result.clone())));
+                step.reply(id, Reply::Start(Ok(StartOutcome::Done(result.clone()))));
             }
             step.reply(id, Reply::Start(Ok(StartOutcome::Done(result))));
         }
@@ -140,17 +140,25 @@ impl Requests {
     /// Extends the deadline of the rest of an expired request, whose caller already has its answer, until its children
     /// are processed. Returns false for any other request.
     pub(crate) fn extend_rest(&mut self, now: Time, cluster: &Cluster<'_>, number: Number) -> bool {
-        let continues = self.is_rest(number) && (!cluster.quorum.is_locked() || self.is_undoing(number));
-        if continues {
-            self.put_off(number, now + Duration::from_secs(1));
-        }
-        continues
+        let Some(open) = self.open.get_mut(&number).filter(|open| open.has_work()) else { return false };
+        let is_locked = cluster.quorum.is_locked();
+        let deadline = match open {
+            Open::Start(start) if start.reply.is_none() && start.on_failure == OnFailure::Continue && !is_locked => {
+                &mut start.deadline
+            }
+            Open::Stop(stop) if stop.reply.is_none() && (!is_locked || stop.undoes) => &mut stop.deadline,
+            _ => return false,
+        };
+        self.deadlines.remove(&(*deadline, number));
+        *deadline = now + Duration::from_secs(1);
+        self.deadlines.insert((*deadline, number));
+        true
     }
 
     /// Answers a request with its current result, because its deadline has passed. Returns the rollback that
     /// this begins, if it has starts to remove.
     pub(crate) fn expire(&mut self, step: &mut Step<'_>, cluster: &Cluster<'_>, number: Number) -> Option<Number> {
-        match self.get(number) {
+        match self.open.get(&number) {
             Some(open) if open.is_untouched() => self.expire_untouched(step, cluster, number),
             Some(Open::Start(start)) if start.checked.is_none() && start.on_failure == OnFailure::Rollback => {
                 if start.is_resolved() && !start.has_failed() && self.is_recorded(cluster, start.op) {
@@ -163,7 +171,7 @@ impl Requests {
             Some(Open::Start(start)) => {
                 let recorded = self.is_recorded(cluster, start.op);
                 self.queue_rest(cluster, number);
-                if let Some(Open::Start(start)) = self.get_mut(number)
+                if let Some(Open::Start(start)) = self.open.get_mut(&number)
                     && !recorded
                 {
                     reached!(StartUnrecorded);
@@ -182,18 +190,4 @@ impl Requests {
         }
         None
     }
-}
-
-pub(super) fn answer(step: &mut Step<'_>, id: Caller, outcome: Result<StartOutcome, StartError>) {
-    step.reply(id, Reply::Start(outcome));
-}
-
-/// Answers the caller whose start was undone.
-pub(super) fn answer_rolled_back(step: &mut Step<'_>, id: Caller, result: StartResult) {
-    answer(step, id, Ok(StartOutcome::Done(result)));
-}
-
-/// Answers the caller of a stop.
-pub(super) fn answer_stopped(step: &mut Step<'_>, id: Caller, outcome: StopOutcome) {
-    step.reply(id, Reply::Stop(Ok(outcome)));
 }

@@ -67,7 +67,8 @@ impl Requests {
         record.winner().is_some_and(|start| self.awaits(cluster, start.dot))
     }
 
-    /// Checks a waiting start again, since the child's owners may have changed. Returns the start if it must be removed.
+    /// Checks a waiting start again, since the child's owners may have changed. Returns the start if it must be
+    /// removed.
     #[must_use]
     pub(crate) fn recheck_start(&mut self, cluster: &Cluster<'_>, key: &Key) -> Option<Dot> {
         let dot = cluster.registry.record(key)?.winner()?.dot;

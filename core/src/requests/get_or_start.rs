@@ -2,33 +2,123 @@
 //!
 //! If two nodes declare the same child at once, one start supersedes the other. The losing instance ends, and the
 //! effects of the messages that it has answered are lost. So a node forwards the start to one member, the child's
-//! [starter](crate::Hub::starter), which rejects every start after the first. A caller whose start is rejected backs off, and
-//! checks the child again.
+//! [starter](crate::Hub::starter), which rejects every start after the first. A caller whose start is rejected backs
+//! off, and checks the child again.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::driver::{Effect, Reply};
+use crate::driver::{CallKey, Effect, Reply};
 use crate::hub::Step;
 use crate::id::{ChildId, Kind, RequestId};
 use crate::protocol::{Decision, RowState};
 use crate::registry::{Key, Record};
 use crate::request::{ChildFailure, GetOrStartError, GetOrStartOutcome, StartError, StartOutcome};
 use crate::requests::Cluster;
-use crate::requests::getters::Getters;
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
 /// How long a caller waits for a child that it has started to appear in its node's registry. A short job may end before
 /// it appears there.
 const VISIBLE: Duration = Duration::from_secs(1);
+/// The back-off between two attempts begins at this value, and doubles up to `LONGEST_PAUSE`.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+const LONGEST_PAUSE: Duration = Duration::from_millis(64);
 
 type Outcome = Result<GetOrStartOutcome, GetOrStartError>;
 
+/// An open get-or-start.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Getter {
+    caller: RequestId,
+    spec: Arc<ChildSpec>,
+    deadline: Time,
+    /// Whether the child was declared with this request's spec, by the one member that decides on the child's starts.
+    started: bool,
+    pause: Duration,
+    /// When this request next checks the child; `None` while it waits for the decision on its start.
+    due: Option<Time>,
+}
+
+/// This node's open get-or-starts (`open`), and the starts that other members have forwarded to it (`forwarded`). Both
+/// are numbered from one counter, so the number in a decision identifies the entry that waits for it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Getters {
+    next: u64,
+    open: BTreeMap<u64, Getter>,
+    by_caller: BTreeMap<RequestId, u64>,
+    /// The open get-or-starts that are backing off, ordered by the end of the back-off. `by_child` indexes them by
+    /// child.
+    due: BTreeSet<(Time, u64)>,
+    by_child: BTreeMap<ChildId, BTreeSet<u64>>,
+    /// The starts that other members have forwarded to this node, and that await its decision.
+    forwarded: BTreeMap<u64, CallKey>,
+}
+
 impl Getters {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.due.first().map(|(at, _)| *at)
+    }
+
+    /// Whether any open get-or-start of this child is backing off.
+    pub(crate) fn wait_for(&self, id: &ChildId) -> bool {
+        self.by_child.contains_key(id)
+    }
+
+    /// Changes the child's arguments for the next attempt: if they are a number followed by `+attempt`, increments the
+    /// number. One get-or-start may declare a child again after a stop, and the simulator distinguishes starts by that
+    /// number.
+    #[cfg(feature = "buggify")]
+    fn count_attempt(&mut self, number: u64) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        if let Some((count, marker @ b"+attempt")) = getter.spec.args.split_first_chunk::<8>() {
+            let args = [u64::from_le_bytes(*count).wrapping_add(1).to_le_bytes().as_slice(), marker].concat();
+            Arc::make_mut(&mut getter.spec).args = args.into();
+        }
+    }
+
+    /// Schedules the next check of the child, no later than the request's deadline.
+    fn back_off(&mut self, number: u64, now: Time) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        let due = getter.deadline.min(now + getter.pause);
+        (getter.due, getter.pause) = (Some(due), LONGEST_PAUSE.min(getter.pause * 2));
+        self.due.insert((due, number));
+        self.by_child.entry(getter.spec.id.clone()).or_default().insert(number);
+    }
+
+    /// Takes an open get-or-start whose back-off is over, and returns its number.
+    pub(crate) fn next_due(&mut self, now: Time) -> Option<u64> {
+        let (_, number) = *self.due.first().filter(|(at, _)| *at <= now)?;
+        self.end_back_off(number);
+        Some(number)
+    }
+
+    fn end_back_off(&mut self, number: u64) {
+        let Some(getter) = self.open.get_mut(&number) else { return };
+        let Some(due) = getter.due.take() else { return };
+        self.due.remove(&(due, number));
+        if let Some(waiting) = self.by_child.get_mut(&getter.spec.id) {
+            waiting.remove(&number);
+            if waiting.is_empty() {
+                self.by_child.remove(&getter.spec.id);
+            }
+        }
+    }
+
+    pub(crate) fn insert_forwarded(&mut self, call: CallKey) -> u64 {
+        self.next += 1;
+        self.forwarded.insert(self.next, call);
+        self.next
+    }
+
+    pub(crate) fn remove_forwarded(&mut self, number: u64) -> Option<CallKey> {
+        self.forwarded.remove(&number)
+    }
+
     /// Opens a get-or-start and returns its number, or rejects it if too many are open.
     pub(crate) fn open(
         &mut self,
@@ -37,11 +127,19 @@ impl Getters {
         spec: ChildSpec,
         timeout: Duration,
     ) -> Option<u64> {
-        if self.len() >= limits::OPEN_REQUESTS {
-            step.fx.push(Effect::Reply { id, reply: Reply::GetOrStart(Err(GetOrStartError::Overloaded(self.len()))) });
+        if self.open.len() >= limits::OPEN_REQUESTS {
+            step.fx.push(Effect::Reply {
+                id,
+                reply: Reply::GetOrStart(Err(GetOrStartError::Overloaded(self.open.len()))),
+            });
             return None;
         }
-        Some(self.insert(id, spec, step.now + timeout))
+        self.next += 1;
+        let (spec, deadline) = (Arc::new(spec), step.now + timeout);
+        self.open
+            .insert(self.next, Getter { caller: id, spec, deadline, started: false, pause: FIRST_PAUSE, due: None });
+        self.by_caller.insert(id, self.next);
+        Some(self.next)
     }
 
     /// Returns the spec to start and the time left, if the child is not declared. Otherwise waits for the child to run.
@@ -51,7 +149,7 @@ impl Getters {
         cluster: &Cluster<'_>,
         number: u64,
     ) -> Option<(Arc<ChildSpec>, Duration)> {
-        let getter = self.get(number)?;
+        let getter = self.open.get(&number)?;
         let is_declared = cluster.registry.declared(&getter.spec.id).next().is_some();
         if getter.started || is_declared || cluster.quorum.is_locked() {
             self.answer_or_back_off(step, cluster, number);
@@ -72,7 +170,7 @@ impl Getters {
         // Limit the work per step. The get-or-starts beyond this budget are answered when their back-off ends.
         let mut budget = cluster.config.slice();
         for id in core::mem::take(&mut step.awaited) {
-            let waiting: Vec<u64> = self.waiting_for(&id).take(budget).collect();
+            let waiting: Vec<u64> = self.by_child.get(&id).into_iter().flatten().copied().take(budget).collect();
             budget -= waiting.len();
             for number in waiting {
                 self.try_answer(step, cluster, number);
@@ -88,7 +186,7 @@ impl Getters {
         number: u64,
         decision: Decision,
     ) {
-        let Some(getter) = self.get_mut(number) else { return };
+        let Some(getter) = self.open.get_mut(&number) else { return };
         match decision {
             Decision::Started => (getter.started, getter.deadline) = (true, getter.deadline.min(step.now + VISIBLE)),
             Decision::LookAgain => {}
@@ -109,7 +207,7 @@ impl Getters {
 
     /// Answers all open get-or-starts, because the hub is closing.
     pub(crate) fn abandon(&mut self, step: &mut Step<'_>) {
-        while let Some(number) = self.first() {
+        while let Some(&number) = self.open.keys().next() {
             self.answer(step, number, Err(GetOrStartError::UnknownHub(step.hub.clone())));
         }
     }
@@ -117,8 +215,8 @@ impl Getters {
     /// Ends a get-or-start whose caller no longer waits, so that it cannot start the child again after a stop. A start
     /// that it has already asked for continues.
     pub(crate) fn cancel(&mut self, step: &mut Step<'_>, caller: RequestId) {
-        let Some(number) = self.of_caller(caller) else { return };
-        let Some(id) = self.get(number).map(|getter| getter.spec.id.clone()) else { return };
+        let Some(&number) = self.by_caller.get(&caller) else { return };
+        let Some(id) = self.open.get(&number).map(|getter| getter.spec.id.clone()) else { return };
         reached!(GetterCancelled);
         self.answer(step, number, Err(GetOrStartError::Timeout(id)));
     }
@@ -131,7 +229,7 @@ impl Getters {
 
     /// The answer to the open get-or-start with this number; `None` while it has to wait.
     fn outcome(&self, now: Time, cluster: &Cluster<'_>, number: u64) -> Option<Outcome> {
-        let getter = self.get(number)?;
+        let getter = self.open.get(&number)?;
         let id = &getter.spec.id;
         if cluster.quorum.is_locked() {
             return Some(Err(GetOrStartError::Locked(cluster.config.id.clone())));
@@ -151,7 +249,10 @@ impl Getters {
     }
 
     fn answer(&mut self, step: &mut Step<'_>, number: u64, outcome: Outcome) {
-        if let Some(getter) = self.remove(number) {
+        self.end_back_off(number);
+        if let Some(getter) = self.open.remove(&number) {
+            self.by_caller.remove(&getter.caller);
+            invariant!(!self.open.is_empty() || self.by_child.is_empty(), "a back-off outlives its request");
             step.fx.push(Effect::Reply { id: getter.caller, reply: Reply::GetOrStart(outcome) });
         }
     }

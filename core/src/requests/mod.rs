@@ -6,7 +6,6 @@ mod answer;
 mod copies;
 pub(crate) mod finishing;
 mod get_or_start;
-pub(crate) mod getters;
 mod jobs;
 mod open;
 mod start;
@@ -25,6 +24,7 @@ use crate::registry::{Dot, Key, Registry};
 use crate::request::{ChildFailure, OnFailure};
 use crate::time::Time;
 use finishing::Finishing;
+pub(crate) use get_or_start::Getters;
 use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
 
 /// The number of an open request.
@@ -35,7 +35,7 @@ pub(crate) type Number = u64;
 pub(crate) enum Caller {
     /// A request that was submitted by the driver (the code that runs the core).
     Driver(RequestId),
-    /// The get-or-start, or forwarded start, with this number in [`Getters`](getters::Getters).
+    /// The get-or-start, or forwarded start, with this number in [`Getters`].
     GetOrStart(u64),
 }
 
@@ -125,14 +125,6 @@ impl Requests {
         self.deadlines.first().filter(|(at, _)| *at <= now).map(|(_, number)| *number)
     }
 
-    /// Whether this request is the unprocessed remainder of an expired one, which continues without a caller.
-    fn is_rest(&self, number: Number) -> bool {
-        self.open.get(&number).is_some_and(|open| match open {
-            Open::Start(start) => start.reply.is_none() && start.on_failure == OnFailure::Continue && open.has_work(),
-            Open::Stop(stop) => stop.reply.is_none() && open.has_work(),
-        })
-    }
-
     /// Like [`Requests::insert`], but the request is processed before all others.
     fn insert_first(&mut self, open: Open) -> Number {
         let number = self.insert(open);
@@ -148,17 +140,6 @@ impl Requests {
         self.open.get(&number).is_some_and(|open| matches!(open, Open::Stop(stop) if stop.undoes) && open.has_work())
     }
 
-    /// Gives a request another deadline.
-    fn put_off(&mut self, number: Number, until: Time) {
-        let Some(open) = self.open.get_mut(&number) else { return };
-        self.deadlines.remove(&(open.deadline(), number));
-        match open {
-            Open::Start(start) => start.deadline = until,
-            Open::Stop(stop) => stop.deadline = until,
-        }
-        self.deadlines.insert((until, number));
-    }
-
     fn next_busy(&self) -> Option<Number> {
         self.busy.front().copied()
     }
@@ -166,20 +147,12 @@ impl Requests {
     /// The first request with unprocessed children, and the work that it needs.
     pub(crate) fn next_slice(&self) -> Option<(Number, Slice)> {
         let number = self.next_busy()?;
-        invariant!(self.get(number).is_some_and(Open::has_work), "request {number} is queued, but has no work");
-        match self.get(number)? {
+        invariant!(self.open.get(&number).is_some_and(Open::has_work), "request {number} is queued, but has no work");
+        match self.open.get(&number)? {
             Open::Start(start) if start.checked.is_some() => Some((number, Slice::Check)),
             Open::Start(_) => Some((number, Slice::Start)),
             Open::Stop(_) => Some((number, Slice::Stop)),
         }
-    }
-
-    fn get_mut(&mut self, number: Number) -> Option<&mut Open> {
-        self.open.get_mut(&number)
-    }
-
-    fn get(&self, number: Number) -> Option<&Open> {
-        self.open.get(&number)
     }
 
     /// The ids of all starts that open requests refer to.
@@ -326,32 +299,6 @@ impl Requests {
     /// `slots`.
     fn stops_of(&self, key: &Key) -> SmallVec<[(Number, usize); 1]> {
         self.by_key.get(key).cloned().unwrap_or_default()
-    }
-
-    fn stop_slot(&mut self, number: Number, at: usize) -> Option<&mut StopSlot> {
-        match self.open.get_mut(&number) {
-            Some(Open::Stop(stop)) => stop.slots.get_mut(at),
-            _ => None,
-        }
-    }
-
-    /// Records that no instance is left of the child at index `at` of a stop request. Its entry still records any
-    /// further instances that end before the request is answered.
-    fn resolve_stop(&mut self, number: Number, at: usize) {
-        if let Some(Open::Stop(stop)) = self.open.get_mut(&number)
-            && let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.pending)
-        {
-            slot.pending = false;
-            stop.pending -= 1;
-            if stop.is_resolved() {
-                self.touched.insert(number);
-            }
-        }
-    }
-
-    /// Takes the next request that has changed since it was last checked.
-    fn next_touched(&mut self) -> Option<Number> {
-        self.touched.pop_first()
     }
 
     /// Records that a request now waits only for acknowledgements.

@@ -5,12 +5,12 @@ use alloc::vec::Vec;
 use smol_str::format_smolstr;
 
 use crate::config::{Distribution, limits};
+use crate::driver::Reply;
 use crate::hub::Step;
 use crate::id::{ChildId, NodeId};
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Record, Registry};
 use crate::request::{ChildFailure, ChildMapping, StartError, StartOptions, StartOutcome};
-use crate::requests::answer::answer;
 use crate::requests::{Caller, Cluster, Number, Open, Requests, StartRequest};
 use crate::spec::ChildSpec;
 
@@ -25,7 +25,7 @@ impl Requests {
     ) {
         let accepted = self.may_accept(cluster, &children);
         if let Err(error) = accepted.and_then(|()| check_mapping(cluster, &children, options.child_mapping.as_ref())) {
-            return answer(step, caller, Err(error));
+            return step.reply(caller, Reply::Start(Err(error)));
         }
         let deadline = step.now + options.timeout;
         let mut request =
@@ -67,7 +67,7 @@ impl Requests {
         number: Number,
         most: usize,
     ) -> usize {
-        let Some(Open::Start(start)) = self.get_mut(number) else { return 0 };
+        let Some(Open::Start(start)) = self.open.get_mut(&number) else { return 0 };
         let from = start.checked.unwrap_or(0);
         let upto = (from + most).min(start.todo.len());
         cluster.registry.prefetch(start.todo.range(from..upto).map(|spec| &spec.id));
@@ -84,7 +84,7 @@ impl Requests {
             let (id, existing) = (start.reply, core::mem::take(&mut start.existing));
             self.remove(number);
             if let Some(id) = id {
-                answer(step, id, Err(StartError::AlreadyStarted(existing)));
+                step.reply(id, Reply::Start(Err(StartError::AlreadyStarted(existing))));
             }
         }
         upto - from
@@ -129,7 +129,7 @@ impl Requests {
         let Some(Open::Start(start)) = self.open.get_mut(&number) else { return };
         if start.todo.is_empty() {
             if let Some(id) = start.reply.take_if(|_| !start.wait) {
-                answer(step, id, Ok(StartOutcome::Initiated));
+                step.reply(id, Reply::Start(Ok(StartOutcome::Initiated)));
             }
             self.mark_processed(number);
         }

@@ -12,8 +12,7 @@ use crate::id::{ChildId, NodeId, RequestId};
 use crate::peers::Topology;
 use crate::protocol::Phase;
 use crate::registry::{Dot, Key, Registry, Row};
-use crate::request::{ChildFailure, StopError, StopOptions, StopOutcome};
-use crate::requests::answer::{answer_rolled_back, answer_stopped};
+use crate::request::{ChildFailure, StartOutcome, StopError, StopOptions, StopOutcome};
 use crate::requests::{Caller, Cluster, Number, Open, Requests, StopRequest, StopSlot};
 
 type Dots = SmallVec<[Dot; 1]>;
@@ -81,14 +80,14 @@ impl Requests {
         self.by_key.entry(key.clone()).or_default().push((number, at));
     }
 
-    /// Ends a slice of a stop request, whose removals the operations up to `op` broadcast. After the last one, answers a
-    /// caller that does not wait for the children.
+    /// Ends a slice of a stop request, whose removals the operations up to `op` broadcast. After the last one, answers
+    /// a caller that does not wait for the children.
     pub(crate) fn stopped_slice(&mut self, step: &mut Step<'_>, number: Number, op: u64) {
         let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return };
         stop.op = op;
         if stop.todo.is_empty() {
             if let Some(id) = stop.reply.take_if(|_| !stop.wait) {
-                answer_stopped(step, id, StopOutcome::Initiated);
+                step.reply(id, Reply::Stop(Ok(StopOutcome::Initiated)));
             }
             self.mark_processed(number);
         }
@@ -103,7 +102,7 @@ impl Requests {
             if is_declared || !cluster.registry.context().covers(dot) {
                 return;
             }
-            let Some(Open::Stop(stop)) = self.get_mut(number) else { continue };
+            let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { continue };
             let is_unacked = cluster.topology.peers.get(from).is_some_and(|peer| peer.acked_op() < stop.op);
             let dots = &mut stop.slots[at].dots;
             // A new stream repeats `dots` as one list.
@@ -116,7 +115,7 @@ impl Requests {
     fn not_found(&mut self, number: Number, id: ChildId) {
         let failure = Some((None, ChildFailure::NotFound));
         let slot = StopSlot { id, dots: SmallVec::new(), nodes: Vec::new(), failure, pending: false };
-        if let Some(Open::Stop(stop)) = self.get_mut(number) {
+        if let Some(Open::Stop(stop)) = self.open.get_mut(&number) {
             stop.push(slot);
         }
     }
@@ -128,18 +127,20 @@ impl Requests {
         }
         for (number, at) in self.stops_of(key) {
             let node = cluster.registry.host(row.host).member.node.clone();
-            let Some(slot) = self.stop_slot(number, at).filter(|slot| slot.dots.contains(&row.dot())) else {
-                continue;
-            };
+            let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { continue };
+            let Some(slot) = stop.slots.get_mut(at).filter(|slot| slot.dots.contains(&row.dot())) else { continue };
             if confirmed {
                 slot.nodes.extend((!row.is_waiting() && !slot.nodes.contains(&node)).then_some(node));
             } else {
                 reached!(StopUnconfirmed);
                 slot.failure = Some((Some(node), ChildFailure::NodeDown));
             }
-            let dots = slot.dots.clone();
-            if !is_claimed(cluster.registry, key, &dots) {
-                self.resolve_stop(number, at);
+            // The slot stays indexed, and records any further instances that end before the request is answered.
+            if !is_claimed(cluster.registry, key, &slot.dots) && core::mem::take(&mut slot.pending) {
+                stop.pending -= 1;
+                if stop.is_resolved() {
+                    self.touched.insert(number);
+                }
             }
         }
     }
@@ -163,27 +164,22 @@ impl Requests {
     /// Makes a stop request wait again for the children on which members have new claims (records of instances), and
     /// returns whether there were any. New claims can appear until every member knows of the stop.
     pub(super) fn recheck_stop(&mut self, cluster: &Cluster<'_>, number: Number) -> bool {
-        let Some(Open::Stop(stop)) = self.get(number) else { return false };
-        let ended = |slot: &StopSlot| !slot.pending && slot.failure.is_none();
-        let is_claimed = |slot: &StopSlot| is_claimed(cluster.registry, &Key::new(&slot.id), &slot.dots);
-        let slots = stop.slots.iter().enumerate();
-        let claimed: Vec<usize> = slots.filter(|(_, slot)| ended(slot) && is_claimed(slot)).map(|(at, _)| at).collect();
-        if let Some(Open::Stop(stop)) = self.get_mut(number) {
-            for at in &claimed {
-                stop.slots[*at].pending = true;
-                stop.pending += 1;
-            }
+        let Some(Open::Stop(stop)) = self.open.get_mut(&number) else { return false };
+        let before = stop.pending;
+        for slot in stop.slots.iter_mut().filter(|slot| !slot.pending && slot.failure.is_none()) {
+            slot.pending = is_claimed(cluster.registry, &Key::new(&slot.id), &slot.dots);
+            stop.pending += usize::from(slot.pending);
         }
-        reached!(StopReopened, if !claimed.is_empty());
-        !claimed.is_empty()
+        reached!(StopReopened, if stop.pending > before);
+        stop.pending > before
     }
 
     pub(super) fn answer_stop(&mut self, step: &mut Step<'_>, number: Number, confirmed: bool) {
         let Some(Open::Stop(mut stop)) = self.remove(number) else { return };
         let Some(id) = stop.reply else { return };
         match stop.rollback.take() {
-            Some(result) => answer_rolled_back(step, id, result),
-            None => answer_stopped(step, id, StopOutcome::Done(stop.result(confirmed))),
+            Some(result) => step.reply(id, Reply::Start(Ok(StartOutcome::Done(result)))),
+            None => step.reply(id, Reply::Stop(Ok(StopOutcome::Done(stop.result(confirmed))))),
         }
     }
 }
