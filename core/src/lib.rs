@@ -65,15 +65,17 @@ extern crate alloc;
 mod checks;
 #[macro_use]
 mod rare;
+#[macro_use]
+mod hub;
 
 mod api;
+mod calls;
 mod compat;
 pub mod config;
+mod disk;
 pub mod driver;
-mod durable;
 mod handover;
 pub mod hashing;
-mod hub;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod links;
@@ -84,14 +86,12 @@ mod placement;
 mod protocol;
 pub mod quorum;
 pub mod registry;
-mod replication;
 mod requests;
 mod sabotage;
 mod settings;
-#[doc(hidden)]
-pub mod sorted;
 mod supervision;
 mod swim;
+mod sync;
 mod view;
 pub mod wire;
 

@@ -16,9 +16,9 @@ use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::time::Time;
 
-/// The fate of the instance that is to receive a state, judged by its node's rows (registry records of instances).
+/// The progress of the instance that is to receive a state, judged by its node's rows (registry records of instances).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Fate {
+enum Receiver {
     Pending,
     /// The receiver serves, or has served.
     Served,
@@ -96,7 +96,7 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, ending) = (local.key.clone(), local.stop.is_some());
         for call in queued.iter().filter_map(|message| message.call.as_ref()) {
-            self.calls.answered(sequence, call);
+            self.calls.take_back(sequence, call);
         }
         let asked = |source: &&mut Source| source.is_asked() && source.attempt == attempt;
         let Some(source) = self.migrations.source_mut(sequence).filter(asked) else {
@@ -104,9 +104,9 @@ impl Hub {
             // The attempt was aborted meanwhile: deliver the returned messages again.
             for message in queued {
                 if ending {
-                    self.bounce(step, &key, sequence, message)
+                    self.calls.bounce(step, routes!(self), &key, sequence, message)
                 } else {
-                    self.hand(step, &key.id, sequence, message)
+                    self.calls.hand(step, &key.id, sequence, message)
                 }
             }
             return;
@@ -126,7 +126,7 @@ impl Hub {
             Err(reason) => {
                 if let Some(node) = self.successor(&key) {
                     let (id, reason) = (key.id.clone(), crate::hub::bounded(reason));
-                    self.hook(step, HookEvent::MigrationDeferred { id, node, reason });
+                    step.hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
                 self.give_up(step, &key, sequence);
             }
@@ -204,24 +204,24 @@ impl Hub {
     fn follow_sending(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, sending: &Sending) {
         let frozen = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
-        match self.fate(key, sending) {
+        match self.receiver(key, sending) {
             // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
-            Fate::Pending => self.work.wait(key),
+            Receiver::Pending => self.work.wait(key),
             // The receiver of a merge serves throughout the transfer, so `Running` does not mean that the merge is
             // done.
-            Fate::Served
+            Receiver::Served
                 if !handover && self.named(key, (&sending.to.0.node, sending.to.1), RowState::Running).is_some() => {}
-            Fate::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
-            Fate::Replaced => self.handed_over(step, key, sequence, &sending.to.0.node),
-            Fate::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
+            Receiver::Replaced if self.merges_by_id(self.protocol()) => self.keep_for_merge(step, key, sequence),
+            Receiver::Replaced => self.handed_over(step, key, sequence, &sending.to.0.node),
+            Receiver::Served if sending.committed => self.handed_over(step, key, sequence, &sending.to.0.node),
             // Another copy has begun to serve without the state.
-            Fate::Served | Fate::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
+            Receiver::Served | Receiver::Gone if frozen && !sending.committed && self.serves_elsewhere(key) => {
                 self.abort_sending(step, sequence);
                 step.look_at(key);
             }
-            Fate::Served | Fate::Gone if frozen && !sending.committed => self.give_up(step, key, sequence),
-            Fate::Gone if frozen => self.resume(step, key, sequence, sending.to.clone()),
-            Fate::Served | Fate::Gone => {
+            Receiver::Served | Receiver::Gone if frozen && !sending.committed => self.give_up(step, key, sequence),
+            Receiver::Gone if frozen => self.resume(step, key, sequence, sending.to.clone()),
+            Receiver::Served | Receiver::Gone => {
                 if let Some(source) = self.migrations.source_mut(sequence) {
                     source.sending = None;
                 }
@@ -230,9 +230,9 @@ impl Hub {
         }
     }
 
-    fn fate(&self, key: &Key, sending: &Sending) -> Fate {
+    fn receiver(&self, key: &Key, sending: &Sending) -> Receiver {
         let (member, sequence) = &sending.to;
-        let Some(record) = self.registry.record(key) else { return Fate::Gone };
+        let Some(record) = self.registry.record(key) else { return Receiver::Gone };
         let its = |row: &&Row| row.sequence == *sequence && self.registry.host(row.host).member == *member;
         let start = record.mine().map(Row::dot);
         // Matches a successor of the receiver: an instance from the same start request, with a later fencing token.
@@ -243,20 +243,20 @@ impl Hub {
         };
         reached!(SuccessorInDoubt, if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete());
         match record.theirs(&self.registry).find(its).map(|row| row.state) {
-            _ if sending.served == Some(true) => Fate::Served,
-            Some(RowState::Running | RowState::Kept) => Fate::Served,
-            Some(RowState::Starting | RowState::Standby) => Fate::Pending,
-            Some(RowState::Stopping) if sending.committed => Fate::Pending,
-            Some(RowState::Stopping) => Fate::Gone,
+            _ if sending.served == Some(true) => Receiver::Served,
+            Some(RowState::Running | RowState::Kept) => Receiver::Served,
+            Some(RowState::Starting | RowState::Standby) => Receiver::Pending,
+            Some(RowState::Stopping) if sending.committed => Receiver::Pending,
+            Some(RowState::Stopping) => Receiver::Gone,
             // With leases, the lost member's instance is known to have ended only once all members confirm the new
             // view.
-            None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Fate::Pending,
-            None if !self.view.has(member) => Fate::Gone,
+            None if !self.view.has(member) && self.quorum.is_leased() && !self.view.is_complete() => Receiver::Pending,
+            None if !self.view.has(member) => Receiver::Gone,
             // The receiver's node has not yet reported all its instances for the current view (list of members).
-            None if !self.has_marked_view(&member.node) => Fate::Pending,
-            None if sending.served == Some(false) => Fate::Gone,
-            None if sending.committed && record.theirs(&self.registry).any(after) => Fate::Replaced,
-            None => Fate::Gone,
+            None if !self.has_marked_view(&member.node) => Receiver::Pending,
+            None if sending.served == Some(false) => Receiver::Gone,
+            None if sending.committed && record.theirs(&self.registry).any(after) => Receiver::Replaced,
+            None => Receiver::Gone,
         }
     }
 
@@ -339,7 +339,7 @@ impl Hub {
     pub(crate) fn failed(&mut self, step: &mut Step<'_>, key: &Key, reason: &'static str) {
         if let Some(node) = self.successor(key) {
             let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
-            self.hook(step, HookEvent::MigrationFailed { id, node, reason });
+            step.hook(HookEvent::MigrationFailed { id, node, reason });
         }
     }
 
@@ -364,12 +364,12 @@ impl Hub {
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         for message in source.take_buffer(true) {
-            self.hand(step, &key.id, sequence, message);
+            self.calls.hand(step, &key.id, sequence, message);
         }
         if renewed {
             self.outbox.row(&self.registry, &key.id, &row);
             self.changed(step, &key.id);
-            self.retry_waiting(step, key);
+            self.calls.retry_waiting(step, routes!(self), key);
         }
         step.look_at(key);
     }
@@ -384,7 +384,7 @@ impl Hub {
             self.migrations.end_source(sequence);
         }
         for message in messages {
-            self.bounce(step, key, sequence, message);
+            self.calls.bounce(step, routes!(self), key, sequence, message);
         }
     }
 
@@ -416,7 +416,7 @@ impl Hub {
     pub(crate) fn send_state(&mut self, step: &mut Step<'_>, sequence: u64, to: Target, why: StateUse) {
         let Some(key) = self.migrations.source(sequence).map(|source| source.key.clone()) else { return };
         let kept_for = self.way(&key).kept_for;
-        let with_id = self.merges_by_id(self.protocol_of(&to.0.node));
+        let with_id = self.merges_by_id(topology!(self).protocol_of(&to.0.node));
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.
         let renewed = (why != StateUse::Handover).then(|| self.migrations.next_attempt());
@@ -465,7 +465,7 @@ impl Hub {
         what: HandoverStep,
     ) {
         let (member, to) = to;
-        self.send(step, member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
+        step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
     }
 
     /// Handles the receiver's answer. `Ok` holds the offsets from an `Ack` message, `Err` the result from a `Taken`.
@@ -518,7 +518,7 @@ impl Hub {
             }
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
-                self.hook(step, HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
+                step.hook(HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
                 match self.migrations.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step, &key, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
@@ -560,7 +560,9 @@ impl Hub {
                 // After `Commit` no timeout may abort the move, so the freeze can be long. Return the buffered
                 // messages, to be routed again.
                 let messages = source.take_buffer(true);
-                messages.into_iter().for_each(|message| self.bounce(step, &key, sequence, message));
+                messages
+                    .into_iter()
+                    .for_each(|message| self.calls.bounce(step, routes!(self), &key, sequence, message));
             }
             Stage::Frozen => {
                 self.failed(step, &key, "its successor was not ready in time");

@@ -16,15 +16,17 @@ mod taker;
 mod tests;
 mod way;
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use smol_str::SmolStr;
 
+use crate::driver::QueuedMessage;
 use crate::hashing::stable_hash;
-use crate::id::{Member, Token};
+use crate::id::{ChildId, Member, Token};
 use crate::registry::Key;
-use crate::sorted::{SortedMap, SortedSet};
+use crate::request::CallError;
 use crate::time::{Time, earlier};
 
 use line::Line;
@@ -128,26 +130,26 @@ impl Room {
 pub(crate) struct Migrations {
     attempt: u32,
     sources: Sources,
-    takers: SortedMap<u64, Taker>,
+    takers: BTreeMap<u64, Taker>,
     /// The children whose moves wait for room in a budget, with one queue for each `Room`.
     waiting: [Line; Room::ALL.len()],
     /// Children that were ended here to run elsewhere, and until when each counts against the budget.
-    left: SortedMap<Key, Time>,
+    left: BTreeMap<Key, Time>,
     /// Replacements that start here (hot swap without handover), and until when each counts against the budget.
-    coming: SortedMap<u64, Time>,
+    coming: BTreeMap<u64, Time>,
     /// A decaying maximum of recent snapshot sizes.
     usual: Option<usize>,
     /// For each local copy, the standbys that it has aborted or presumed dead. It never sends them a state again.
-    abandoned: SortedMap<u64, SortedSet<Target>>,
+    abandoned: BTreeMap<u64, BTreeSet<Target>>,
     /// For each local copy, how many moves failed after a long freeze.
-    long_freezes: SortedMap<u64, u32>,
+    long_freezes: BTreeMap<u64, u32>,
     /// For each local copy, the states that it was given, with the results.
-    taken: SortedMap<u64, Vec<Given>>,
+    taken: BTreeMap<u64, Vec<Given>>,
     /// For each local copy, the offers that arrived during another merge, the newest last.
-    offers: SortedMap<u64, Vec<Offer>>,
+    offers: BTreeMap<u64, Vec<Offer>>,
     /// For each local copy, the ids of the states that were adopted or merged into its state. Filled only in hubs that
     /// merge states.
-    includes: SortedMap<u64, Vec<u64>>,
+    includes: BTreeMap<u64, Vec<u64>>,
     proof: Proof,
     outage: Outage,
     /// How many states this node has lost.
@@ -224,6 +226,10 @@ impl Migrations {
 
     pub(crate) fn source_mut(&mut self, sequence: u64) -> Option<&mut Source> {
         self.sources.get_mut(sequence)
+    }
+
+    pub(crate) fn buffers(&mut self) -> Buffers<'_> {
+        Buffers(self)
     }
 
     pub(crate) fn add_source(&mut self, sequence: u64, source: Source) {
@@ -473,5 +479,24 @@ impl Migrations {
     pub(crate) fn may_receive(&self, len: usize) -> bool {
         let coming: usize = self.takers.values().map(Taker::coming).sum();
         coming == 0 || coming.saturating_add(len) <= ROOM
+    }
+}
+
+/// Access to the message buffers of the copies that are frozen for a handover, and to nothing else.
+pub(crate) struct Buffers<'a>(&'a mut Migrations);
+
+impl Buffers<'_> {
+    /// Buffers a message if the copy is frozen, and otherwise returns it. Fails if the buffer is closed or full.
+    pub(crate) fn intercept(
+        &mut self,
+        id: &ChildId,
+        sequence: u64,
+        message: QueuedMessage,
+    ) -> Result<Option<QueuedMessage>, CallError> {
+        let Some(source) = self.0.source_mut(sequence) else { return Ok(Some(message)) };
+        if !source.is_buffering() {
+            return Err(CallError::NotFound(id.clone()));
+        }
+        if source.buffer(message) { Ok(None) } else { Err(CallError::Overloaded(id.clone())) }
     }
 }

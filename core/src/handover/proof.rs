@@ -2,6 +2,7 @@
 //! uses or drops each state that it has kept. A state is *unproven* until then. This node also answers the same
 //! question for other nodes.
 
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -15,7 +16,6 @@ use crate::id::{Member, NodeId};
 use crate::protocol::{HubMessage, WireHistory};
 use crate::quorum::Verdict;
 use crate::registry::Key;
-use crate::sorted::{SortedMap, SortedSet};
 use crate::time::Time;
 
 /// The first protocol version in which members report their history.
@@ -30,7 +30,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Proof {
     pub(super) history: History,
-    /// The id of the view that `history` recorded last, and the ballot (sequence number) under which it was confirmed.
+    /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
     recorded: ((u64, u64), u64),
     /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
     last: Option<Basis>,
@@ -38,18 +38,18 @@ pub(crate) struct Proof {
     basis: Option<Basis>,
     /// The instances whose states are not yet proven to be the newest, each with the standby that was sent `Commit`, if
     /// there was one.
-    unproven: SortedMap<u64, Option<Target>>,
+    unproven: BTreeMap<u64, Option<Target>>,
     inquiry: Option<Inquiry>,
     /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
     /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
-    asked: SortedMap<NodeId, ((u64, u64), u64)>,
+    asked: BTreeMap<NodeId, ((u64, u64), u64)>,
 }
 
 /// This node's question to the members of one view: which children did they start in its absence?
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Inquiry {
     view: (u64, u64),
-    reports: SortedMap<Member, WireHistory>,
+    reports: BTreeMap<Member, WireHistory>,
     ask_at: Time,
     until: Time,
     finding: Option<Finding>,
@@ -103,11 +103,11 @@ impl Hub {
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
     pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked.is_some();
+        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked().is_some();
         if agrees && self.quorum.verdict(now) == Verdict::Held {
-            // Use the highest known ballot (view number), since the asker's may be old. Otherwise a restarted node
+            // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
-            self.record_view(ballot.max(self.quorum.memory.known().ballot));
+            self.record_view(ballot.max(self.quorum.known().ballot));
         }
     }
 
@@ -116,11 +116,11 @@ impl Hub {
         self.migrations.proof.last = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
-        if !self.quorum.lease.is_released() && self.record_view(self.quorum.ballot) {
+        if !self.quorum.has_released() && self.record_view(self.quorum.ballot()) {
             let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
             let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
             self.migrations.proof.last =
-                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot, rule, others });
+                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot(), rule, others });
             self.migrations.proof.history.complete();
         }
         self.review_outage();
@@ -140,7 +140,7 @@ impl Hub {
         let view = (self.view.name(), ballot);
         if core::mem::replace(&mut self.migrations.proof.recorded, view) != view {
             let members = self.view.members();
-            let lacks_names = self.quorum.memory.names().iter().any(|name| !members.contains_key(name));
+            let lacks_names = self.quorum.names().iter().any(|name| !members.contains_key(name));
             let members = members.keys().map(|node| self.process_of(node)).collect();
             self.migrations.proof.history.confirm(ballot, members, lacks_names);
         }
@@ -158,19 +158,19 @@ impl Hub {
     }
 
     fn leased_rule(&self) -> Option<Rule> {
-        let needed = self.quorum.needed().filter(|_| self.quorum.is_leased() && !self.quorum.lease.is_released())?;
-        Some(Rule { epoch: self.quorum.memory.known().epoch, needed })
+        let needed = self.quorum.needed().filter(|_| self.quorum.must_confirm())?;
+        Some(Rule { epoch: self.quorum.known().epoch, needed })
     }
 
     /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
     /// current boot, this number never changes while the process runs.
     pub(super) fn process_of(&self, node: &NodeId) -> Member {
-        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.part.pid_boot(), |peer| peer.minted) }
+        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.minted) }
     }
 
     /// The members of the view that can report their history, this node included.
-    fn witnesses(&self) -> SortedSet<Member> {
-        let speaks = |node: &&NodeId| self.protocol_of(node).min(self.max_protocol()) >= SINCE_VERSION;
+    fn witnesses(&self) -> BTreeSet<Member> {
+        let speaks = |node: &&NodeId| topology!(self).protocol_with(node) >= SINCE_VERSION;
         self.view.members().keys().filter(speaks).map(|node| self.process_of(node)).collect()
     }
 
@@ -200,7 +200,7 @@ impl Hub {
                     self.stop_instance(step, &key, standby, StopReason::NotNeeded);
                 }
             }
-            self.send(step, &to, HubMessage::History { view, history });
+            step.send(&to, HubMessage::History { view, history });
         }
     }
 
@@ -227,14 +227,14 @@ impl Hub {
     pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>) {
         self.report_history(step);
         self.follow_outage(step.now);
-        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.locked {
+        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.is_locked() {
             self.migrations.proof.inquiry = None;
             return;
         }
         let (view, now) = (self.view.name(), step.now);
         let begun = self.migrations.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
         let until = now + self.config.stop_timeout + REPORT_TIMEOUT;
-        let new = || Inquiry { view, reports: SortedMap::new(), ask_at: now, until, finding: None };
+        let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
         let mut inquiry = begun.unwrap_or_else(new);
         if inquiry.finding.is_none() {
             inquiry.finding = self.collect_reports(step, &mut inquiry);
@@ -258,7 +258,7 @@ impl Hub {
         if inquiry.ask_at <= step.now {
             inquiry.ask_at = step.now + REPEAT;
             for peer in silent.iter().filter_map(|member| self.peers.get(&member.node)) {
-                self.send(step, &peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
+                step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
             }
         }
         None

@@ -1,42 +1,45 @@
 //! A hub: one named group of nodes and its children, as seen by one node. It is a state machine that turns inputs into
 //! effects.
 
+#[macro_use]
+mod lend;
+
 mod explain;
+mod quorum;
+mod requests;
 mod sabotage;
 mod step;
 mod timers;
 pub(crate) mod work;
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use bytes::Bytes;
 use smol_str::SmolStr;
 
+use crate::calls::Calls;
 use crate::config::{ConfigError, HubConfig, HubOptions};
+use crate::disk::{Disk, DurableState};
 use crate::driver::{ChildEvent, LoadSample, Request};
-use crate::durable::{Disk, DurableState};
 use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::peers::Participation;
+use crate::peers::Presence;
 use crate::peers::peer::Peer;
 use crate::placement::Placement;
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
-use crate::replication::Replication;
-use crate::replication::outbox::Outbox;
-use crate::requests::Requests;
-use crate::requests::callers::Callers;
-use crate::requests::calls::Calls;
 use crate::requests::finishing::Finishing;
-use crate::requests::getters::Getters;
+use crate::requests::{Getters, Requests};
 use crate::sabotage::Injected;
 use crate::settings::Settings;
-use crate::sorted::SortedMap;
 use crate::supervision::Supervisor;
+use crate::sync::Synchronizer;
+use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::View;
 pub(crate) use step::{Delivery, Step, bounded};
@@ -120,7 +123,7 @@ pub enum HubInput {
     },
     /// The caller no longer waits for this request. See [`Input::Cancel`](crate::driver::Input::Cancel).
     Cancel(RequestId),
-    /// The state with this number has been saved durably. See [`Input::Persisted`](crate::driver::Input::Persisted).
+    /// The state with this number is on the disk. See [`Input::Persisted`](crate::driver::Input::Persisted).
     Persisted(u64),
     /// Sends bytes to another member's driver. See [`Input::Datagram`](crate::driver::Input::Datagram).
     Datagram {
@@ -156,20 +159,19 @@ pub struct Hub {
     pub(crate) me: Member,
     pub(crate) phase: Phase,
     pub(crate) attributes: Attributes,
-    // The state of each subsystem. A subsystem's module holds both its state and the `Hub` methods that use it.
-    pub(crate) part: Participation,
+    // The state of each topic. `docs/architecture.md` lists the parts, which keep theirs private.
+    pub(crate) presence: Presence,
     pub(crate) settings: Settings,
-    pub(crate) peers: SortedMap<NodeId, Peer>,
+    pub(crate) peers: BTreeMap<NodeId, Peer>,
     pub(crate) view: View,
     pub(crate) quorum: Quorum,
     pub(crate) registry: Registry,
-    pub(crate) replication: Replication,
+    pub(crate) sync: Synchronizer,
     pub(crate) placement: Placement,
     pub(crate) supervisor: Supervisor,
     pub(crate) migrations: Migrations,
     pub(crate) requests: Requests,
     pub(crate) calls: Calls,
-    pub(crate) callers: Callers,
     pub(crate) getters: Getters,
     pub(crate) disk: Disk,
     pub(crate) finishing: Finishing,
@@ -202,7 +204,7 @@ impl Hub {
         Self::create(config, me, attributes, alone, Disk::default(), now)
     }
 
-    /// Like [`Hub::new`], for a node with durable storage. `last` is the state saved there, if any: see
+    /// Like [`Hub::new`], for a node with a disk. `last` is the state saved there, if any: see
     /// [`Input::Disk`](crate::driver::Input::Disk).
     ///
     /// # Errors
@@ -238,8 +240,8 @@ impl Hub {
         }
         // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
         // members to find it.
-        let alone = alone && quorum.memory.names().iter().all(|name| *name == me.node);
-        let counted = quorum.standing == crate::protocol::Standing::Counted;
+        let alone = alone && quorum.names().iter().all(|name| *name == me.node);
+        let counted = quorum.standing() == crate::protocol::Standing::Counted;
         let (mut registry, view) = (Registry::new(me.clone(), me.boot), View::new(me.node.clone(), &config));
         registry.defect = Injected::of(&config);
         let is_ready = alone && counted;
@@ -247,19 +249,18 @@ impl Hub {
             phase: if is_ready { Phase::Ready } else { Phase::Joining },
             // A node that is ready at once is the first of its cluster, so it gets seniority 1, the most senior rank.
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
-            part: Participation::new(&me, alone, is_ready, now),
+            presence: Presence::new(&me, alone, is_ready, now),
             settings,
-            peers: SortedMap::new(),
+            peers: BTreeMap::new(),
             view,
             quorum,
             registry,
-            replication: Replication::new(&config, &me.node, now),
+            sync: Synchronizer::new(&config, &me.node, now),
             placement: Placement::new(&config, restored.and_then(|restored| restored.pause.clone()), now),
             supervisor: Supervisor::default(),
             migrations: Migrations::default(),
             requests: Requests::default(),
-            calls: Calls::default(),
-            callers: Callers::default(),
+            calls: Calls::new(&config, me.boot),
             getters: Getters::default(),
             disk,
             finishing: Finishing::default(),
@@ -277,6 +278,12 @@ impl Hub {
     #[must_use]
     pub fn config(&self) -> &HubConfig {
         &self.config
+    }
+
+    /// Whether the driver stores this hub's [`DurableState`].
+    #[must_use]
+    pub fn has_disk(&self) -> bool {
+        self.disk.is_present()
     }
 
     /// The declared children and their instances. Read-only.
@@ -330,7 +337,7 @@ impl Hub {
     /// both sides keep serving.
     #[must_use]
     pub fn is_locked(&self) -> bool {
-        self.quorum.locked
+        self.quorum.is_locked()
     }
 
     /// The two most significant parts, `(lineage, ballot)`, of the fencing tokens that this node gives its children;
@@ -339,7 +346,7 @@ impl Hub {
     /// decreases.
     #[must_use]
     pub fn epoch(&self) -> Option<(u32, u64)> {
-        self.quorum.needed().map(|_| (self.quorum.lineage, self.quorum.ballot))
+        self.quorum.needed().map(|_| (self.quorum.lineage(), self.quorum.ballot()))
     }
 
     /// Whether this node is joining the hub, ready, or leaving.
@@ -420,7 +427,7 @@ impl Hub {
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
         let unacknowledged =
-            self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::replication::stream::Outbound::bytes);
+            self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::bytes);
         (unacknowledged.max().unwrap_or(0), self.calls.most_waiting())
     }
 
@@ -442,10 +449,6 @@ impl Hub {
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.peers
-            .values()
-            .filter_map(|peer| peer.out.as_ref())
-            .map(crate::replication::stream::Outbound::in_flight)
-            .sum()
+        self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::in_flight).sum()
     }
 }

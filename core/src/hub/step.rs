@@ -1,17 +1,18 @@
 //! One step of a hub: it handles an input, processes a bounded part of the work backlog, and emits the effects of both.
 //!
-//! The methods of [`Hub`] that handle inputs are in the modules of their subsystems. Each updates the hub's tables and
-//! records which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
+//! The methods of [`Hub`] that handle inputs route them to a part, or to a topic's flows. These update their tables and
+//! record which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
 use smol_str::SmolStr;
 
-use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request, TraceContext};
+use crate::disk::Sections;
+use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
-use crate::id::{ChildId, Member, NodeId, RequestId};
+use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
 use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -29,6 +30,7 @@ pub(crate) enum Delivery {
 /// The context of one step of a hub: the current time, and the effects and events collected so far.
 pub(crate) struct Step<'a> {
     pub(crate) now: Time,
+    pub(crate) hub: HubId,
     pub(crate) fx: &'a mut Effects,
     /// Instances to be started, gathered so that they are announced as one batch.
     pub(crate) starting: Vec<Effect>,
@@ -52,7 +54,41 @@ pub(crate) struct Step<'a> {
     named: VecDeque<Key>,
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    pub(crate) fn new(hub: HubId, now: Time, fx: &'a mut Effects) -> Self {
+        Self {
+            now,
+            hub,
+            fx,
+            starting: Vec::new(),
+            moved: Vec::new(),
+            moving: Vec::new(),
+            moving_at: (0, None),
+            delivered: Vec::new(),
+            forwarded: Vec::new(),
+            installed: false,
+            decided: Vec::new(),
+            awaited: Vec::new(),
+            named: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn send(&mut self, to: &Member, body: HubMessage) {
+        let message = Packet(Message::Hub { hub: self.hub.clone(), body });
+        self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
+    }
+
+    /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
+    /// changes.
+    pub(crate) fn send_first(&mut self, to: &Member, body: HubMessage) {
+        let message = Packet(Message::Hub { hub: self.hub.clone(), body });
+        self.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
+    }
+
+    pub(crate) fn hook(&mut self, event: HookEvent) {
+        self.fx.push(Effect::Hook { hub: self.hub.clone(), event });
+    }
+
     /// Queues a child for reconciliation later in this step.
     pub(crate) fn look_at(&mut self, key: &Key) {
         if self.named.back() != Some(key) {
@@ -98,20 +134,7 @@ impl Hub {
         inputs: impl IntoIterator<Item = HubInput>,
         effects: &mut Effects,
     ) -> bool {
-        let step = &mut Step {
-            now,
-            fx: effects,
-            starting: Vec::new(),
-            moved: Vec::new(),
-            moving: Vec::new(),
-            moving_at: (0, None),
-            delivered: Vec::new(),
-            forwarded: Vec::new(),
-            installed: false,
-            decided: Vec::new(),
-            awaited: Vec::new(),
-            named: VecDeque::new(),
-        };
+        let step = &mut Step::new(self.config.id.clone(), now, effects);
         let effects_before = step.fx.len();
         self.review(step);
         let (mut tick, mut only, mut only_calls) = (false, true, self.is_steady() && step.fx.len() == effects_before);
@@ -142,7 +165,7 @@ impl Hub {
                 HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
                 HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
-                HubInput::Cancel(id) => self.cancel_getter(step, id),
+                HubInput::Cancel(id) => self.getters.cancel(step, id),
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => self.send_datagram(step, &to, payload),
             }
@@ -165,15 +188,18 @@ impl Hub {
 
     pub(crate) fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
-            Request::Start { children, options, .. } => self.start(step, Caller::Driver(id), children, options),
-            Request::GetOrStart { spec, timeout, .. } => self.get_or_start(step, id, spec, timeout),
-            Request::Stop { ids, options, .. } => self.stop(step, id, ids, options),
-            Request::Call { to, payload, timeout, .. } => self.call(step, id, to, payload, None, Some(timeout)),
-            Request::Cast { to, payload, .. } => self.call(step, id, to, payload, None, None),
-            Request::TracedCall { to, payload, timeout, trace, .. } => {
-                self.call(step, id, to, payload, Some(trace), Some(timeout));
+            Request::Start { children, options, .. } => {
+                self.requests.start(step, cluster!(self), Caller::Driver(id), children, options)
             }
-            Request::TracedCast { to, payload, trace, .. } => self.call(step, id, to, payload, Some(trace), None),
+            Request::GetOrStart { spec, timeout, .. } => {
+                if let Some(number) = self.getters.open(step, id, spec, timeout) {
+                    self.ask_starter(step, number);
+                }
+            }
+            Request::Stop { ids, options, .. } => self.requests.stop(step, cluster!(self), id, ids, options),
+            Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
+                self.calls.request(step, routes!(self), id, request);
+            }
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
@@ -210,7 +236,9 @@ impl Hub {
         self.note_acting(step.now);
         self.note_readiness();
         self.follow_wishes(step);
-        self.replace_outdated_state(step);
+        if self.disk.is_outdated() {
+            self.persist(step);
+        }
         self.reconcile_queued(step);
         self.release_lease(step);
         self.answer_requests(step);
@@ -240,10 +268,10 @@ impl Hub {
         if sabotaged!(self, NeverRest) {
             return true;
         }
-        let waiting = !self.work.is_empty() || self.has_requests_to_process() || self.has_moves_to_begin();
-        (self.replication.owes_acks() && self.outbox.is_empty())
-            || self.quorum.is_locking()
-            || self.part.incarnations().has_news()
+        let waiting = !self.work.is_empty() || self.requests.can_proceed(cluster!(self)) || self.has_moves_to_begin();
+        (self.sync.owes_acks() && self.outbox.is_empty())
+            || self.work.locking.is_some()
+            || self.presence.incarnations().has_news()
             || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
@@ -266,7 +294,7 @@ impl Hub {
         if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
             return;
         }
-        if self.part.incarnations().is_past(&from) {
+        if self.presence.incarnations().is_past(&from) {
             reached!(PastIncarnationRejected);
             return self.reject_past(step, &from, &body);
         }
@@ -277,25 +305,20 @@ impl Hub {
                 self.hello(step, &from.node, *hello, delivery);
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
                 // meanwhile.
-                self.inquire(step, &from);
+                self.calls.inquire(step, topology!(self), &from);
             }
             HubMessage::Bye => self.member_left(step, &from),
             // Calls are handled even if the sender's hello has not been accepted, so they keep working while two
             // members resynchronize.
-            HubMessage::Call { number, id, sequence, reply, payload } => {
-                self.call_arrived(step, &from, number, &id, sequence, reply, payload, None);
-            }
-            HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
-                let trace = TraceContext::from_wire(trace).map(Into::into);
-                self.call_arrived(step, &from, number, &id, sequence, reply, payload, trace);
-            }
+            HubMessage::Call { .. }
+            | HubMessage::TracedCall { .. }
+            | HubMessage::CallReply { .. }
+            | HubMessage::CallInquiry(_)
+            | HubMessage::CallReport(_) => self.calls.receive(step, routes!(self), &from, body),
             HubMessage::StartOnce { number, spec, timeout } => {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
-            HubMessage::CallReply { number, reply } => self.call_answered(step, &from, number, reply),
-            HubMessage::CallInquiry(inquiry) => self.inquiry_arrived(step, &from, &inquiry),
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
-            HubMessage::CallReport(report) => self.report_arrived(step, &from, report),
             HubMessage::Datagram { payload } => self.datagram_arrived(step, from, payload),
             _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
@@ -311,14 +334,8 @@ impl Hub {
                 self.pull_range_asked(step, &from, round, (first, to), &context);
             }
             HubMessage::Listing { round, from: first, to, context, origins, dots, entries, assigns } => {
-                let listing = crate::replication::compare::Listing {
-                    range: (first, to),
-                    context,
-                    origins,
-                    dots,
-                    entries,
-                    assigns,
-                };
+                let listing =
+                    crate::sync::compare::Listing { range: (first, to), context, origins, dots, entries, assigns };
                 self.pull_listing(step, &from, round, listing);
             }
             HubMessage::Rumor { origin, view, told, batch } => {
@@ -334,11 +351,14 @@ impl Hub {
             }
             HubMessage::LeaseRelease { round } => self.lease_released(step, &from, round),
             HubMessage::Memory(memory) => self.remember(step, &from.node, &memory),
-            HubMessage::Reset(memory) => self.receive_reset(step, &from.node, &memory),
+            HubMessage::Reset(memory) => {
+                self.remember(step, &from.node, &memory);
+                self.quorum.note_reset(memory.known.epoch);
+            }
             HubMessage::Departure { ticket, clock, answer } => {
                 self.receive_departure(step, &from, (ticket, clock), answer);
             }
-            HubMessage::Retire { epoch, node } => self.retire_asked(epoch, &node),
+            HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
             HubMessage::HistoryAsk { view, since } => self.history_asked(&from.node, view, since),
             HubMessage::History { view, history } => self.history_reported(&from.node, view, history),
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
@@ -348,20 +368,16 @@ impl Hub {
         }
     }
 
-    pub(crate) fn send(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
-        step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
-    }
-
-    /// Sends a message through the link's priority queue (the probe lane), so that it does not wait behind batches of
-    /// changes.
-    pub(crate) fn send_first(&self, step: &mut Step<'_>, to: &Member, body: HubMessage) {
-        let message = Packet(Message::Hub { hub: self.config.id.clone(), body });
-        step.fx.push(Effect::Send { to: to.clone(), lane: Lane::Probe, message });
-    }
-
-    pub(crate) fn hook(&self, step: &mut Step<'_>, event: HookEvent) {
-        step.fx.push(Effect::Hook { hub: self.config.id.clone(), event });
+    /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has
+    /// it.
+    pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
+        let sections = Sections {
+            pause: self.placement.pause().clone(),
+            settings: self.settings.saved(),
+            quorum: self.quorum.promises(),
+            ..self.disk.sections_of(&self.attributes)
+        };
+        self.disk.write(step, &self.me, sections)
     }
 
     pub(crate) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {

@@ -113,9 +113,9 @@ impl Hub {
         match timer {
             Timer::Quorum => self.quorum.deadline(takes_part),
             Timer::Barrier => self.view.deadline().filter(|_| takes_part),
-            Timer::Sync => Some(self.replication.sync_at()),
+            Timer::Sync => Some(self.sync.sync_at()),
             Timer::Load => self.placement.load_at(),
-            Timer::Comparison => self.replication.pulls.deadline(),
+            Timer::Comparison => self.sync.pulls.deadline(),
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alters.deadline(),
             Timer::Handover => self.migrations.deadline(),
@@ -126,8 +126,8 @@ impl Hub {
             Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
-            Timer::Departure => self.part.departure.deadline(),
-            Timer::Restore => self.replication.restoring_until,
+            Timer::Departure => self.presence.departure.deadline(),
+            Timer::Restore => self.sync.restoring_until,
             Timer::Join => self.join_deadline().filter(|_| !self.is_restoring()),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Disk => self.disk.deadline(),
@@ -139,9 +139,9 @@ impl Hub {
         match timer {
             Timer::Quorum => self.expire_quorum(step),
             Timer::Barrier => self.expire_view(step),
-            Timer::Sync => self.sync(step),
+            Timer::Sync => self.anti_entropy(step),
             Timer::Load => self.ask_for_load(step),
-            Timer::Comparison => self.replication.pulls.repeat(step.now).iter().for_each(|peer| self.ask(step, peer)),
+            Timer::Comparison => self.sync.pulls.repeat(step.now).iter().for_each(|peer| self.ask(step, peer)),
             Timer::Retransmit => self.expire_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
@@ -150,15 +150,10 @@ impl Hub {
                 takers.into_iter().for_each(|sequence| self.expire_taker(step, sequence));
             }
             Timer::Request => self.expire_requests(step),
-            Timer::Call => {
-                for _ in 0..self.config.slice() {
-                    let Some(number) = self.calls.next_expired(step.now) else { break };
-                    self.expire_call(step, number);
-                }
-            }
-            Timer::Inquiry => self.inquire_slow(step),
+            Timer::Call => self.calls.expire(step, step.now, self.config.slice()),
+            Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
             Timer::GetOrStart => self.expire_getters(step),
-            Timer::Finishing => self.announce_finishing(step),
+            Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };
@@ -166,7 +161,7 @@ impl Hub {
                 }
             }
             Timer::Deferral => self.expire_deferrals(step),
-            Timer::Disk => self.answer_saved(step, step.now),
+            Timer::Disk => self.disk.answer_due(step, step.now),
             Timer::Departure => self.repeat_wish(step),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end

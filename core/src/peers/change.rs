@@ -9,7 +9,7 @@ use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
 use crate::registry::HostIx;
-use crate::replication::stream::Inbound;
+use crate::sync::stream::Inbound;
 use crate::time::Time;
 
 impl Hub {
@@ -18,8 +18,8 @@ impl Hub {
         if member.node == self.me.node {
             return;
         }
-        if self.part.has_withdrawn {
-            return self.send(step, &member, HubMessage::Bye);
+        if self.presence.has_withdrawn {
+            return step.send(&member, HubMessage::Bye);
         }
         match self.peers.get(&member.node) {
             Some(peer) if peer.member.boot >= member.boot => return,
@@ -48,22 +48,22 @@ impl Hub {
     /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
     pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.get_mut(&member.node).filter(|peer| peer.member == *member) {
-            peer.phase = Some(Phase::Leaving);
+            peer.advance_phase(Phase::Leaving, false);
         }
         // The quorum allows a limited number of node names. Release any place among them that was reserved for this
         // member.
-        self.quorum.memory.return_place(member, u64::MAX);
+        self.quorum.return_place(member);
         self.member_down(step, member);
-        self.retire_leaver(&member.node);
+        self.quorum.retire_leaver(topology!(self), &member.node);
     }
 
     pub(crate) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
         if self.peers.get(&member.node).is_none_or(|peer| peer.member != *member) {
             return false;
         }
-        self.doubt_stops(&member.node);
+        self.requests.doubt_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
-        self.part.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase != Some(Phase::Leaving);
+        self.presence.lost_peer_while_leaving |= self.phase == Phase::Leaving && peer.phase() != Some(Phase::Leaving);
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.inb.clone());
         }
@@ -74,18 +74,17 @@ impl Hub {
         if sabotaged!(self, CountBrokenOff) {
             self.count_broken_off(&member.node);
         }
-        self.replication.forget(&member.node);
-        self.part.forgotten_by.remove(&member.node);
+        self.sync.forget(&member.node);
+        self.presence.forgotten_by.remove(&member.node);
         self.placement.forget(&member.node);
-        self.callers.is_gone(step.now, member);
-        self.abandon_calls(step, member);
+        self.calls.member_down(step, member);
         self.requests.recount();
         true
     }
 
     /// Ignores a peer until its next hello, and hides its instances in the registry.
     pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
-        self.doubt_stops(node);
+        self.requests.doubt_stops(topology!(self), node);
         let Some(peer) = self.peers.get_mut(node) else { return };
         let (rows, member) = (peer.reset(now), peer.member.clone());
         self.forget_rows(&rows, &member);
@@ -133,16 +132,16 @@ impl Hub {
         if is_accepted {
             self.release(&member.node);
             self.resend(step, &member.node);
-            self.replication.pulls.again(&member.node);
+            self.sync.pulls.again(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
                 // stream, so they may have been lost too.
-                self.send_first(step, member, HubMessage::Memory(self.wire_memory(step.now)));
-                self.ask_member(step, &member.node);
+                self.quorum.send_memory(step, member);
+                self.quorum.ask_member(step, topology!(self), &member.node);
             }
         }
-        self.recover_calls(step, member);
+        self.calls.recover(step, topology!(self), member);
     }
 
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
@@ -159,7 +158,7 @@ impl Hub {
             self.release(&member.node);
             self.retry(step, &member.node);
         }
-        self.inquire(step, member);
+        self.calls.inquire(step, topology!(self), member);
     }
 
     fn release(&mut self, node: &NodeId) {
@@ -172,11 +171,11 @@ impl Hub {
     /// name. Existing pids and ids of child starts keep the old boot.
     pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
-        self.part
+        self.presence
             .incarnations
-            .meet(&me.node, Incarnation { boot: me.boot, mints: self.part.start_boot, forgotten: false });
+            .meet(&me.node, Incarnation { boot: me.boot, mints: self.presence.start_boot, forgotten: false });
         self.me = me;
-        self.part.forgotten_by.clear();
+        self.presence.forgotten_by.clear();
         self.refresh_view(step);
     }
 }

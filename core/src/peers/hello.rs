@@ -37,15 +37,15 @@ impl Hub {
             config,
             terms: WireTerms { protocol: self.protocol_for_hello(), lone: self.lone_for_hello(), ..terms },
             phase,
-            minted: self.part.pid_boot,
+            minted: self.presence.pid_boot,
             position,
             told,
             answer,
             attributes: self.attributes.clone(),
-            memory: self.wire_memory(step.now),
-            known: self.part.incarnations.past(&member),
+            memory: self.quorum.wire_memory(step.now),
+            known: self.presence.incarnations.past(&member),
         };
-        self.send(step, &member, HubMessage::Hello(hello.into()));
+        step.send(&member, HubMessage::Hello(hello.into()));
     }
 
     /// The phase to announce in hellos and at the start of a stream: `Joining` until this node may have started a
@@ -54,7 +54,7 @@ impl Hub {
     /// `docs/placement.md`).
     pub(crate) fn greeting_phase(&self) -> Phase {
         match self.phase {
-            Phase::Ready if self.part.acts_since.is_none() => Phase::Joining,
+            Phase::Ready if self.presence.acts_since.is_none() => Phase::Joining,
             phase => phase,
         }
     }
@@ -74,13 +74,13 @@ impl Hub {
         }
         self.end_solitude();
         let Some(peer) = self.peers.get_mut(from) else { return };
-        (peer.mismatch, peer.has_other_settings, peer.lone) = (None, false, hello.terms.lone);
+        peer.lone = hello.terms.lone;
         // A relayed hello may be stale, so never move the peer's phase backwards. If the peer became ready after it
         // learned of this node, it has announced that in its stream of changes.
         peer.advance_phase(hello.phase, true);
         peer.minted = hello.minted;
         let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
-        self.part.incarnations.meet(from, incarnation);
+        self.presence.incarnations.meet(from, incarnation);
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the
             // highest version.
@@ -110,8 +110,8 @@ impl Hub {
         }
         // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
         // so ask again.
-        self.replication.pulls.again(from);
-        self.replication.pulls.want(from);
+        self.sync.pulls.again(from);
+        self.sync.pulls.want(from);
         if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
             self.remember(step, from, &hello.memory);
         }
@@ -122,7 +122,7 @@ impl Hub {
     /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
     /// out of the view.
     fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
-        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_room_for(from, 0) {
+        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_place_for(from, 0) {
             self.report_refused(step, from);
         }
     }
@@ -131,8 +131,8 @@ impl Hub {
         let Some(peer) = self.peers.get_mut(from).filter(|peer| !peer.refused) else { return };
         peer.refused = true;
         let node = peer.member.clone();
-        let names = u32::try_from(self.quorum.memory.taken()).unwrap_or(u32::MAX);
-        self.hook(step, HookEvent::JoinerRefused { node, names });
+        let names = u32::try_from(self.quorum.places_taken()).unwrap_or(u32::MAX);
+        step.hook(HookEvent::JoinerRefused { node, names });
     }
 
     /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
@@ -142,13 +142,9 @@ impl Hub {
             self.refresh_view(step);
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
-        peer.has_other_settings = hello.phase != Phase::Joining;
-        if peer.mismatch.as_ref() == Some(&fields) {
-            return;
+        if peer.reject(fields.clone(), hello.phase) {
+            step.hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+            self.send_hello(step, from, false);
         }
-        peer.mismatch = Some(fields.clone());
-        let node = peer.member.clone();
-        self.hook(step, HookEvent::ConfigMismatch { node, fields });
-        self.send_hello(step, from, false);
     }
 }

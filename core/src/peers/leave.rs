@@ -21,26 +21,24 @@ impl Hub {
         }
         // Defer the leave while a joining node needs the list of children from this node. This node stays ready
         // meanwhile, and its children move like any others.
-        self.part.leave_deferred = self.phase == Phase::Ready && self.is_needed();
-        if self.part.leave_deferred {
+        self.presence.leave_deferred = self.phase == Phase::Ready && self.is_needed();
+        if self.presence.leave_deferred {
             reached!(LeaveDeferred);
             return;
         }
         let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
-        // Fail the requests of a node that was still joining: it lacks the hub's list of children, so it cannot carry
-        // them out.
-        while let Some(number) = self.requests.next_busy().filter(|_| joining) {
-            self.expire_untouched(step, number);
+        if joining {
+            self.requests.reject_all(step, cluster!(self));
         }
-        self.part.searches_until = None;
-        self.hook(step, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
+        self.presence.searches_until = None;
+        step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
         self.outbox.phase(Phase::Leaving);
         self.refresh_view(step);
     }
 
     /// Begins a deferred leave once no joiner needs this node.
     pub(crate) fn resume_deferred_leave(&mut self, step: &mut Step<'_>) {
-        if self.part.leave_deferred && !self.is_needed() {
+        if self.presence.leave_deferred && !self.is_needed() {
             self.leave(step);
         }
     }
@@ -48,14 +46,14 @@ impl Hub {
     /// Whether a joining node needs the hub's list of children, and no other ready member can send it. The phase alone
     /// does not show that: a node that waits for a quorum stays `Joining` even when it has the list.
     fn is_needed(&self) -> bool {
-        if !self.has_joined() && self.part.obstacle.is_some() {
+        if !self.has_joined() && self.presence.obstacle.is_some() {
             // This node lacks the list of children too, and the obstacle that kept it from joining may keep the other
             // node waiting for ever.
             return false;
         }
-        let has_all = |peer: &Peer| self.quorum.locked && peer.was_in_sync && peer.acked_op() >= self.replication.op();
-        let learns = |peer: &Peer| peer.phase == Some(Phase::Joining) && !has_all(peer);
-        self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase == Some(Phase::Ready))
+        let has_all = |peer: &Peer| self.quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= self.sync.op();
+        let learns = |peer: &Peer| peer.phase() == Some(Phase::Joining) && !has_all(peer);
+        self.peers.values().any(learns) && !self.peers.values().any(|peer| peer.phase() == Some(Phase::Ready))
     }
 
     /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
@@ -67,20 +65,19 @@ impl Hub {
             }
             self.expire_request(step, number);
         }
-        while let Some(number) = self.calls.next_expired(END_OF_TIME) {
-            self.expire_call(step, number);
-        }
-        self.abandon_getters(step);
+        self.calls.expire(step, END_OF_TIME, usize::MAX);
+        self.advance_getters(step);
+        self.getters.abandon(step);
         self.abandon_moves(step);
-        self.answer_saved(step, END_OF_TIME);
+        self.disk.answer_due(step, END_OF_TIME);
         self.report_unproven(step);
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
-        self.replication.hurry();
+        self.sync.hurry();
         self.flush(step);
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
-            self.send(step, &member, HubMessage::Bye);
+            step.send(&member, HubMessage::Bye);
         }
     }
 
@@ -88,8 +85,8 @@ impl Hub {
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
     pub(crate) fn send_goodbye(&mut self) {
-        if self.phase == Phase::Leaving && !self.part.parted && self.is_idle_and_acknowledged() {
-            self.part.parted = true;
+        if self.phase == Phase::Leaving && !self.presence.parted && self.is_idle_and_acknowledged() {
+            self.presence.parted = true;
             self.outbox.phase(Phase::Leaving);
         }
     }
@@ -98,8 +95,8 @@ impl Hub {
     /// replies.
     #[must_use]
     pub fn has_left(&self) -> bool {
-        let locked = self.phase == Phase::Leaving && self.quorum.locked && self.supervisor.is_empty();
-        (locked || (self.part.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
+        let locked = self.phase == Phase::Leaving && self.quorum.is_locked() && self.supervisor.is_empty();
+        (locked || (self.presence.parted && self.is_idle_and_acknowledged())) && self.disk.open_requests() == 0
     }
 
     /// Whether nothing runs here, and all changes are sent and acknowledged.
@@ -113,7 +110,8 @@ impl Hub {
 
     /// Whether all other members of the view are leaving too. If so, no child can still start and then need a rollback.
     fn all_partners_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && self.partners().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.presence.lost_peer_while_leaving
+            && topology!(self).partners().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
@@ -125,6 +123,6 @@ impl Hub {
     /// Whether all other members are leaving too, so that none remains to confirm a view or take over a child's saved
     /// state.
     fn all_peers_leave(&self) -> bool {
-        !self.part.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase == Some(Phase::Leaving))
+        !self.presence.lost_peer_while_leaving && self.peers.values().all(|peer| peer.phase() == Some(Phase::Leaving))
     }
 }

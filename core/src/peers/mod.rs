@@ -15,21 +15,23 @@ pub(crate) mod peer;
 mod protocol;
 pub(crate) mod readiness;
 pub(crate) mod search;
+mod topology;
 
+use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::id::{Boot, Member, NodeId};
-use crate::sorted::SortedSet;
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
+pub(crate) use topology::Topology;
 
 /// How long a joining node looks for a member that has the hub's list of children. A node that an operator has marked
 /// as forgotten looks equally long for a member that still accepts it.
 const SEARCH: Duration = Duration::from_secs(3);
 
-/// The state of this node's participation in a hub, from joining to leaving.
+/// This node's presence in a hub, from joining to leaving.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Participation {
+pub(crate) struct Presence {
     pid_boot: Boot,
     start_boot: Boot,
     incarnations: Incarnations,
@@ -38,7 +40,7 @@ pub(crate) struct Participation {
     outlived: Option<Boot>,
     /// The members that report this incarnation as forgotten by an operator. `forgotten_at` is the time of the first
     /// report.
-    forgotten_by: SortedSet<NodeId>,
+    forgotten_by: BTreeSet<NodeId>,
     forgotten_at: Time,
     /// Whether this node has withdrawn from the hub because most members report that an operator has forgotten it.
     has_withdrawn: bool,
@@ -67,7 +69,7 @@ pub(crate) struct Participation {
     company: alone::Company,
 }
 
-impl Participation {
+impl Presence {
     /// Creates the initial state. With `alone` the node does not search for others; with `is_ready` it skips joining.
     pub(crate) fn new(me: &Member, alone: bool, is_ready: bool, now: Time) -> Self {
         let mut incarnations = Incarnations::default();
@@ -77,7 +79,7 @@ impl Participation {
             start_boot: me.boot,
             incarnations,
             outlived: None,
-            forgotten_by: SortedSet::new(),
+            forgotten_by: BTreeSet::new(),
             forgotten_at: now,
             has_withdrawn: false,
             leave_deferred: false,

@@ -46,7 +46,7 @@ impl Hub {
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
             reached!(StartUnseenByHome);
-            self.replication.pulls.want(node);
+            self.sync.pulls.want(node);
         }
         if decision.is_provisional && self.view.is_complete() {
             if self.pin(step, key) {
@@ -77,14 +77,14 @@ impl Hub {
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             self.send_grant(key, *start, member.clone(), None, None);
             reached!(GrantWithdrawn);
-            self.placement.grants.withdraw(key, member, self.replication.op());
+            self.placement.grants.withdraw(key, member, self.sync.op());
         }
         others.is_empty()
     }
 
     fn send_grant(&mut self, key: &Key, start: Dot, to: NodeId, claim: Option<Stamp>, act: Option<Act>) {
-        self.replication.count_op();
-        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.replication.op(), self.quorum.token());
+        self.sync.count_op();
+        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.sync.op(), self.quorum.token());
         let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }
@@ -106,7 +106,7 @@ impl Hub {
     }
 
     pub(crate) fn may_decide(&self, key: &Key) -> bool {
-        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.locked
+        self.view.is_complete() && self.view.is_home(key.hash) && !self.quorum.is_locked()
     }
 
     /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
@@ -154,9 +154,16 @@ impl Hub {
         let owners = self.view.owners(subject);
         let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
         let passed_over = self.passed_over(subject, &owners, claims);
-        let is_barred = |node: &&NodeId| is_new(node) && (self.is_barred(node, subject) || passed_over.contains(node));
+        let is_barred =
+            |node: &&NodeId| is_new(node) && (self.view.is_barred(node, subject) || passed_over.contains(node));
         let cordoned = owners.iter().copied().filter(is_barred).collect();
-        Wanted { members: self.view.members(), owners, cordoned, copies: self.view.copies(), paused: self.is_paused() }
+        Wanted {
+            members: self.view.members(),
+            owners,
+            cordoned,
+            copies: self.view.copies(),
+            paused: self.placement.is_paused(),
+        }
     }
 
     fn how(&self, record: &Record) -> How {

@@ -13,7 +13,6 @@ use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{Assignment, RowState};
 use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
-use crate::sorted::sort_short_by_key;
 
 impl Hub {
     /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
@@ -34,7 +33,7 @@ impl Hub {
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
         let is_preference = self.config.distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
         self.assigned(step, key, dot, assignment.clone());
         Some(assignment)
@@ -60,7 +59,7 @@ impl Hub {
     /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
     /// not spread over several steps.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        if !self.becomes_guided(next) || self.quorum.locked || !self.registry.has_exceptions() {
+        if !self.becomes_guided(next) || self.quorum.is_locked() || !self.registry.has_exceptions() {
             return;
         }
         let fallback = |(key, record): (&Key, &Record)| {
@@ -115,26 +114,15 @@ impl Hub {
         let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
         let mut others = self.substitutes(key, &subject, &claims);
         others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
-        sort_short_by_key(&mut others, |node| claims.iter().all(|claim| claim.node != *node));
+        others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
         // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
         // to that owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
-        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.is_barred(node, &subject)) {
+        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.view.is_barred(node, &subject)) {
             return None;
         }
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));
         (!others.is_empty()).then(|| staying.chain(others).cloned().collect())
-    }
-
-    /// Whether `node` may not start a copy of the child because it is cordoned (closed to new children). An explicit
-    /// assignment of the child to that node overrides the cordon.
-    pub(crate) fn is_barred(&self, node: &NodeId, subject: &Subject<'_>) -> bool {
-        if sabotaged!(self, IgnoreCordon) {
-            return false;
-        }
-        self.config.distribution == Distribution::ConsistentHashing
-            && self.view.members().get(node).is_some_and(|seat| seat.attributes.cordoned)
-            && !subject.assigned.is_some_and(|assigned| assigned.nodes.contains(node))
     }
 }

@@ -27,7 +27,7 @@ impl Hub {
                 Ok(())
             }
             _ if self.phase == Phase::Leaving => Err(SteerError::Leaving),
-            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.locked => {
+            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.is_locked() => {
                 Err(SteerError::Locked(self.config.id.clone()))
             }
             // Reject these requests while joining. The node does not know the hub's current state yet, such as the
@@ -61,7 +61,7 @@ impl Hub {
                 Ok(())
             }
             Steer::Weight(weight) => self.set_weight(step, weight),
-            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered.clone()),
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Unset { name } => self.withdraw_order(step, &name),
@@ -83,7 +83,10 @@ impl Hub {
             }
         };
         match done {
-            Ok(()) if lasts => self.answer_when_saved(step, id, Steered::Done),
+            Ok(()) if lasts => {
+                let write = self.persist(step);
+                self.disk.answer_when_saved(step, id, Steered::Done, write);
+            }
             done => answer(step, id, done.map(|()| Steered::Done)),
         }
     }
@@ -110,8 +113,8 @@ impl Hub {
     }
 
     fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
-        let lasting = self.attributes.labels.without(&self.disk.offered);
-        let offered = if on { self.disk.offered.with(labels) } else { self.disk.offered.without(labels) };
+        let lasting = self.attributes.labels.without(self.disk.offered());
+        let offered = if on { self.disk.offered().with(labels) } else { self.disk.offered().without(labels) };
         self.replace_labels(step, &lasting, offered)
     }
 
@@ -120,7 +123,7 @@ impl Hub {
         if !labels.are_within_limits() {
             return Err(SteerError::BadLabels);
         }
-        self.disk.offered = offered;
+        self.disk.set_offered(offered);
         self.describe(step, |attributes| attributes.labels = labels);
         Ok(())
     }
@@ -167,16 +170,16 @@ impl Hub {
         }
         // A cordoned node starts a copy only if the child is explicitly assigned (pinned) to it, even if it is already
         // the owner.
-        let needs_pin = self.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
+        let needs_pin = self.view.is_barred(&to, &subject) && self.claims(record).iter().all(|claim| *claim.node != to);
         if self.view.owner(&subject) == Some(&to) && !needs_pin {
             return Err(SteerError::SameNode { id: child.clone(), node: to });
         }
         if self.open_requests() >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(self.open_requests()));
         }
-        self.replication.count_op();
+        self.sync.count_op();
         self.outbox.phase(self.phase);
-        let (dot, stage) = (start.dot, Stage::Probing(self.replication.op()));
+        let (dot, stage) = (start.dot, Stage::Probing(self.sync.op()));
         if let Some(former) = self.placement.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
             answer(step, former.caller, Err(SteerError::Superseded(child.clone())));
         }
@@ -209,7 +212,7 @@ impl Hub {
         if !self.view.can_own(&moving.to, &subject) {
             return Err(SteerError::NotAMember(moving.to.clone()));
         }
-        if !self.is_confirmed(probe) {
+        if !topology!(self).is_confirmed(probe) {
             return if step.now < moving.deadline {
                 Ok(())
             } else {
@@ -268,7 +271,8 @@ impl Hub {
         let left = self.supervisor.len() as u64;
         for (caller, deadline) in core::mem::take(&mut self.placement.moves.draining) {
             if over || deadline <= step.now {
-                self.answer_when_saved(step, caller, Steered::Drained(left));
+                let write = self.persist(step);
+                self.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
             } else {
                 self.placement.moves.draining.push((caller, deadline));
             }
@@ -277,13 +281,8 @@ impl Hub {
 
     // ---- pauses
 
-    /// Whether rebalancing is paused, so that misplaced copies stay where they are.
-    pub(crate) fn is_paused(&self) -> bool {
-        self.placement.pause.as_ref().is_some_and(|pause| pause.paused)
-    }
-
     fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
-        if self.is_paused() == paused {
+        if self.placement.is_paused() == paused {
             return;
         }
         let version = self.placement.pause.as_ref().map_or(0, |pause| pause.version + 1);
@@ -297,11 +296,11 @@ impl Hub {
         if pause.version >= 1 << 48 || self.placement.pause.as_ref().is_some_and(|known| *known >= pause) {
             return false;
         }
-        let was = self.is_paused();
+        let was = self.placement.is_paused();
         self.outbox.pause(pause.clone());
         self.placement.pause = Some(pause);
         self.persist(step);
-        if was != self.is_paused() {
+        if was != self.placement.is_paused() {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }
         true

@@ -42,7 +42,7 @@ impl Hub {
         let before = core::mem::replace(&mut self.config, config);
         self.settings.all = (self.config.fields(), self.config.digest());
         if !same_rule {
-            self.switch_rule(step.now, theirs);
+            self.quorum.switch_rule(step.now, topology!(self), &self.config, theirs);
         }
         self.view.switch(&self.config);
         self.placement.switch(&self.config, step.now);
@@ -53,7 +53,7 @@ impl Hub {
             self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
         }
         let fields = self.settings.agreed.shared.changes_since(&before);
-        self.hook(step, HookEvent::SettingsChanged { fields });
+        step.hook(HookEvent::SettingsChanged { fields });
         // Force a new view on all members. Each member announces that view only after all its actions under the old
         // settings.
         self.attributes.version += 1;

@@ -34,10 +34,10 @@ impl Hub {
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
-        for Peer { member, phase, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
-            let Some(phase) = *phase else { continue };
-            if self.has_room_for(&member.node, new) {
-                new += usize::from(!self.quorum.memory.names().contains(&member.node));
+        for peer @ Peer { member, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
+            let Some(phase) = peer.phase() else { continue };
+            if self.quorum.has_room_for(topology!(self), &member.node, new) {
+                new += usize::from(!self.quorum.names().contains(&member.node));
                 let seat = Seat { boot: member.boot, phase, attributes: attributes.clone() };
                 members.insert(member.node.clone(), seat);
             }
@@ -63,10 +63,10 @@ impl Hub {
         let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
         // Call `doubt_stops` before the view changes, while the view still shows which of these members may own
         // children.
-        unseated.iter().for_each(|node| self.doubt_stops(node));
+        unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
         let is_new = |node: &NodeId| !self.view.members().contains_key(node);
-        let acted = |node: &NodeId| self.peers.get(node).is_some_and(|peer| peer.has_acted);
+        let acted = |node: &NodeId| self.peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.view.pause.clone_from(self.placement.pause());
         self.view.install(members, step.now + self.barrier());
@@ -135,7 +135,7 @@ impl Hub {
                 self.view.leave_behind(&key);
             }
         }
-        (self.quorum.marked, self.quorum.mark_at) = (None, None);
+        self.quorum.unmark();
         self.view.claiming = Some(0);
         self.placement.unreadable.announce_again();
         self.claim_starting(step);
@@ -144,7 +144,7 @@ impl Hub {
     /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
     /// batches again.
     fn greet_admitted(&mut self, step: &mut Step<'_>) {
-        let admitted = |peer: &&Peer| peer.missed && self.has_room_for(&peer.member.node, 0);
+        let admitted = |peer: &&Peer| peer.missed && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
         let nodes: Vec<NodeId> = self.peers.values().filter(admitted).map(|peer| peer.member.node.clone()).collect();
         for node in nodes {
             self.send_hello(step, &node, false);
@@ -154,8 +154,7 @@ impl Hub {
     /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
     /// wait for a lost node's lease to expire), which may have to pass first.
     pub(super) fn barrier(&self) -> core::time::Duration {
-        let fence = self.quorum.needed().map_or(core::time::Duration::ZERO, |_| self.quorum.lease.spans().fence);
-        self.config.barrier_timeout + fence
+        self.config.barrier_timeout + self.quorum.fence()
     }
 
     /// The members of the installed view that are missing from `members` and were not leaving.
@@ -167,15 +166,15 @@ impl Hub {
 
     fn announce_change(&mut self, step: &mut Step<'_>, came: &[Member], went: &[Member]) {
         for node in came {
-            self.hook(step, HookEvent::PreNodeJoin { node: node.clone() });
+            step.hook(HookEvent::PreNodeJoin { node: node.clone() });
         }
         for node in went {
-            self.hook(step, HookEvent::PreNodeLeave { node: node.clone() });
+            step.hook(HookEvent::PreNodeLeave { node: node.clone() });
         }
         for (event, nodes) in [(TopologyChange::NodeUp, came), (TopologyChange::NodeDown, went)] {
             if !nodes.is_empty() {
                 let nodes = names(nodes);
-                self.hook(step, HookEvent::PreRedistribution { event, nodes });
+                step.hook(HookEvent::PreRedistribution { event, nodes });
             }
         }
     }
@@ -252,14 +251,14 @@ impl Hub {
         let (came, went) = (core::mem::take(&mut self.view.came), core::mem::take(&mut self.view.went));
         for (event, nodes) in [(TopologyChange::NodeUp, &came), (TopologyChange::NodeDown, &went)] {
             if !nodes.is_empty() {
-                self.hook(step, HookEvent::PostRedistribution { event, nodes: names(nodes) });
+                step.hook(HookEvent::PostRedistribution { event, nodes: names(nodes) });
             }
         }
         for node in came {
-            self.hook(step, HookEvent::PostNodeJoin { node });
+            step.hook(HookEvent::PostNodeJoin { node });
         }
         for node in went {
-            self.hook(step, HookEvent::PostNodeLeave { node });
+            step.hook(HookEvent::PostNodeLeave { node });
         }
     }
 

@@ -1,5 +1,6 @@
 //! Applies the batches of changes that other members send.
 
+use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -9,10 +10,8 @@ use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
-use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Record, Row};
+use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
 use crate::request::ChildFailure;
-use crate::requests::Outcome;
-use crate::sorted::SortedSet;
 use crate::spec::{ChildSpec, Restart, Role};
 use crate::time::Time;
 
@@ -22,7 +21,7 @@ impl Hub {
         self.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.origins(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
-        let stopped: SortedSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
+        let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
         self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
@@ -33,10 +32,10 @@ impl Hub {
         }
         // A member that is still joining runs nothing, so any rows (records of instances) that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
-        let peer = self.peers.get(from).filter(|peer| runs(peer.phase.max(batch.phase)));
+        let peer = self.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
         let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
         if let Some(host) = peer.and_then(|peer| peer.inb.host()) {
-            let restarted: SortedSet<u64> = batch.restarted.iter().copied().collect();
+            let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
             for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);
@@ -117,11 +116,11 @@ impl Hub {
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
         // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
         // gossip. A peer that is already ready in that listing became ready before it knew of this node.
-        let knew = batch.snapshot == Snapshot::Not && self.part.is_known_to(peer);
+        let knew = batch.snapshot == Snapshot::Not && self.presence.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
-            self.replication.pulls.again(from);
-            self.replication.pulls.want(from);
+            self.sync.pulls.again(from);
+            self.sync.pulls.want(from);
         }
         if described || advanced || paused {
             self.refresh_view(step);
@@ -140,22 +139,12 @@ impl Hub {
         if self.registry.declare(key, dot, spec) == Declared::Known {
             return;
         }
-        if self.is_mine(dot) {
+        if cluster!(self).is_mine(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
-            self.replication.counter = self.replication.counter.max(dot.counter());
+            self.sync.counter = self.sync.counter.max(dot.counter());
         }
-        let losers: Vec<Dot> = match self.registry.record(key) {
-            Some(record) if record.starts().len() > 1 => record.starts()[1..].iter().map(|start| start.dot).collect(),
-            _ => Vec::new(),
-        };
-        for loser in losers {
-            let rows = self.registry.record(key).map_or(&[][..], Record::rows);
-            let is_up = rows.iter().any(|row| row.dot() == loser && row.state == RowState::Running);
-            if self.resolve(loser, || Outcome::Failed(None, ChildFailure::Superseded)) && !is_up {
-                self.requests.superseded.insert(loser.counter());
-            }
-        }
+        self.requests.supersede(cluster!(self), key);
         self.changed(step, &key.id);
         step.look_at(key);
     }
@@ -177,7 +166,7 @@ impl Hub {
             self.supervisor.failing.forget(key);
             self.placement.unreadable.forget(key);
             self.migrations.arrived(key);
-            self.refuse_waiting(step, key);
+            self.calls.reject_waiting(step, key);
         }
         step.look_at(key);
     }
@@ -192,28 +181,17 @@ impl Hub {
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
-            self.replication.tombstones.add(key, dot, now);
+            self.sync.tombstones.add(key, dot, now);
         }
         if let Some(start) = &removed {
-            self.is_decided(dot);
-            if start.spec.restart != Restart::Permanent && self.awaits(dot) {
-                self.awaited_job_is_removed(key, dot);
+            if self.requests.start_removed(cluster!(self), key, dot, start.spec.restart != Restart::Permanent) {
+                self.sync.count_op();
+                self.outbox.stop(&self.registry, &key.id, &[dot]);
+                self.requests.doubt(dot.counter(), self.sync.op());
             }
-            self.resolve(dot, || Outcome::Failed(None, ChildFailure::Stopped));
+            self.requests.start_stopped(cluster!(self), dot);
         }
         removed.is_some()
-    }
-
-    /// Resolves the request that waits for a start made by this node. Returns whether a request was waiting.
-    pub(crate) fn resolve(&mut self, dot: Dot, outcome: impl FnOnce() -> Outcome) -> bool {
-        self.is_mine(dot)
-            && self.requests.is_awaited(dot.counter())
-            && self.requests.resolve_start(dot.counter(), outcome())
-    }
-
-    pub(crate) fn is_mine(&self, dot: Dot) -> bool {
-        let origin = self.registry.origin_of(dot);
-        origin.node == self.me.node && origin.boot == self.part.start_boot()
     }
 
     /// Records a token, so that this node issues only higher ones.
@@ -238,7 +216,7 @@ impl Hub {
         (row.role, row.state) = (received.role, received.state);
         self.record_token(row.token);
         if self.quorum.needed().is_none() {
-            self.quorum.memory.continue_lineage(row.lineage);
+            self.quorum.saw_lineage(row.lineage);
         }
         // Remove the rows that the member wrote before it raised its boot number. Its pids are unchanged, and a pid
         // must be unregistered before it registers again.
@@ -256,7 +234,7 @@ impl Hub {
             row.host = host;
         }
         let before = self.registry.put_row(&key, row.clone()).or(replaced);
-        self.await_late_row(from, &key, row.dot());
+        self.requests.await_late_row(cluster!(self), from, &key, row.dot());
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
@@ -275,7 +253,7 @@ impl Hub {
             if hidden || renewed {
                 self.changed(step, &key.id);
                 // Calls that the copy returned unhandled may now be sent to it again.
-                self.retry_waiting(step, &key);
+                self.calls.retry_waiting(step, routes!(self), &key);
             }
             if before_role != Some(row.role) {
                 self.role_changed(step, &key, &row);
@@ -297,13 +275,13 @@ impl Hub {
             self.child_is_up(step, &key, &row);
             if restarted || replaced {
                 let pid = self.registry.pid(&row);
-                self.hook(step, HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
+                step.hook(HookEvent::ChildPidUpdated { id: key.id.clone(), pid });
             }
         } else if was_up {
             self.changed(step, &key.id);
             if same {
                 let pid = self.registry.pid(&row);
-                self.hook(step, HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+                step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
             }
         }
     }
@@ -331,7 +309,7 @@ impl Hub {
     fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
-            self.retry_waiting(step, key);
+            self.calls.retry_waiting(step, routes!(self), key);
         }
     }
 
@@ -341,12 +319,12 @@ impl Hub {
         self.supervisor.failing.is_up(key, &pid.node);
         self.changed(step, &key.id);
         if sabotaged!(self, HookTwice) {
-            self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
+            step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
         }
-        self.hook(step, HookEvent::ChildRegistered { id: key.id.clone(), pid });
+        step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid });
         self.migrations.arrived(key);
         self.copy_is_up(step, key, row);
-        self.retry_waiting(step, key);
+        self.calls.retry_waiting(step, routes!(self), key);
     }
 
     fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {

@@ -14,8 +14,8 @@ use crate::config::Synchronization;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::protocol::{Batch, HubMessage};
-use crate::replication::recipients::{Reached, choose};
-use crate::replication::stream::{Arrival, Outbound};
+use crate::sync::recipients::{Reached, choose};
+use crate::sync::stream::{Arrival, Outbound};
 use crate::view::candidate;
 
 impl Hub {
@@ -52,7 +52,7 @@ impl Hub {
     /// streams' offsets from log position to batch number are wrong. The log position also jumps, so that a receiver
     /// still on an old stream finds gossiped batches too far ahead to buffer.
     pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
-        self.replication.log += 1 << 32;
+        self.sync.log += 1 << 32;
         for node in self.listeners().cloned().collect::<Vec<_>>() {
             self.begin_epoch(step, &node, 0);
         }
@@ -69,7 +69,7 @@ impl Hub {
     ) {
         // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time and
         // circulate for ever.
-        if !self.has_room_for(&origin.node, 0) {
+        if !self.quorum.has_room_for(topology!(self), &origin.node, 0) {
             return;
         }
         let Some(peer) = self.peers.get(&origin.node).filter(|peer| peer.member == *origin && peer.is_accepted())
@@ -118,7 +118,7 @@ impl Hub {
         let (view, reached) = (self.view.hash(), Bytes::from(reached.into_bytes()));
         for (_, (_, to)) in chosen {
             let (origin, reached, batch) = (origin.clone(), reached.clone(), batch.clone());
-            self.send(step, &to, HubMessage::Rumor { origin, view, told: reached, batch });
+            step.send(&to, HubMessage::Rumor { origin, view, told: reached, batch });
         }
     }
 

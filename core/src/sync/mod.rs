@@ -1,4 +1,4 @@
-//! Replication between members: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
+//! Synchronization of the registry: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
 //! declared children, and gossip.
 
 pub(crate) mod apply;
@@ -12,18 +12,18 @@ mod spread;
 pub(crate) mod stream;
 pub(crate) mod tombstones;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use crate::config::HubConfig;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 use crate::protocol::WireSeen;
-use crate::sorted::SortedSet;
 use crate::time::Time;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub(crate) struct Replication {
+pub(crate) struct Synchronizer {
     pub(crate) pulls: pulls::Pulls,
     pub(crate) tombstones: tombstones::Tombstones,
     /// The counter of the last start that this node created.
@@ -38,7 +38,7 @@ pub(crate) struct Replication {
     /// The members to acknowledge at the end of this step.
     acks: Vec<NodeId>,
     /// The members that have not yet been sent the whole listing of this node's instances.
-    listing: SortedSet<NodeId>,
+    listing: BTreeSet<NodeId>,
     sync_at: Time,
     /// While restoring saved children: the hash at which the next saved part begins. `restored_context` holds the seen
     /// starts that the parts so far have recorded.
@@ -48,7 +48,7 @@ pub(crate) struct Replication {
     pub(crate) restoring_until: Option<Time>,
 }
 
-impl Replication {
+impl Synchronizer {
     pub(crate) fn new(config: &HubConfig, me: &NodeId, now: Time) -> Self {
         let interval = config.synchronization.sync_interval();
         // Offset by node name, so that members do not all run anti-entropy at the same time.
