@@ -126,6 +126,11 @@ impl Outbox {
         self.parked.insert(number, Sent { retry: Schedule::default(), error, has_failed, ..sent });
     }
 
+    /// An empty B-tree keeps its last node, which would double the memory of a small child.
+    pub(crate) fn shrink(&mut self) {
+        [&mut self.messages, &mut self.parked].into_iter().filter(|it| it.is_empty()).for_each(BTreeMap::clear);
+    }
+
     /// The oldest message for each receiver.
     pub(crate) fn firsts(&self) -> impl Iterator<Item = (u64, &Sent)> {
         let mut seen = BTreeSet::new();

@@ -209,7 +209,7 @@ impl Child {
 
     pub(super) fn bytes(&self) -> usize {
         let fetch = self.fetch.as_ref().map_or(0, |fetch| fetch.bytes());
-        OVERHEAD + self.reserved + fetch + self.draft.as_ref().map_or(0, Draft::bytes)
+        OVERHEAD + self.reserved + fetch + self.deliveries.bytes() + self.draft.as_ref().map_or(0, Draft::bytes)
     }
 
     /// When the child must next wake according to its stored record, and that record's messages in trouble. `None` if
@@ -223,5 +223,7 @@ impl Child {
     /// Frees the buffers that a burst of calls has left.
     pub(super) fn shrink(&mut self) {
         (self.queue, self.waiting) = Default::default();
+        self.deliveries.shrink();
+        self.draft.iter_mut().for_each(|draft| draft.record.outbox.shrink());
     }
 }

@@ -15,6 +15,7 @@ use crate::wire::{Batch, Receipt, Stop};
 
 /// The most receivers to which a child delivers messages at the same time.
 const MAX_DELIVERIES: usize = 64;
+const DELIVERY_OVERHEAD: usize = 4_000;
 /// The most bytes in a delivery, unless its first message is larger.
 const BATCH_BYTES: usize = 256 << 10;
 /// How long a receiver remembers a sender at least, without rows and with them. A message is parked after half of that.
@@ -41,6 +42,16 @@ pub(super) struct Deliveries {
 impl Deliveries {
     pub(super) fn is_idle(&self) -> bool {
         self.under_way.is_empty()
+    }
+
+    /// The memory of the deliveries under way, besides their messages. Each has a task and an open call.
+    pub(super) fn bytes(&self) -> usize {
+        self.under_way.len() * DELIVERY_OVERHEAD
+    }
+
+    /// An empty B-tree keeps its last node.
+    pub(super) fn shrink(&mut self) {
+        self.under_way = BTreeSet::new();
     }
 
     pub(super) fn look_again(&mut self) {

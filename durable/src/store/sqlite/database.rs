@@ -13,6 +13,11 @@ use crate::store::{StoreError, StoreTrouble, Written};
 
 /// How long a request waits for another process's lock.
 const BUSY: Duration = Duration::from_secs(5);
+
+/// Each commit is synced. Random keys change a page each, so the cache and the log between checkpoints have 16 MiB:
+/// with SQLite's 2 and 4 MiB, a busy child would read and copy the same pages again and again.
+const PRAGMAS: &str = "PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON; \
+                       PRAGMA cache_size = -16384; PRAGMA wal_autocheckpoint = 4096";
 /// After this long without a write, the log is moved into the file, so that a copy of the file is complete.
 const IDLE: Duration = Duration::from_secs(1);
 
@@ -183,9 +188,7 @@ impl File {
         }))?;
         let began = Instant::now();
         // Retry here: changing the journal mode ignores the busy handler, and nodes that start together all change it.
-        while let Err(error) =
-            connection.execute_batch("PRAGMA journal_mode = WAL; PRAGMA synchronous = FULL; PRAGMA fullfsync = ON")
-        {
+        while let Err(error) = connection.execute_batch(PRAGMAS) {
             if error.sqlite_error_code() != Some(ErrorCode::DatabaseBusy) || began.elapsed() > BUSY {
                 return Err(error);
             }
