@@ -12,7 +12,7 @@ use super::settings;
 use crate::store::url::bad_url;
 use crate::store::{StoreError, StoreTrouble};
 
-/// How many times a conditional write is resent immediately after an error such as a closed connection.
+/// How many times a write or a deletion is resent immediately after an error such as a closed connection.
 const RESENDS: usize = 3;
 
 /// The words of errors that do not pass by themselves.
@@ -86,16 +86,7 @@ impl Bucket {
         let mode =
             expected.map_or(PutMode::Create, |tag| PutMode::Update(UpdateVersion { e_tag: Some(tag), version: None }));
         let path = self.path(name)?;
-        let put = || self.client.put_opts(&path, bytes.clone().into(), mode.clone().into());
-        let mut written = put().await;
-        // Some servers close the connection after a conflict, and the client does not retry a conditional write on a
-        // new connection. So retry here.
-        for _ in 0..RESENDS {
-            if matches!(written, Err(Error::Generic { .. })) {
-                written = put().await;
-            }
-        }
-        match written {
+        match resend(|| self.client.put_opts(&path, bytes.clone().into(), mode.clone().into())).await {
             Ok(written) => written.e_tag.map(Some).ok_or_else(|| self.unfit("it gives no ETag")),
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
             Err(error) => Err(self.error(&error)),
@@ -107,7 +98,8 @@ impl Bucket {
     }
 
     pub(super) async fn delete(&self, name: &str) -> Result<(), StoreError> {
-        match self.client.delete(&self.path(name)?).await {
+        let path = self.path(name)?;
+        match resend(|| self.client.delete(&path)).await {
             Ok(()) | Err(Error::NotFound { .. }) => Ok(()),
             Err(error) => Err(self.error(&error)),
         }
@@ -184,4 +176,16 @@ impl Bucket {
         };
         StoreError::new(trouble, format!("{}: {problem}{hint}", self.name))
     }
+}
+
+/// Some servers close the connection after a conflict, and the client does not retry a conditional write or a deletion
+/// on a new connection. So retry here.
+async fn resend<T, F: Future<Output = Result<T, Error>>>(request: impl Fn() -> F) -> Result<T, Error> {
+    for _ in 0..RESENDS {
+        match request().await {
+            Err(Error::Generic { .. }) => {}
+            answer => return answer,
+        }
+    }
+    request().await
 }
