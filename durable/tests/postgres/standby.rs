@@ -96,8 +96,11 @@ async fn failovers(rounds: usize) {
         if round % 4 != 3 {
             standby.ctl("stop --mode immediate");
             sleep(Duration::from_millis(100)).await;
-            primary.ctl(["restart --mode immediate", "restart --mode fast"][round % 2]);
-            sleep(RETRIES).await;
+            // After one restart, the writes that were queued take the hub's batches and wait. After two, all are visible.
+            for _ in 0..2 {
+                primary.ctl(["restart --mode immediate", "restart --mode fast"][round % 2]);
+                sleep(RETRIES).await;
+            }
         }
         primary.ctl("stop --mode immediate");
         if round % 4 != 3 {
