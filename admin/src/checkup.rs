@@ -58,6 +58,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         unsaved_ms: millis(checkup.unsaved),
         crowded: checkup.crowded,
         store_failure: durables.store_failure().map(|error| error.to_string()),
+        lost_writes: durables.lost_writes().map(|error| error.to_string()),
         overdue_ms: millis(overdue),
         oldest_unsent_ms: millis(backlog.oldest_unsent),
         parked_messages: backlog.parked,

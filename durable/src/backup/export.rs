@@ -11,7 +11,7 @@ use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, ExportPage, read_head, require_own_store};
 use crate::record::export::{End, Mark, Part, after, is_counted};
 use crate::record::{ENTRY, Record, decode_value, encode_value};
-use crate::store::{RowRead, StateStore, Version};
+use crate::store::{ListPage, RowRead, StateStore, Version};
 
 /// A page ends once it has this many bytes, or has read this many ids.
 const PAGE_BYTES: usize = 4 << 20;
@@ -66,12 +66,12 @@ impl Archive {
         self.node().map_or(Ok(()), require_own_store)?;
         let cursor =
             next.map(decode_value::<Cursor>).transpose().map_err(|_| invalid("that is no place in an export"))?;
-        let (ids, mut mark) = match cursor {
-            Some(Cursor(id, Some(mark))) => (self.require_kind(kind).map(|()| vec![id])?, Some(mark)),
+        self.require_kind(kind)?;
+        let (ListPage { ids, next }, mut mark) = match cursor {
+            Some(Cursor(id, Some(mark))) => (ListPage { ids: vec![id.clone()], next: Some(id) }, Some(mark)),
             cursor => (self.list(kind, cursor.as_ref().map(|Cursor(id, _)| id), PAGE_IDS).await?, None),
         };
-        let (has_more, is_late) = (mark.is_some() || ids.len() == PAGE_IDS, self.timer());
-        let (mut page, mut bytes) = (RecordPage::default(), 0);
+        let (mut page, mut bytes, is_late) = (RecordPage::default(), 0, self.timer());
         let cursor = |id: &ChildId, mark| Some(encode_value(&Cursor(id.clone(), mark)));
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
@@ -87,7 +87,7 @@ impl Archive {
                 }
             }
         }
-        Ok(RecordPage { next: ids.last().filter(|_| has_more).and_then(|id| cursor(id, None)), ..page })
+        Ok(RecordPage { next: next.and_then(|id| cursor(&id, None)), ..page })
     }
 
     /// One page of the ids of a kind that follow `after`, with a digest of their versions. If the digest of all pages
@@ -96,7 +96,8 @@ impl Archive {
     /// # Errors
     /// When the kind is unknown, or the store fails.
     pub async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Result<VersionPage, DurableError> {
-        let (ids, mut page, is_late) = (self.list(kind, after, PAGE_IDS).await?, VersionPage::default(), self.timer());
+        let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
+        let (mut page, is_late) = (VersionPage::default(), self.timer());
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
                 page.digest = page.digest.wrapping_add(found.as_ref().map_or(0, |(version, _)| digest(id, *version)));
@@ -106,12 +107,12 @@ impl Archive {
                 return Ok(VersionPage { next: ids.last().cloned(), ..page });
             }
         }
-        Ok(VersionPage { next: ids.last().filter(|_| ids.len() == PAGE_IDS).cloned(), ..page })
+        Ok(VersionPage { next, ..page })
     }
 
     /// One page of an export in the record formats 1 and 2.
     pub(crate) async fn export_plain(&self, kind: &str, after: Option<&ChildId>) -> Result<ExportPage, DurableError> {
-        let (ids, is_late) = (self.list(kind, after, PAGE_IDS).await?, self.timer());
+        let (ListPage { ids, next }, is_late) = (self.list(kind, after, PAGE_IDS).await?, self.timer());
         let (mut page, mut bytes) = (ExportPage::default(), 0);
         for ids in ids.chunks(BATCH) {
             for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
@@ -124,7 +125,7 @@ impl Archive {
                 }
             }
         }
-        Ok(ExportPage { next: ids.last().filter(|_| ids.len() == PAGE_IDS).cloned(), ..page })
+        Ok(ExportPage { next, ..page })
     }
 
     /// The child's version, its record at `mark`, and the mark of the record after that.

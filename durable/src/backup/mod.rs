@@ -27,7 +27,7 @@ use crate::error::{DurableError, ErrorKind};
 pub use crate::machine::Maintenance;
 use crate::machine::space;
 use crate::record::import::Terms;
-use crate::store::{AnyStore, Key, Listing, Loaded, Read, StateStore, StoreError, Version};
+use crate::store::{AnyStore, Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, Version};
 use crate::wire::{Refusal, Why};
 
 /// A hub's children as they are stored, of any kind that one of its nodes has. No method wakes a child. Returned by
@@ -97,10 +97,10 @@ impl Archive {
         }
     }
 
-    async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<Vec<ChildId>, DurableError> {
+    async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<ListPage, DurableError> {
         self.require_kind(kind)?;
         let listing = Listing { space: space(&self.hub, kind), after: after.cloned(), limit, with_deleted: true };
-        Ok(self.ask(self.store.list(&listing)).await?)
+        Ok(self.ask(self.store.list_page(&listing)).await?)
     }
 
     async fn load(&self, kind: &str, ids: &[ChildId]) -> Result<Vec<Found>, DurableError> {

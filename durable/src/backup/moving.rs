@@ -57,7 +57,11 @@ impl Archive {
         let archive = Self { store: AnyStore::new(store), hub, via: Via::Alone(terms, Arc::new(Mutex::new(random))) };
         let (expected, present) = archive.control().await?;
         for kind in kinds.iter().filter(|_| !present.is_left_by_move(former)) {
-            if let Some(id) = archive.list(kind, None, 1).await?.pop() {
+            let mut page = archive.list(kind, None, 1).await?;
+            while let Some(after) = page.next.take_if(|_| page.ids.is_empty()) {
+                page = archive.list(kind, Some(&after), 1).await?;
+            }
+            if let Some(id) = page.ids.pop() {
                 return Err(invalid(format!(
                     "that store has children already, such as {kind} `{id}`: name an empty one"
                 )));

@@ -13,7 +13,7 @@ use crate::driver::{Node, SHORTEST_KEYS, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::{Record, RecordInfo, millis};
-use crate::store::{Key, Listing, Loaded, Read, StateStore, StoreError, Version};
+use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, Version};
 use crate::wire::{Refusal, Why};
 
 /// The maximum number of ids that one listing returns.
@@ -72,6 +72,12 @@ impl Durables {
         lock(&self.0.as_ref()?.state.health).failure().cloned()
     }
 
+    /// See [`StateStore::lost_writes`].
+    #[must_use]
+    pub fn lost_writes(&self) -> Option<StoreError> {
+        self.0.as_ref()?.state.store.lost_writes()
+    }
+
     /// Whether the hub's store is open, but format 3 of records is not enabled. Children then get no rows, and park no
     /// message, until the nodes in `HubCheckup::older_nodes` are upgraded or forgotten.
     #[must_use]
@@ -115,8 +121,16 @@ impl Durables {
         let (node, kind) = self.with_store(kind)?;
         require_own_store(node)?;
         let (space, limit) = (node.state.config.kinds[kind].space.clone(), limit.min(LONGEST_PAGE));
-        let listing = Listing { space, after: after.cloned(), limit, with_deleted: false };
-        Ok(node.ask_store(node.state.store.list(&listing)).await?)
+        let (mut listing, mut ids) = (Listing { space, after: after.cloned(), limit, with_deleted: false }, Vec::new());
+        // Each page has a timeout of its own, since a store may have to pass over any number of deleted children.
+        loop {
+            let ListPage { ids: more, next } = node.ask_store(node.state.store.list_page(&listing)).await?;
+            ids.extend(more);
+            (listing.after, listing.limit) = (next, limit.saturating_sub(ids.len()));
+            if listing.after.is_none() || listing.limit == 0 {
+                return Ok(ids);
+            }
+        }
     }
 
     /// A summary of a child's stored record. `None` if it has none.

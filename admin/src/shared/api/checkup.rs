@@ -51,6 +51,8 @@ pub struct HubCheckupRow {
     /// A warning, present if the hub remembers so many past and present nodes that it is nearing a limit.
     pub crowded: Option<String>,
     pub store_failure: Option<String>,
+    /// Evidence, from the last hour, that the store has gone back in time.
+    pub lost_writes: Option<String>,
     /// How long the oldest due alarm or unsent message of this node's durable children has been overdue.
     pub overdue_ms: u64,
     /// The age of the oldest message of this node's durable children whose delivery has failed.

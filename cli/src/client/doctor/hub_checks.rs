@@ -199,6 +199,9 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
     if let Some(failure) = &own.store_failure {
         about.add(Error, "store_down", failure, "repair the store or the way to it: calls to durable children wait");
     }
+    if let Some(evidence) = &own.lost_writes {
+        about.add(Error, "store_rewound", evidence, "check the recent calls; this finding ends after an hour");
+    }
     if own.overdue_ms > OVERDUE_MS.max(own.oldest_unsent_ms) {
         let message = format!("an alarm of a durable child is {} s late", own.overdue_ms / 1_000);
         about.add(Error, "alarms_overdue", message, "look in the log for failed writes and unreadable records");

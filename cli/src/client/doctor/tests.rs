@@ -152,6 +152,7 @@ fn hubs_are_checked() {
         (json!({"checkup.hubs.h.overdue_ms": 60_000}), ""),
         (json!({"checkup.hubs.h.overdue_ms": 121_000}), "error alarms_overdue"),
         (json!({"checkup.hubs.h": {"overdue_ms": 121_000, "oldest_unsent_ms": 121_000}}), "error messages_unsent"),
+        (json!({"checkup.hubs.h.lost_writes": "it has gone back"}), "error store_rewound"),
         (json!({"checkup.hubs.h.parked_messages": 2}), "warning messages_parked"),
         (json!({"checkup.hubs.h.maintenance": "backup"}), "note maintenance"),
         (json!({"checkup.hubs.h.maintenance": "restore"}), "error maintenance"),
