@@ -47,4 +47,5 @@ pub(crate) enum Sabotage {
     HostInMaintenance = 42,
     ExportMixesVersions = 43,
     ImportKeepsRows = 44,
+    DeliverForEver = 45,
 }

@@ -16,6 +16,8 @@ mod config;
 mod control;
 mod health;
 mod host;
+#[cfg(test)]
+mod life;
 mod paging;
 mod scanner;
 #[cfg(test)]

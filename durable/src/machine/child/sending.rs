@@ -61,7 +61,9 @@ impl Child {
             return;
         }
         let may_park = draft.may_extend(step);
-        let is_over = |sent: &Sent| may_park && sent.until_ms <= step.expiry_ms();
+        // Rule 45: a message is parked before its receiver may forget that it has applied it.
+        let expiry_ms = Some(step.expiry_ms()).filter(|_| may_park && !sabotaged!(step, DeliverForEver));
+        let is_over = |sent: &Sent| Some(sent.until_ms) <= expiry_ms;
         let outbox = &draft.record.outbox;
         let over = outbox.firsts().filter(|(_, sent)| is_over(sent) && !under_way.contains(&sent.to));
         for (number, error) in
@@ -75,7 +77,7 @@ impl Child {
         }
         let mut batches = BTreeMap::<&Receiver, Option<(Delivery, usize)>>::new();
         for (&number, sent) in draft.record.outbox.messages.range(..draft.stored.sent) {
-            let (message, is_over) = ((number, sent.message.clone()), may_park && sent.until_ms <= step.expiry_ms());
+            let (message, is_over) = ((number, sent.message.clone()), is_over(sent));
             let keep_ms = sent.until_ms.saturating_sub(step.expiry_ms()).saturating_mul(2).max(millis(SENDER_KEPT));
             match batches.get_mut(&sent.to) {
                 Some(Some((delivery, bytes))) => {

@@ -1,0 +1,110 @@
+//! Simulates a long life: real [`Host`](super::Host)s and [`Controller`](super::Controller)s on a virtual clock, with
+//! models of everything around them. Limits are tiny, so a few children reach them.
+//!
+//! | file | job |
+//! |---|---|
+//! | `story` | draws a seed's limits, workloads and faults |
+//! | `world` | the clock and the nodes |
+//! | `store` | heads and rows, and how requests for them fail |
+//! | `callers` | repeats calls and deliveries, as `handle::calling` does |
+//! | `callbacks` | the children's code, which checks what it reads |
+//! | `backup` | backups, restores and imports |
+//! | `ledger` | the oracles for calls, messages, starvation and growth |
+//! | `memory` | the oracle for memory |
+//!
+//! `SIM_SEEDS=A..B` chooses the seeds, and `SIM_TRACE=1` prints every input and effect.
+
+/// Fails the run in the name of an oracle.
+macro_rules! check {
+    ($oracle:literal, $holds:expr, $($text:tt)+) => {
+        assert!($holds, "{}: {}", $oracle, format_args!($($text)+))
+    };
+}
+
+mod backup;
+mod callbacks;
+mod callers;
+mod ledger;
+mod memory;
+mod store;
+mod story;
+mod world;
+
+use std::ops::Range;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use self::world::World;
+
+// All times are milliseconds since the start of the run.
+const SECOND: u64 = 1_000;
+const MINUTE: u64 = 60 * SECOND;
+const HOUR: u64 = 60 * MINUTE;
+const DAY: u64 = 24 * HOUR;
+
+/// Runs one seed, and returns the complaint of the first oracle that fails.
+fn run(seed: u64, broken_rule: u8) -> Result<(), String> {
+    let mut world = World::new(seed, broken_rule);
+    catch_unwind(AssertUnwindSafe(|| world.live())).map_err(|panic| {
+        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+        format!("{} (at {} ms)", text.unwrap_or_default(), world.now)
+    })
+}
+
+fn seeds() -> Option<Range<u64>> {
+    let text = std::env::var("SIM_SEEDS").ok()?;
+    let seeds = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    Some(seeds.filter(|seeds| !seeds.is_empty()).expect("SIM_SEEDS must be a range, such as 0..100"))
+}
+
+#[test]
+fn children_last_through_a_long_life() {
+    let failure = |seed| {
+        let text = run(seed, 0).err()?;
+        Some(format!("seed {seed}: {text}\n  to repeat it: .ci/sweep {seed}..{} life", seed + 1))
+    };
+    let failures: Vec<_> = seeds().unwrap_or(0..4).filter_map(failure).take(40).collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+/// Each defect has a seed on which the named oracle catches it. After a change to the simulation or the machines, run
+/// this test with `SIM_SEEDS=0..2000`: it then searches that range, and prints the table.
+#[cfg(feature = "sabotage")]
+#[test]
+fn each_broken_rule_is_caught() {
+    use crate::sabotage::Sabotage::{self, *};
+    let defects = [
+        (ReadPastWrite, "rows", 0),
+        (ForgetLandedRows, "rows", 0),
+        (AcceptAnyVersion, "rows", 0),
+        (AbsentOnFailedRead, "rows", 0),
+        (KeepKeysInHead, "growth", 0),
+        (SkipKeyRows, "keys", 0),
+        (MoveRunningCaller, "keys", 0),
+        (DeleteKeepsRows, "rows", 0),
+        (CleanPastLayers, "keys", 0),
+        (DropFailedMessage, "loss", 0),
+        (DeliverBeforeParked, "", 0),
+        (SendPostponesRetry, "progress", 0),
+        (ForgetSenderEarly, "", 0),
+        (ResumeBatchAfterConflict, "", 0),
+        (NoReserve, "", 0),
+        (PauseScans, "", 0),
+        (UnboundedDraft, "", 0),
+        (TrustWallClock, "", 0),
+        (ImportKeepsNumbers, "loss", 0),
+        (ImportKeepsNumbers, "events", 0),
+        (HostInMaintenance, "", 0),
+        (ImportKeepsRows, "", 0),
+        (DeliverForEver, "", 0),
+    ];
+    let is_caught = |defect: Sabotage, oracle: &str, known: u64| {
+        let complaint = |seed| Some((seed, run(seed, defect as u8).err()?));
+        let found = seeds().unwrap_or(known..known + 1).filter_map(complaint).find(|(_, it)| it.starts_with(oracle));
+        found.map(|(seed, text)| println!("({defect:?}, {oracle:?}, {seed}), // {text}")).is_some()
+    };
+    let missed: Vec<_> = std::thread::scope(|scope| {
+        let searches = defects.map(|(defect, oracle, known)| scope.spawn(move || is_caught(defect, oracle, known)));
+        defects.into_iter().zip(searches).filter_map(|(it, search)| (!search.join().unwrap()).then_some(it)).collect()
+    });
+    assert!(missed.is_empty(), "not caught: {missed:?}");
+}

@@ -1,0 +1,181 @@
+//! The store: heads and rows, and the ways in which requests for them fail.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::SECOND;
+use super::world::{Boot, EPOCH_MS, World};
+use crate::machine::{Address, Input};
+use crate::record::Record;
+use crate::simulation::RowTable;
+use crate::store::{
+    Due, Key, Loaded, Read, Row, RowPage, RowRead, RowWrite, Scan, StoreError, StoreTrouble, Version, Written,
+};
+
+#[derive(Default)]
+pub(super) struct Store {
+    pub(super) heads: BTreeMap<Key, (Version, Row)>,
+    pub(super) rows: BTreeMap<Key, RowTable>,
+}
+
+impl Store {
+    pub(super) fn version(&self, key: &Key) -> Option<Version> {
+        self.heads.get(key).map(|(version, _)| *version)
+    }
+
+    pub(super) fn record(&self, key: &Key) -> Option<Record> {
+        self.heads.get(key).map(|(_, row)| Record::decode(&row.body).unwrap())
+    }
+
+    pub(super) fn load(&self, read: &Read) -> Loaded {
+        match self.heads.get(&read.key) {
+            None => Loaded::Absent,
+            Some((version, _)) if read.known == Some(*version) => Loaded::Unchanged,
+            Some((version, row)) => Loaded::Found(*version, row.body.clone()),
+        }
+    }
+
+    fn fetch(&self, read: &RowRead) -> RowPage {
+        RowPage::new(self.version(&read.key), self.rows.get(&read.key).map(|rows| rows.read(read)).unwrap_or_default())
+    }
+
+    fn due(&self, scan: &Scan) -> Vec<Due> {
+        let heads = self.heads.iter().filter(|(key, _)| key.space == scan.space);
+        let due = heads.filter_map(|(key, (_, row))| Some((key, row.due_ms.filter(|at| *at <= scan.until_ms)?)));
+        let due = due.filter(|(key, _)| scan.shards.binary_search(&key.shard()).is_ok());
+        let mut due: Vec<_> = due.map(|(key, at_ms)| Due(at_ms, key.id.clone())).collect();
+        due.retain(|due| Some(due) > scan.after.as_ref());
+        due.sort();
+        due.truncate(scan.limit);
+        due
+    }
+
+    /// Returns whether the write has won.
+    pub(super) fn write(&mut self, write: &RowWrite) -> bool {
+        let key = &write.head.key;
+        if self.version(key) != write.head.expected {
+            return false;
+        }
+        match &write.head.row {
+            Some(row) => self.heads.insert(key.clone(), (write.head.version, row.clone())),
+            None => self.heads.remove(key),
+        };
+        self.rows.entry(key.clone()).or_default().write(write);
+        true
+    }
+}
+
+fn down() -> StoreError {
+    StoreError::new(StoreTrouble::Unreachable, "simulated")
+}
+
+impl World {
+    fn store_latency(&mut self) -> u64 {
+        let longest = if self.chance(self.weather.store_faults) { 4 * SECOND } else { self.weather.store_latency };
+        self.draw(1..=longest.max(1))
+    }
+
+    /// How long a request takes to fail. In an outage of hours it hangs for longer than a driver would allow, which
+    /// saves thousands of identical retries.
+    fn failure_latency(&mut self, until: u64) -> u64 {
+        match until.saturating_sub(self.now) {
+            left if left > 120 * SECOND => left / 2,
+            left => self.draw(1..=(left / 4).max(20)),
+        }
+    }
+
+    fn read<T: 'static>(
+        &mut self,
+        boot: Boot,
+        read: impl FnOnce(&Store) -> T + 'static,
+        input: impl FnOnce(&mut Self, Result<T, StoreError>) -> Input + 'static,
+    ) {
+        let latency = self.store_latency();
+        self.after(latency, move |world| {
+            let until = world.weather.no_reads_until;
+            let (latency, result) = match world.now < until || world.chance(world.weather.store_faults) {
+                true => (world.failure_latency(until), Err(down())),
+                false => (world.store_latency(), Ok(read(&world.store))),
+            };
+            world.after(latency, move |world| {
+                let input = input(world, result);
+                world.input(boot, input);
+            });
+        });
+    }
+
+    pub(super) fn load(&mut self, boot: Boot, addresses: Vec<Address>, reads: Vec<Read>) {
+        let load = move |store: &Store| reads.iter().map(|read| store.load(read)).collect();
+        self.read(boot, load, |_, loaded| Input::Loaded(addresses, loaded));
+    }
+
+    pub(super) fn fetch(&mut self, boot: Boot, addresses: Vec<Address>, reads: Vec<RowRead>) {
+        check!("rows", self.setting.has_rows, "a node reads rows from a store without them");
+        let fetch = move |store: &Store| reads.iter().map(|read| store.fetch(read)).collect::<Vec<_>>();
+        self.read(boot, fetch, move |world, mut pages| {
+            for (address, page) in addresses.iter().zip(pages.iter_mut().flatten()) {
+                page.entries.iter_mut().for_each(|entry| entry.value = world.metered(boot, address, &entry.value));
+            }
+            Input::Fetched(addresses, pages)
+        });
+    }
+
+    pub(super) fn scan(&mut self, boot: Boot, kind: usize, scan: Scan) {
+        self.read(boot, move |store| store.due(&scan), move |_, page| Input::Scanned(kind, page));
+    }
+
+    pub(super) fn write(&mut self, boot: Boot, addresses: Vec<Address>, mut writes: Vec<RowWrite>) {
+        // The store's copy must not count as the node's memory.
+        writes
+            .iter_mut()
+            .flat_map(|write| &mut write.puts)
+            .for_each(|put| put.value = Bytes::copy_from_slice(&put.value));
+        let latency = self.store_latency();
+        self.after(latency, move |world| {
+            let until = world.weather.no_writes_until;
+            let (latency, results) = match world.now < until {
+                true => (world.failure_latency(until), vec![Written::Unknown(down()); writes.len()]),
+                false => {
+                    let writes = addresses.iter().cloned().zip(writes);
+                    (world.store_latency(), writes.map(|(address, write)| world.try_write(address, write)).collect())
+                }
+            };
+            world.after(latency, move |world| world.input(boot, Input::Written(addresses, results)));
+        });
+    }
+
+    /// A faulty write lands at once, late, both or never, whatever its answer says.
+    fn try_write(&mut self, address: Address, write: RowWrite) -> Written {
+        if !self.chance(self.weather.store_faults) {
+            return if self.land(&address, &write) { Written::Done } else { Written::Conflict };
+        }
+        if self.chance(40) {
+            self.land(&address, &write);
+        }
+        if self.chance(30) {
+            return Written::Conflict;
+        }
+        if self.chance(50) {
+            let delay = self.draw(1..=15 * SECOND);
+            self.after(delay, move |world| _ = world.land(&address, &write));
+        }
+        Written::Unknown(down())
+    }
+
+    fn land(&mut self, address: &Address, write: &RowWrite) -> bool {
+        let key = &write.head.key;
+        check!("rows", write.is_plain() || self.setting.has_rows, "a node writes rows to a store without them");
+        if self.store.version(key) != write.head.expected {
+            return false;
+        }
+        let record = write.head.row.as_ref().map(|row| Record::decode(&row.body).unwrap()).unwrap_or_default();
+        self.trace(|| format!("the store has {address:?}: {record:?}"));
+        let latest_ms = self.nodes.keys().map(|boot| self.clock(*boot).wall_ms).max().unwrap_or(u64::MAX);
+        let rows = self.store.rows.entry(key.clone()).or_default();
+        self.ledger.check_keys(address, write, &record, rows, latest_ms.max(EPOCH_MS + self.now));
+        self.store.write(write);
+        self.ledger.landed(self.now, address, write, &record, &self.store.rows[key]);
+        true
+    }
+}
