@@ -402,6 +402,23 @@ fn waiting_senders_leave_room_for_their_receivers() {
 }
 
 #[test]
+fn a_sender_stores_its_acknowledgements_before_it_sleeps() {
+    let mut bench = Bench::new(|_| {});
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, vec![send("b", 1)]);
+    bench.written(&["a"], &Written::Done);
+    let receipt = Receipt { applied: 0, stop: Some((Stop::Failing(60_000), String::new())) };
+    bench.input(Input::Delivered(address("a"), bench.last_delivery(), receipt));
+    bench.written(&["a"], &Written::Done);
+    bench.call(2, "a", "y");
+    bench.ran("a", 1, vec![send("c", 1)]);
+    bench.written(&["a"], &Written::Done);
+    bench.input(Input::Delivered(address("a"), bench.last_delivery(), Receipt { applied: 1, stop: None }));
+    assert_eq!(Record::decode(&bench.last_write().row.unwrap().body).unwrap().outbox.messages.len(), 1);
+}
+
+#[test]
 fn a_tombstone_is_removed_once_its_keys_have_expired() {
     let mut bench = Bench::new(|_| {});
     bench.wake("a");

@@ -26,6 +26,8 @@ pub(super) struct Draft {
     pub(super) changes: u64,
     /// The value of `changes` when a message was last parked, dropped, or applied by its own sender.
     pub(super) settled_at: u64,
+    /// Whether a receipt has removed messages since the last write began. That does not count as a change.
+    pub(super) has_acknowledged: bool,
     pub(super) stored: Stored,
     /// Whether a read has shown that another node has written the record. The draft is discarded once the request for
     /// its head has ended.
@@ -107,6 +109,7 @@ impl Draft {
             layers: Layers::default(),
             changes: 0,
             settled_at: 0,
+            has_acknowledged: false,
             is_stale: false,
             unwritten: (0, 0),
             recent: VecDeque::new(),

@@ -112,7 +112,8 @@ impl Child {
         let mut numbers = std::iter::once(&delivery.first).chain(&delivery.batch.more).map(|(number, _)| *number);
         let messages = &mut draft.record.outbox.messages;
         let removed = numbers.by_ref().take(receipt.applied).filter_map(|number| messages.remove(&number)).count();
-        // An acknowledgement rides on the next write, which the record's due time ensures. Losing it costs a repeat.
+        // While further deliveries follow, an acknowledgement rides on the next write. Losing it costs a repeat.
+        draft.has_acknowledged |= removed > 0;
         draft.changes += u64::from(removed > 0 && messages.is_empty());
         if let (Some(number), Some((stop, error))) = (numbers.next(), receipt.stop) {
             draft.delivery_stopped(number, stop, brief(&error), step);

@@ -103,6 +103,10 @@ impl Child {
         if self.trip.is_some() {
             return;
         }
+        // A child that slept on unwritten acknowledgements would deliver the same messages after each wake-up.
+        if let Some(draft) = self.draft.as_mut().filter(|draft| draft.has_acknowledged && draft.is_stored()) {
+            draft.changes += u64::from(self.deliveries.is_idle());
+        }
         let needs_proof = self.needs_proof() || self.wake_needs_proof();
         let request = match &mut self.draft {
             Some(draft) if !draft.is_stored() => {
@@ -275,7 +279,7 @@ fn write(draft: &mut Draft, step: &mut Step<'_>) -> Request {
         stored.publish(std::mem::take(&mut draft.events), step);
     }
     let (puts, removals) = draft.layers.begin_write(stored.version);
-    draft.unwritten = (0, draft.unwritten.0);
+    (draft.unwritten, draft.has_acknowledged) = ((0, draft.unwritten.0), false);
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };
     Request::Write(Box::new((RowWrite { head, puts, removals }, stored, std::mem::take(&mut draft.events))))
 }
