@@ -122,6 +122,8 @@ pub struct Sizes {
     pub rows: usize,
     /// How many messages one delivery holds.
     pub batch: usize,
+    /// The bytes that count for the task and the open call of a delivery.
+    pub delivery: usize,
 }
 
 impl Sizes {
@@ -135,6 +137,7 @@ impl Sizes {
         unwritten: 4 << 20,
         rows: 256 << 10,
         batch: 256,
+        delivery: 4_000,
     };
 }
 

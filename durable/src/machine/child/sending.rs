@@ -15,7 +15,6 @@ use crate::wire::{Batch, Receipt, Stop};
 
 /// The most receivers to which a child delivers messages at the same time.
 const MAX_DELIVERIES: usize = 64;
-const DELIVERY_OVERHEAD: usize = 4_000;
 /// The most bytes in a delivery, unless its first message is larger.
 const BATCH_BYTES: usize = 256 << 10;
 /// How long a receiver remembers a sender at least, without rows and with them. A message is parked after half of that.
@@ -36,6 +35,8 @@ pub(super) fn brief(error: &str) -> String {
 #[derive(Debug, Default)]
 pub(super) struct Deliveries {
     under_way: BTreeSet<Receiver>,
+    /// The memory of the deliveries under way, besides their messages.
+    bytes: usize,
     may_begin: bool,
 }
 
@@ -44,9 +45,8 @@ impl Deliveries {
         self.under_way.is_empty()
     }
 
-    /// The memory of the deliveries under way, besides their messages. Each has a task and an open call.
     pub(super) fn bytes(&self) -> usize {
-        self.under_way.len() * DELIVERY_OVERHEAD
+        self.bytes
     }
 
     /// An empty B-tree keeps its last node.
@@ -66,7 +66,7 @@ fn kind_of<'a>(to: &Receiver, step: &'a Step<'_>) -> Option<&'a KindConfig> {
 impl Child {
     /// Begins to deliver the stored messages for each receiver whose retry time has come.
     pub(super) fn deliver(&mut self, step: &mut Step<'_>) {
-        let Deliveries { under_way, may_begin } = &mut self.deliveries;
+        let Deliveries { under_way, bytes: overhead, may_begin } = &mut self.deliveries;
         let Some(draft) = self.draft.as_mut().filter(|_| std::mem::take(may_begin) && step.is_hosted) else { return };
         if draft.record.outbox.messages.is_empty() {
             return;
@@ -109,12 +109,14 @@ impl Child {
                 }
             }
         }
+        *overhead = under_way.len() * step.sizes().delivery;
         let deliveries = batches.into_values().flatten().map(|(delivery, _)| delivery);
         step.effects.extend(deliveries.map(|delivery| Effect::Deliver(step.address.clone(), delivery)));
     }
 
     pub(super) fn delivered(&mut self, delivery: &Delivery, receipt: Receipt, step: &mut Step<'_>) {
         self.deliveries.under_way.remove(&delivery.to);
+        self.deliveries.bytes = self.deliveries.under_way.len() * step.sizes().delivery;
         // Looking takes a pass over the outbox, so a child with many receivers lets some receipts gather first.
         self.deliveries.may_begin |= self.deliveries.under_way.len() <= MAX_DELIVERIES / 2;
         let Some(draft) = self.draft.as_mut().filter(|draft| draft.record.outbox.sender == delivery.sender) else {

@@ -68,6 +68,7 @@ impl Setting {
             unwritten: pick(&[300, 2_000]),
             rows: pick(&[100, 1_000]),
             batch: pick(&[1, 3, 16]),
+            delivery: 0,
         };
         let budget = Budget {
             children: pick(&[4, 8, 100]),
