@@ -170,6 +170,7 @@ impl World {
             3 => self.fan_in(hot),
             4 => self.reuse_keys(hot),
             5 => self.race_clean_up(hot),
+            6 => self.publish_without_writes(hot),
             _ => self.mixed_work(hot),
         };
         self.bad_weather(span);
@@ -218,6 +219,14 @@ impl World {
         self.pass(wait);
         call_all(self);
         SECOND
+    }
+
+    /// Publishes large events while the store only reads.
+    fn publish_without_writes(&mut self, hot: Address) -> u64 {
+        self.weather.no_writes_until = self.now + 12 * SECOND;
+        let script = Script { bytes: self.setting.config.sizes.record / 8, publishes: true, ..Script::default() };
+        self.scatter(20, 10 * SECOND, move |world| world.run_script(&hot, None, script.clone()));
+        10 * SECOND
     }
 
     fn fan_in(&mut self, hot: Address) -> u64 {
