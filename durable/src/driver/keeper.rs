@@ -119,10 +119,8 @@ impl Node {
             if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
                 tracing::error!(hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
             }
-            let may_declare = refusal.is_none()
-                && !has_moved
-                && !hub.is_locked()
-                && !(has_declared && sabotaged!(self.state.config, DeclareShardsOnce));
+            let is_done = has_declared && sabotaged!(self.state.config, DeclareShardsOnce);
+            let may_declare = refusal.is_none() && !has_moved && !hub.is_locked() && !is_done;
             *lock(&self.state.other_store) = refusal;
             if may_declare && !missing.is_empty() {
                 // If the hub rejects the start, the next round tries again.
