@@ -16,6 +16,8 @@ use crate::wire::Op;
 
 /// The bytes counted for each row that is read by its key, until the read returns.
 const ROW_GUESS: usize = 512;
+/// The same for a row that is read without its value.
+const KEY_GUESS: usize = 128;
 
 /// A read of rows, from its first attempt until it has a result.
 #[derive(Debug)]
@@ -37,8 +39,11 @@ enum Purpose {
 
 impl Fetch {
     pub(super) fn bytes(&self) -> usize {
-        let (rows, most) = (self.read.limit.saturating_mul(ROW_GUESS), self.read.value_bytes);
-        if matches!(self.purpose, Purpose::Range(_)) { most.unwrap_or(rows) } else { rows.min(most.unwrap_or(rows)) }
+        match (self.purpose, self.read.value_bytes) {
+            (_, None) => self.read.limit.saturating_mul(KEY_GUESS),
+            (Purpose::Range(_), Some(most)) => most,
+            (_, Some(most)) => self.read.limit.saturating_mul(ROW_GUESS).min(most),
+        }
     }
 
     fn send(&mut self, draft: &mut Draft, step: &mut Step<'_>) {
@@ -128,9 +133,11 @@ impl Child {
         }
         let lookup = self.running.as_ref().and_then(|running| running.lookups.front());
         let wanted = match lookup.and_then(|lookup| Some((lookup, draft.locate(&lookup.select)?))) {
-            _ if matches!(self.wake, Some(Wake::Cleaning)) => {
-                Some((draft.rows_to_clean(), step.sizes().page, Purpose::Cleaning))
-            }
+            _ if matches!(self.wake, Some(Wake::Cleaning)) => Some((
+                draft.rows_to_clean(),
+                (step.sizes().rows / KEY_GUESS).clamp(1, step.sizes().page),
+                Purpose::Cleaning,
+            )),
             Some((_, Select::Keys(keys))) => draft.unread(keys.into_iter(), step),
             Some((lookup, range)) => {
                 Some((range, lookup.limit.clamp(1, step.sizes().page), Purpose::Range(lookup.ticket)))

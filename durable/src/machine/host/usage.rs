@@ -18,8 +18,9 @@ pub(super) struct Usage {
     pub(super) holders: usize,
     pub(super) reserved: usize,
     waiting_bytes: usize,
-    /// The children that handle scheduled work.
+    /// The children that handle scheduled work, and their bytes.
     waking: usize,
+    waking_bytes: usize,
     /// The children that only wait for the receipts of their deliveries, and their bytes.
     sending: usize,
     sending_bytes: usize,
@@ -38,6 +39,7 @@ impl Usage {
             reserved: child.reserved(),
             waiting_bytes: child.waiting_bytes(),
             waking: child.is_waking().into(),
+            waking_bytes: usize::from(child.is_waking()) * bytes,
             sending,
             sending_bytes: sending * bytes,
         }
@@ -53,6 +55,7 @@ impl Usage {
         self.reserved = self.reserved + after.reserved - before.reserved;
         self.waiting_bytes = self.waiting_bytes + after.waiting_bytes - before.waiting_bytes;
         self.waking = self.waking + after.waking - before.waking;
+        self.waking_bytes = self.waking_bytes + after.waking_bytes - before.waking_bytes;
         self.sending = self.sending + after.sending - before.sending;
         self.sending_bytes = self.sending_bytes + after.sending_bytes - before.sending_bytes;
     }
@@ -68,9 +71,11 @@ impl Usage {
     }
 
     /// Whether a node with this usage may wake one more child of this kind for scheduled work. The limit keeps a
-    /// backlog of alarms from starving calls, and the alarms of other kinds.
+    /// backlog of alarms from starving calls, and the alarms of other kinds. Under a small budget there are fewer slots,
+    /// so that a kind's alarms take about half of it.
     pub(super) fn may_wake(&self, kind: &Self, config: &Config) -> bool {
-        self.waking + kind.waking < config.sizes.alarms
+        self.waking + kind.waking < config.sizes.alarms.min(config.budget.children)
+            && self.waking_bytes + kind.waking_bytes <= config.budget.bytes
             && self.busy < config.budget.children.saturating_add(config.sizes.alarms)
             && !self.has_senders_beyond(2, config)
     }
