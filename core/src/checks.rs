@@ -1,7 +1,7 @@
 //! The macros with which ProcessHub's crates test themselves. They are not part of the API, and any release may change
 //! them.
 
-/// Whether [`invariant!`] checks anything. It is a constant so that the core's feature decides for every crate.
+/// Whether `invariant!` checks anything. It is a constant so that the core's feature decides for every crate.
 pub const CHECKS_INVARIANTS: bool = cfg!(feature = "invariants");
 
 /// Panics if the condition is false, in tests, simulations and fuzz targets. A release evaluates no argument.
