@@ -4,4 +4,6 @@
 
 use libfuzzer_sys::fuzz_target;
 
-fuzz_target!(|bytes: &[u8]| _ = process_hub::fuzz_datagrams(bytes));
+fuzz_target!(|bytes: &[u8]| {
+    process_hub::fuzz_datagrams(bytes);
+});

@@ -11,4 +11,6 @@ mod body;
 #[path = "../../cli/src/client/durable_export/format.rs"]
 mod format;
 
-fuzz_target!(|bytes: &[u8]| _ = body::run(bytes));
+fuzz_target!(|bytes: &[u8]| {
+    body::run(bytes);
+});

@@ -13,4 +13,6 @@ mod body;
 static RUNTIME: LazyLock<Runtime> = LazyLock::new(|| Builder::new_current_thread().enable_all().build().unwrap());
 static TARGET: LazyLock<Mutex<body::Target>> = LazyLock::new(|| Mutex::new(RUNTIME.block_on(body::Target::start())));
 
-fuzz_target!(|bytes: &[u8]| _ = RUNTIME.block_on(TARGET.lock().unwrap().run(bytes)));
+fuzz_target!(|bytes: &[u8]| {
+    RUNTIME.block_on(TARGET.lock().unwrap().run(bytes));
+});
