@@ -1,4 +1,4 @@
-//! What children take of a node, and how they share it.
+//! The use of node capacity by children, and their shares of it.
 //!
 //! A share is a multiple of the capacity that is still free. So the shares shrink as more children or kinds ask for
 //! theirs, and some capacity always remains for a newcomer.

@@ -30,7 +30,7 @@ pub(super) fn stamp(bytes: &[u8]) -> Stamp {
     bytes.iter().take(6).fold(0, |stamp, digit| stamp * 10 + Stamp::from(digit - b'0'))
 }
 
-/// What the callback for one message or alarm does.
+/// The behaviour of the callback for one message or alarm.
 #[derive(Clone, Default)]
 pub(super) struct Script {
     pub(super) takes: u64,

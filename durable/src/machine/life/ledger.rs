@@ -1,5 +1,5 @@
-//! The oracles. The ledger follows the turns that reach the store, and compares with them what callers are told and
-//! what the store keeps.
+//! The oracles. The ledger follows the turns that reach the store, and compares them with the replies to callers and
+//! the contents of the store.
 //!
 //! | oracle | demands |
 //! |---|---|
