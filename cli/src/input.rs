@@ -46,6 +46,25 @@ pub(crate) fn json_problem(text: &str, error: &serde_json::Error) -> String {
     format!("{error}{}", look_alike(text, error.line()))
 }
 
+/// A TOML string, integer or boolean, as text.
+#[derive(Clone, Debug, serde::Deserialize)]
+#[serde(try_from = "toml::Value")]
+pub(crate) struct Scalar(pub(crate) String);
+
+impl TryFrom<toml::Value> for Scalar {
+    type Error = String;
+
+    fn try_from(value: toml::Value) -> Result<Self, String> {
+        match value {
+            toml::Value::String(text) => Ok(Self(text)),
+            toml::Value::Integer(number) => Ok(Self(number.to_string())),
+            toml::Value::Boolean(truth) => Ok(Self(truth.to_string())),
+            // A float has lost its spelling: version 1.10 would become 1.1.
+            _ => Err(format!("this {} is not allowed here: give one value, in quotes", value.type_str())),
+        }
+    }
+}
+
 /// The byte offsets of the line ends in a text.
 pub(crate) struct Lines(Vec<usize>);
 

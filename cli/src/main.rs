@@ -45,7 +45,20 @@ fn main() -> ExitCode {
     if let Some(status) = programs::act_as_helper() {
         return status;
     }
-    let command = args::parse();
+    match args::parse().and_then(run) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            if output::is_json() {
+                output::complain(failure.to_json());
+            } else {
+                failure.lines().iter().for_each(output::complain);
+            }
+            ExitCode::from(failure.exit as u8)
+        }
+    }
+}
+
+fn run(command: Command) -> failure::Outcome {
     // A node prints only status lines to standard output, so a failed write there does not fail the command.
     let is_node = matches!(command, Command::Node(_) | Command::Run(_));
     let outcome = match command {
@@ -88,15 +101,5 @@ fn main() -> ExitCode {
         Command::Completions(args) => generate::completions(&args),
         Command::Man(args) => generate::man(&args),
     };
-    match outcome.and_then(|()| if is_node { Ok(()) } else { output::written() }) {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(failure) => {
-            if output::is_json() {
-                output::complain(failure.to_json());
-            } else {
-                failure.lines().iter().for_each(output::complain);
-            }
-            ExitCode::from(failure.exit as u8)
-        }
-    }
+    outcome.and_then(|()| if is_node { Ok(()) } else { output::written() })
 }

@@ -75,11 +75,13 @@ struct Running {
     node: NodeHandle,
     serving: Option<admin::Serving>,
     gateway: Option<AdminServer>,
+    leave_timeout: Duration,
 }
 
 async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome<Running> {
-    let Settings { hubs, membership, programs } = settings::read(&args.strategies, &args.hub, USUAL_HUB)?;
+    let Settings { hubs, membership, programs } = settings::read(args, USUAL_HUB)?;
     let programs = Programs::new(programs, args, &hubs)?;
+    let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed(), &hubs)?;
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
         manifest.check_for(hub)?;
     }
@@ -109,16 +111,16 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
         if let Some(file) = file {
             tokio::spawn(manifest::fit::warn_of_edits(hub.clone(), file));
         }
-        let limit = (!args.join.is_empty()).then_some(Duration::from_secs(args.join_timeout));
+        let limit = (!args.join.is_empty()).then_some(args.join_timeout);
         tokio::spawn(start_children(node.clone(), hub, children, limit));
     }
-    Ok(Running { node, serving, gateway })
+    Ok(Running { node, serving, gateway, leave_timeout })
 }
 
 async fn serve(args: &NodeArgs, running: Running, signals: Signals) -> Outcome {
-    let Running { node, serving, gateway } = running;
-    let outcome =
-        leaving::until_left(&node, serving.as_ref().map(|serving| serving.probes.clone()), args, signals).await;
+    let Running { node, serving, gateway, leave_timeout } = running;
+    let probes = serving.as_ref().map(|serving| serving.probes.clone());
+    let outcome = leaving::until_left(&node, probes, args, leave_timeout, signals).await;
     for server in gateway.into_iter().chain(serving.map(|serving| serving.server)) {
         server.stop().await;
     }

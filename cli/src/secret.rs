@@ -30,6 +30,11 @@ impl fmt::Debug for Secret {
     }
 }
 
+/// Whether the text may include a store's URL with a password.
+pub(crate) fn may_have_password(text: &str) -> bool {
+    text.contains('@') || text.contains("password")
+}
+
 /// The contents of a cookie file, which holds the cluster's shared secret: one line, or two while the secret is being
 /// changed.
 pub(crate) struct Cookies {

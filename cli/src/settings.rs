@@ -17,19 +17,17 @@
 //! command = ["/opt/billing/worker", "--fast"]
 //! ```
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-
 use clap::Args;
 use process_hub_core::config::{
     ConfigError, Distribution, HubConfig, MembershipConfig, Migration, Partition, Redundancy, Synchronization,
 };
 use process_hub_core::id::HubId;
-use serde::Deserialize;
 use toml::{Table, Value};
 
+use crate::args::NodeArgs;
+use crate::args::config::{File, LAYOUT};
 use crate::failure::{Failure, Outcome};
-use crate::input;
+use crate::input::{self, Scalar};
 use crate::programs::allowed::AllowList;
 
 /// The strategies given on the command line.
@@ -56,26 +54,10 @@ pub(crate) struct Strategies {
     /// [default: divergence]
     #[arg(long, value_name = "STRATEGY")]
     pub(crate) partition: Option<Partition>,
-    /// Any other option of a hub, as under [hub] in a file, such as lease=2s; can be given several times
+    /// Any option of a hub or of membership, such as lease=2s or suspicion=5s; can be given several times. It overrides
+    /// the strategies above
     #[arg(long, value_name = "OPTION=VALUE")]
     set: Vec<String>,
-    /// A TOML file with options of hubs and membership, and programs; command-line flags override it
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
-}
-
-/// The contents of a configuration file.
-#[derive(Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    #[serde(default)]
-    hub: Table,
-    #[serde(default)]
-    hubs: BTreeMap<String, Table>,
-    #[serde(default)]
-    membership: Table,
-    #[serde(default)]
-    programs: AllowList,
 }
 
 /// A node's hub and membership configuration.
@@ -87,34 +69,16 @@ pub(crate) struct Settings {
     pub(crate) programs: AllowList,
 }
 
-/// Builds the configuration from the flags and the file. The node joins the hubs in `named` and those in the file, or
-/// `usual` if there are none.
-pub(crate) fn read(strategies: &Strategies, named: &[String], usual: &str) -> Outcome<Settings> {
-    let file = strategies.config.as_deref().map(file).transpose()?.unwrap_or_default();
-    let path = strategies.config.as_deref().unwrap_or(Path::new("")).display();
-    settings(strategies, &file, named, usual).map_err(|problem| match problem {
-        Problem::Arguments(problem) => Failure::usage(problem).hint("see process-hub node --help"),
-        Problem::File(at, problem) => {
-            Failure::usage(format!("{path}: {at}: {problem}")).hint("nothing was started; fix the file")
-        }
-    })
-}
-
-fn file(path: &Path) -> Outcome<File> {
-    let name = input::name(path);
-    let text = input::read(path).map_err(|problem| {
-        Failure::usage(format!("--config: cannot read {name}: {problem}"))
-            .hint("name a file with [hub], [hubs.NAME], [membership] and [programs.NAME]")
-    })?;
-    let file: File = toml::from_str(&text).map_err(|error| {
-        Failure::usage(format!("--config: {name} is invalid: {}", input::toml_problem(&text, &error)))
-            .hint("its tables are [hub], [hubs.NAME], [membership] and [programs.NAME]")
-    })?;
-    // Warn about an empty file, because it may be a mistake, such as a template that had no values to fill in.
-    if file.hub.is_empty() && file.hubs.is_empty() && file.membership.is_empty() && file.programs.is_empty() {
-        tracing::warn!(file = name, "the configuration file sets no option: all keep their defaults");
+/// Builds the configuration from the flags and the file. The node joins the hubs that they name, or else `usual`.
+pub(crate) fn read(args: &NodeArgs, usual: &str) -> Outcome<Settings> {
+    if let Some(warning) = &args.file.warning {
+        tracing::warn!("{warning}");
     }
-    Ok(file)
+    let name = args.config.as_deref().map(input::name).unwrap_or_default();
+    settings(&args.strategies, &args.file, &args.hub, usual).map_err(|problem| match problem {
+        Problem::Arguments(problem) => Failure::usage(problem).hint("see process-hub node --help"),
+        Problem::File(at, problem) => Failure::usage(format!("{name}: {at}: {problem}")).hint(LAYOUT),
+    })
 }
 
 /// A configuration error, and where it was found.
@@ -137,7 +101,12 @@ fn settings(strategies: &Strategies, file: &File, named: &[String], usual: &str)
     let hubs: Vec<_> = names.into_iter().map(|name| hub(strategies, file, name)).collect::<Result<_, _>>()?;
     let mut membership = MembershipConfig::default();
     fill("membership", &file.membership, |field, value| membership.set(field, value))?;
-    membership.check().map_err(|error| Problem::File("[membership]".to_owned(), error.to_string()))?;
+    let in_file = membership.check().err();
+    strategies.apply_pairs(true, |option, value| membership.set(option, value))?;
+    membership.check().map_err(|error| match in_file {
+        Some(before) if before == error => Problem::File("[membership]".to_owned(), error.to_string()),
+        _ => Problem::Arguments(error.to_string()),
+    })?;
     for (name, program) in &file.programs {
         program.check(name, &hubs).map_err(|problem| Problem::File(format!("[programs.{name}]"), problem))?;
     }
@@ -164,18 +133,30 @@ fn hub(strategies: &Strategies, file: &File, name: &str) -> Result<HubConfig, Pr
 }
 
 impl Strategies {
+    /// Passes the options of `--set` to `set`: either those of membership, or all others.
+    fn apply_pairs(
+        &self,
+        of_membership: bool,
+        mut set: impl FnMut(&str, &str) -> Result<(), ConfigError>,
+    ) -> Result<(), Problem> {
+        for pair in &self.set {
+            let wrong = |problem: &dyn std::fmt::Display| Problem::Arguments(format!("--set {pair}: {problem}"));
+            let (option, value) =
+                pair.split_once('=').ok_or_else(|| wrong(&"not an option and its value: write --set lease=2s"))?;
+            if MembershipConfig::SETTINGS.contains(&option) == of_membership {
+                set(option, value).map_err(|error| wrong(&error))?;
+            }
+        }
+        Ok(())
+    }
+
     fn apply(&self, config: &mut HubConfig) -> Result<(), Problem> {
         config.distribution = self.distribution.clone().unwrap_or_else(|| config.distribution.clone());
         config.redundancy = self.redundancy.clone().unwrap_or_else(|| config.redundancy.clone());
         config.migration = self.migration.clone().unwrap_or_else(|| config.migration.clone());
         config.synchronization = self.sync.clone().unwrap_or_else(|| config.synchronization.clone());
         config.partition = self.partition.clone().unwrap_or_else(|| config.partition.clone());
-        for pair in &self.set {
-            let wrong = |problem: &dyn std::fmt::Display| Problem::Arguments(format!("--set {pair}: {problem}"));
-            let (option, value) =
-                pair.split_once('=').ok_or_else(|| wrong(&"not an option and its value: write --set lease=2s"))?;
-            config.set(option, value).map_err(|error| wrong(&error))?;
-        }
+        self.apply_pairs(false, |option, value| config.set(option, value))?;
         if self.handover {
             config.migration = config.migration.clone().with_handover();
             if !config.migration.hands_over() {
@@ -208,9 +189,6 @@ fn fill(
 /// Converts a TOML value to its command-line form.
 fn text(value: &Value) -> Result<String, String> {
     match value {
-        Value::String(text) => Ok(text.clone()),
-        Value::Integer(number) => Ok(number.to_string()),
-        Value::Boolean(truth) => Ok(truth.to_string()),
         Value::Table(options) => {
             let Some(Value::String(name)) = options.get("strategy") else {
                 return Err("a table needs a strategy, such as { strategy = \"gossip\", recipients = 3 }".to_owned());
@@ -224,18 +202,15 @@ fn text(value: &Value) -> Result<String, String> {
             }
             Ok(words)
         }
-        Value::Float(_) | Value::Array(_) | Value::Datetime(_) => {
-            Err(format!("a {} is not allowed here: give a string, an integer or a boolean", value.type_str()))
-        }
+        value => Scalar::try_from(value.clone()).map(|Scalar(text)| text),
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
     use std::time::Duration;
 
-    use clap::{CommandFactory, Parser};
+    use clap::Parser;
 
     use super::*;
 
@@ -249,7 +224,7 @@ mod tests {
 
     fn given(line: &str, text: &str, named: &[&str]) -> Result<Settings, Problem> {
         let line = Line::parse_from(std::iter::once("node").chain(line.split_whitespace()));
-        let file: File = toml::from_str(text).unwrap();
+        let (file, _) = File::parse(text).unwrap();
         let named: Vec<_> = named.iter().map(|name| (*name).to_owned()).collect();
         settings(&line.strategies, &file, &named, "demo")
     }
@@ -295,7 +270,9 @@ mod tests {
             ]
         );
         assert_eq!(settings.membership.suspicion, Duration::from_millis(1_500));
-        let settings = given("--sync pubsub:sync_interval=1s --set max_restarts=2", text, &[]).unwrap();
+        let settings =
+            given("--sync pubsub:sync_interval=1s --set max_restarts=2 --set suspicion=7s", text, &[]).unwrap();
+        assert_eq!(settings.membership.suspicion, seven);
         assert_eq!(settings.hubs[0].synchronization.to_string(), "pubsub:sync_interval=1s");
         assert_eq!((settings.hubs[0].max_restarts, settings.hubs[0].stop_timeout), (2, seven));
     }
@@ -335,23 +312,5 @@ mod tests {
             assert_eq!((hub.stop_timeout, hub.max_restarts), (Duration::from_secs(2), 5));
         }
         assert_eq!(settings.membership.suspicion, Duration::from_millis(1_500));
-    }
-
-    #[test]
-    fn the_guide_lists_every_flag_of_a_node() {
-        #[derive(Parser)]
-        struct Whole {
-            #[command(flatten)]
-            _node: crate::args::NodeArgs,
-        }
-        let rows = || GUIDE.lines().filter(|line| line.starts_with("| "));
-        let listed: BTreeSet<&str> = rows().flat_map(|row| row.split("`--").skip(1)).map(word).collect();
-        let command = Whole::command();
-        let flags: BTreeSet<&str> = command.get_arguments().filter_map(clap::Arg::get_long).collect();
-        assert_eq!(listed, flags);
-    }
-
-    fn word(text: &str) -> &str {
-        text.split(|c: char| !c.is_ascii_lowercase() && c != '-').next().unwrap_or_default()
     }
 }

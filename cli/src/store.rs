@@ -51,7 +51,7 @@ pub(crate) fn read(path: &Path) -> Outcome<String> {
     if text.trim().lines().count() != 1 {
         return Err(failure("it must have one line"));
     }
-    if let Some(exposed) = secret::exposed(path).filter(|_| text.contains('@') || text.contains("password")) {
+    if let Some(exposed) = secret::exposed(path).filter(|_| secret::may_have_password(&text)) {
         tracing::warn!("{exposed}");
     }
     Ok(text)

@@ -6,21 +6,25 @@ use clap::builder::PossibleValuesParser;
 use clap::{Args, Subcommand};
 use process_hub_core::hook::HookKind;
 
+use super::duration;
+
+const COMMON: &str = "Connection and output";
+
 /// Arguments common to all client commands.
 #[derive(Debug, Args)]
 pub(crate) struct ClientArgs {
     /// The admin API of any node of the cluster: a port of this machine, HOST:PORT, or a URL such as http://HOST:PORT
     /// [default: $PROCESS_HUB_ADMIN, or else 7501]
-    #[arg(long, value_name = "ADDRESS")]
+    #[arg(long, value_name = "ADDRESS", help_heading = COMMON)]
     pub(crate) admin: Option<String>,
     /// The CA certificate to trust if --admin is https:// [default: the system's]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = COMMON)]
     pub(crate) admin_ca: Option<PathBuf>,
     /// A file with the token that the node asks for [default: $PROCESS_HUB_TOKEN_FILE]
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", help_heading = COMMON)]
     pub(crate) token_file: Option<PathBuf>,
     /// Print JSON, for programs; errors, too, on standard error
-    #[arg(long)]
+    #[arg(long, help_heading = COMMON)]
     pub(crate) json: bool,
 }
 
@@ -28,7 +32,7 @@ pub(crate) struct ClientArgs {
 #[derive(Debug, Args)]
 pub(crate) struct HubArgs {
     /// The hub [default: the node's only one, or `demo`]
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_name = "NAME", help_heading = COMMON)]
     pub(crate) hub: Option<String>,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
@@ -40,8 +44,8 @@ pub(crate) struct WaitArgs {
     /// Return as soon as the request is accepted
     #[arg(long)]
     pub(crate) no_wait: bool,
-    /// How long to wait, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    /// How long to wait; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "10s")]
     pub(crate) timeout: u64,
 }
 
@@ -50,8 +54,8 @@ pub(crate) struct ReadyArgs {
     /// Wait until it is ready
     #[arg(long)]
     pub(crate) wait: bool,
-    /// How long to wait, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 60_000, requires = "wait")]
+    /// How long to wait; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "60s", requires = "wait")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) client: ClientArgs,
@@ -112,8 +116,8 @@ pub(crate) struct StartArgs {
     /// Its arguments, as JSON
     #[arg(long, value_name = "JSON", conflicts_with = "file", allow_hyphen_values = true)]
     pub(crate) args: Option<String>,
-    /// When to restart it: permanent (always), transient (after a failure) or temporary (never). Default: the rule
-    /// of its kind
+    /// When to restart it: permanent (always), transient (after a failure) or temporary (never) [default: the rule of
+    /// its kind]
     #[arg(long, value_name = "RULE", conflicts_with = "file")]
     pub(crate) restart: Option<String>,
     /// Metadata to attach; can be given several times
@@ -165,8 +169,8 @@ pub(crate) struct CallArgs {
     /// The message, as JSON, such as '{"add":3}'
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     pub(crate) message: String,
-    /// How long to wait, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 5_000)]
+    /// How long to wait; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "5s")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,
@@ -237,8 +241,8 @@ pub(crate) struct MigrateArgs {
     pub(crate) id: String,
     /// The node
     pub(crate) node: String,
-    /// How long to wait until it runs there, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    /// How long to wait until it runs there; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "10s")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,
@@ -257,8 +261,8 @@ pub(crate) struct OneNodeArgs {
 pub(crate) struct DrainArgs {
     /// The node, which must be the one that answers at --admin
     pub(crate) node: Option<String>,
-    /// How long to wait until all children have moved, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    /// How long to wait until all children have moved; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "60s")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,
@@ -304,8 +308,8 @@ pub(crate) struct SettingsArgs {
     /// Withdraw a --set, so that the nodes' flags decide this setting again
     #[arg(long, value_name = "NAME", conflicts_with = "set")]
     pub(crate) unset: Option<String>,
-    /// How long to wait until all nodes have the change, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    /// How long to wait until all nodes have the change; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "10s")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,
@@ -368,8 +372,8 @@ pub(crate) struct WatchArgs {
 pub(crate) struct ImportArgs {
     /// The output of `export`, or any other manifest; `-` is standard input
     pub(crate) file: PathBuf,
-    /// How long to wait for the children to start, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 60_000)]
+    /// How long to wait for the children to start; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "60s")]
     pub(crate) timeout: u64,
     #[command(flatten)]
     pub(crate) at: HubArgs,

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 
-use super::HubArgs;
+use super::{HubArgs, duration};
 use crate::secret::Secret;
 
 #[derive(Debug, Subcommand)]
@@ -65,7 +65,7 @@ pub(crate) enum DurableCommand {
         /// The kind
         kind: String,
         /// Such as 90s, 10m, 6h or 2d [default: the kind's own time]
-        #[arg(value_parser = duration)]
+        #[arg(value_parser = duration::with_unit)]
         duration: Option<Duration>,
         #[command(flatten)]
         at: HubArgs,
@@ -159,14 +159,6 @@ pub(crate) struct NewStore {
     pub(crate) store_file: Option<PathBuf>,
 }
 
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    let seconds = |(unit, seconds): (char, u64)| {
-        text.strip_suffix(unit)?.trim().parse::<u32>().ok().map(|n| u64::from(n) * seconds)
-    };
-    let seconds = [('s', 1), ('m', 60), ('h', 3_600), ('d', 86_400)].into_iter().find_map(seconds);
-    seconds.map(Duration::from_secs).ok_or("give a whole number and a unit, such as 90s, 10m, 6h or 2d")
-}
-
 #[derive(Debug, Args)]
 pub(crate) struct DurableRequest {
     #[command(flatten)]
@@ -174,8 +166,8 @@ pub(crate) struct DurableRequest {
     /// The message or the question, as JSON, such as '{"add":3}' or '{"get":null}'
     #[arg(value_name = "JSON", allow_hyphen_values = true)]
     pub(crate) message: String,
-    /// How long to keep trying, in milliseconds
-    #[arg(long, value_name = "MS", default_value_t = 15_000)]
+    /// How long to keep trying; a bare number is milliseconds
+    #[arg(long, value_name = "DURATION", value_parser = duration::millis, default_value = "15s")]
     pub(crate) timeout: u64,
 }
 

@@ -5,7 +5,7 @@ mod shell;
 
 use clap::CommandFactory;
 
-use super::{Cli, with_negative_numbers};
+use super::{Cli, command};
 
 #[test]
 fn every_command_in_the_manual_parses() {
@@ -14,7 +14,7 @@ fn every_command_in_the_manual_parses() {
     for (page, mut args) in uses {
         // Drop `$FLAGS`, which is not a real argument: the manual uses it as a placeholder for a node's usual flags.
         args.retain(|arg| arg != "$FLAGS");
-        if let Err(error) = with_negative_numbers(Cli::command()).no_binary_name(true).try_get_matches_from(&args) {
+        if let Err(error) = command().no_binary_name(true).try_get_matches_from(&args) {
             assert!(!error.use_stderr(), "{}: {args:?}: {error}", page.display());
         }
     }

@@ -1,17 +1,22 @@
 //! The command-line arguments.
 
 mod client;
+pub(crate) mod config;
 mod durable;
+pub(crate) mod duration;
+mod groups;
 #[cfg(test)]
 mod manual;
 mod node;
+#[cfg(test)]
+mod reference;
 mod run;
 
 use std::path::PathBuf;
 
 use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand, ValueEnum};
 
-use crate::failure::Failure;
+use crate::failure::{Failure, Outcome};
 use crate::output;
 pub(crate) use client::{
     CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
@@ -24,30 +29,40 @@ pub(crate) use durable::{
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 
-/// Parses the command line. Exits the process on a usage error, or after printing the help.
-pub(crate) fn parse() -> Command {
-    let read = with_negative_numbers(Cli::command()).try_get_matches();
-    match read.and_then(|matches| Cli::from_arg_matches(&matches)) {
-        Ok(cli) => cli.command,
-        Err(error) if error.use_stderr() && output::is_json() => {
-            let text = error.render().to_string();
-            let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
-            let (message, hint) = text.split_once("\n\n").unwrap_or((text, ""));
-            output::complain(Failure::usage(message).hint(hint).to_json());
-            std::process::exit(error.exit_code());
+/// Parses the command line, with the file of `--config`. Exits the process if clap prints the help or an error itself.
+pub(crate) fn parse() -> Outcome<Command> {
+    let mut line = std::env::args_os().collect();
+    let file = config::expand(&mut line)?;
+    match command().try_get_matches_from(&line).and_then(|matches| Cli::from_arg_matches(&matches)) {
+        Ok(Cli { mut command }) => {
+            if let Command::Node(node) | Command::Run(RunArgs { node, .. }) = &mut command {
+                node.file = file;
+            }
+            Ok(command)
         }
-        // clap's message repeats a bad argument unescaped. If an argument has control characters, print the message
-        // through `complain`, which escapes them.
-        Err(error)
-            if error.use_stderr()
-                && std::env::args_os().any(|arg| arg.to_string_lossy().contains(output::is_control)) =>
-        {
-            let text = error.render().to_string();
-            Failure::usage(text.trim_start_matches("error: ").trim_end()).lines().iter().for_each(output::complain);
-            std::process::exit(error.exit_code());
+        Err(error) => {
+            // clap's message repeats a bad argument unescaped, whereas a `Failure` escapes control characters.
+            let has_control = line.iter().any(|arg| arg.to_string_lossy().contains(output::is_control));
+            if !(error.use_stderr() && (has_control || output::is_json())) {
+                error.exit();
+            }
+            let (message, hint) = words(&error);
+            Err(Failure::usage(message).hint(hint))
         }
-        Err(error) => error.exit(),
     }
+}
+
+/// Splits clap's text into the message and the advice that follows it.
+fn words(error: &clap::Error) -> (String, String) {
+    let text = error.render().to_string();
+    let text = text.strip_prefix("error: ").unwrap_or(&text).trim_end();
+    let (message, hint) = text.split_once("\n\n").unwrap_or((text, ""));
+    (message.to_owned(), hint.to_owned())
+}
+
+fn command() -> clap::Command {
+    let command = Cli::command().mut_subcommand("durable", |durable| groups::grouped(durable, groups::DURABLE));
+    with_negative_numbers(groups::grouped(command, groups::COMMANDS))
 }
 
 /// Makes clap parse a negative number such as `-10` as a value instead of an unknown flag, in all subcommands.
@@ -182,8 +197,8 @@ pub(crate) struct CertificateArgs {
     /// The directory for the node's files [default: the node's name]
     #[arg(long, value_name = "DIR")]
     pub(crate) out: Option<PathBuf>,
-    /// How long the certificate is valid, in days
-    #[arg(long, value_name = "DAYS", default_value_t = 365, value_parser = clap::value_parser!(u32).range(1..=3_650))]
+    /// How long the certificate is valid, in whole days; a bare number is days
+    #[arg(long, value_name = "DURATION", default_value = "365d", value_parser = duration::days)]
     pub(crate) days: u32,
 }
 
@@ -234,13 +249,13 @@ pub(crate) enum Scenario {
 
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory, Parser};
+    use clap::Parser;
 
-    use super::{Cli, Command, with_negative_numbers};
+    use super::{Cli, Command, command};
 
     #[test]
     fn the_command_line_is_consistent() {
-        with_negative_numbers(Cli::command()).debug_assert();
+        command().debug_assert();
     }
 
     #[test]

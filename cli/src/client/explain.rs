@@ -5,9 +5,11 @@ use serde_json::Value;
 use super::http::segment;
 use super::{At, at, durable, print_json, table};
 use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
+use crate::api::{FailureRow, NewChild};
 use crate::args::ExplainArgs;
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{escaped, line};
+use crate::programs;
 
 pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     let (hub, id) = (at(&args.at)?, segment(&args.id));
@@ -48,6 +50,24 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
         several => several.iter().for_each(|obstacle| line(format_args!("in the way: {}", obstacle_words(obstacle)))),
     }
     Ok(())
+}
+
+/// Explains the first few starts that have timed out, in a line each.
+pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -> String {
+    let explained = |error: &FailureRow| {
+        let child = children.iter().find(|child| child.id == error.id)?;
+        let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).ok()?;
+        let obstacle = why.obstacles.first()?;
+        let mut text = format!("{} stays declared, and waits: {}", child.id, obstacle_words(obstacle));
+        if matches!(obstacle, ObstacleRow::NoOwner) && !child.requires.is_empty() {
+            text += &format!(" ({})", child.requires.join(", "));
+            if let Some(name) = programs::name_of(child) {
+                text += &format!(". A node allows the program with [programs.{name}] in its --config");
+            }
+        }
+        Some(escaped(&text).into_owned())
+    };
+    errors.iter().filter(|error| error.reason == "timeout").take(5).filter_map(explained).collect::<Vec<_>>().join("\n")
 }
 
 /// The durable kind that has a record with this id.

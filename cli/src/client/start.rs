@@ -8,6 +8,7 @@ use process_hub_core::request::{OnFailure, Status};
 use process_hub_core::spec::Restart;
 use serde_json::{Map, Value};
 
+use super::explain::why_late;
 use super::{At, at, from_json, given_json, print_json, say, table, to_json, verdict};
 use crate::api::{LARGEST_BODY, LARGEST_PARSED, Mapping, NewChild, StartBody, StartResultRow};
 use crate::args::StartArgs;
@@ -49,6 +50,7 @@ pub(crate) fn start(args: &StartArgs) -> Outcome {
     let what = if result.rollback { "started and stopped again: the batch was rolled back" } else { "started" };
     say(args.at.client.json, &format!("{} {what}", result.started.len()));
     verdict(result.status, &result.errors, "start")
+        .map_err(|failure| failure.hint(why_late(&hub, &manifest.children, &result.errors)))
 }
 
 /// Starts all children, in several requests if necessary, and merges the answers.

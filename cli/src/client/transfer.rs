@@ -8,6 +8,7 @@ use process_hub_core::request::Status;
 use serde::Serialize;
 use serde_json::{Value, json};
 
+use super::explain::why_late;
 use super::http::segment;
 use super::start::{ROOM, batches, mapping_of};
 use super::{At, at, verdict};
@@ -126,5 +127,5 @@ pub(crate) fn import(args: &ImportArgs) -> Outcome {
     let hint =
         "children that timed out stay declared and start when they can; fix the others, and import the file again";
     verdict(if errors.is_empty() { Status::Ok } else { Status::Error }, &errors, "start")
-        .map_err(|failure| failure.hint(hint))
+        .map_err(|failure| failure.hint(format!("{hint}\n{}", why_late(&hub, &missing, &errors)).trim_end()))
 }

@@ -6,9 +6,12 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use process_hub::{Hub, HubConfig, HubId, Migration, Redundancy};
+use process_hub::{Hub, HubConfig, Migration, Redundancy};
 use process_hub_core::config::Model;
 use serde::{Deserialize, Serialize};
+
+use crate::args::duration;
+use crate::input::Scalar;
 
 /// The tables `[programs.NAME]` of a node's configuration.
 pub(crate) type AllowList = BTreeMap<String, Allowed>;
@@ -28,34 +31,67 @@ const LONGEST_NAME: usize = 120;
 #[serde(deny_unknown_fields)]
 pub(crate) struct Allowed {
     pub(super) command: Vec<String>,
+    /// The working directory, if it is not the node's.
+    pub(super) directory: Option<String>,
     #[serde(default)]
-    pub(super) env: BTreeMap<String, String>,
+    pub(super) env: BTreeMap<String, Scalar>,
     /// Further variables that the program inherits from the node.
     #[serde(default)]
     pub(super) inherit: Vec<String>,
     #[serde(default)]
+    pub(super) inherit_env: bool,
+    #[serde(default)]
     pub(super) stop_signal: StopSignal,
-    pub(super) grace: Option<Grace>,
+    pub(crate) grace: Option<Grace>,
     #[serde(default)]
     pub(super) messages: Messages,
-    /// Whether the program may start only in a hub with leases (time-limited rights to serve, granted by a quorum).
-    /// `process-hub run` sets this, because it promises that the program runs at most once at a time.
+    /// Set for the program of `process-hub run`, which promises that it runs at most once at a time. It therefore starts
+    /// only in a hub with leases (time-limited rights to serve, granted by a quorum).
     #[serde(skip)]
-    pub(super) needs_lease: bool,
+    pub(super) job: Option<RestartRule>,
+}
+
+/// A restart rule, under the name that service managers use and under that of a child's spec.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RestartRule {
+    #[value(alias = "permanent")]
+    Always,
+    #[value(alias = "transient")]
+    OnFailure,
+    #[value(alias = "temporary", alias = "no")]
+    Never,
 }
 
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, ValueEnum)]
-#[serde(rename_all = "UPPERCASE")]
+#[serde(try_from = "String")]
 #[value(rename_all = "UPPER")]
 pub(crate) enum StopSignal {
     #[default]
+    #[value(alias = "SIGTERM")]
     Term,
+    #[value(alias = "SIGINT")]
     Int,
+    #[value(alias = "SIGHUP")]
     Hup,
+    #[value(alias = "SIGQUIT")]
     Quit,
+    #[value(alias = "SIGUSR1")]
     Usr1,
+    #[value(alias = "SIGUSR2")]
     Usr2,
+    #[value(alias = "SIGKILL")]
     Kill,
+}
+
+impl TryFrom<String> for StopSignal {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::from_str(&text, true).map_err(|_| {
+            let names: Vec<_> = Self::value_variants().iter().map(|it| format!("`{it:?}`").to_uppercase()).collect();
+            format!("`{text}` is not a stop signal: expected one of {}", names.join(", "))
+        })
+    }
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize, ValueEnum)]
@@ -70,24 +106,21 @@ pub(crate) enum Messages {
 
 /// How long a program may take to stop.
 #[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(try_from = "String")]
-pub(crate) struct Grace(Duration);
+#[serde(try_from = "Scalar")]
+pub(crate) struct Grace(pub(crate) Duration);
 
 impl FromStr for Grace {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        // The core parses durations only as values of settings, so parse the text as the setting of a dummy hub.
-        let mut config = HubConfig::new(HubId::new("any").map_err(|error| error.to_string())?);
-        let read = config.set("stop_timeout", text).map(|()| Self(config.stop_timeout));
-        read.map_err(|_| format!("`{text}` is not a duration: write it as 2s or 500ms"))
+        duration::with_unit(text).map(Self)
     }
 }
 
-impl TryFrom<String> for Grace {
+impl TryFrom<Scalar> for Grace {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Self, String> {
+    fn try_from(Scalar(text): Scalar) -> Result<Self, String> {
         text.parse()
     }
 }
@@ -100,8 +133,12 @@ impl Allowed {
         if self.command.first().is_none_or(String::is_empty) {
             return Err("the command is empty: name the program's file first, then its arguments".to_owned());
         }
-        if self.command.iter().chain(self.env.values()).any(|text| text.contains('\0')) {
-            return Err("the command or a variable has a NUL character: remove it".to_owned());
+        if matches!(self.stop_signal, StopSignal::Kill) && self.grace.is_some_and(|Grace(grace)| !grace.is_zero()) {
+            return Err("the stop signal KILL leaves no grace: choose another signal, or give no grace".to_owned());
+        }
+        let values = self.env.values().map(|Scalar(value)| value);
+        if self.command.iter().chain(&self.directory).chain(values).any(|text| text.contains('\0')) {
+            return Err("the command, the directory or a variable has a NUL character: remove it".to_owned());
         }
         for variable in self.env.keys().chain(&self.inherit) {
             if variable.is_empty() || variable.contains(['=', '\0']) {
@@ -140,9 +177,9 @@ impl Allowed {
             Err(format!("hub `{id}` would run a moving program twice, with migration `{migration}`: use cold"))
         } else if matches!(redundancy, Redundancy::Replication { model: Model::ActivePassive, .. }) {
             Err(format!("hub `{id}` has passive copies, and a program cannot stand by: use singularity"))
-        } else if self.needs_lease && *redundancy != Redundancy::Singularity {
+        } else if self.job.is_some() && *redundancy != Redundancy::Singularity {
             Err(format!("hub `{id}` would run the program several times, with `{redundancy}`: use singularity"))
-        } else if self.needs_lease && !partition.is_leased() {
+        } else if self.job.is_some() && !partition.is_leased() {
             Err(format!("hub `{id}` would run the program twice in a partition, with `{partition}`: use majority:N"))
         } else {
             Ok(())
@@ -151,19 +188,32 @@ impl Allowed {
 
     /// The time that the program gets to stop in this hub. It is capped to fit the current `stop_timeout`, which an
     /// operator may have lowered since the allow-list entry was checked.
-    pub(super) fn grace_in(&self, hub: &HubConfig) -> Duration {
+    pub(crate) fn grace_in(&self, hub: &HubConfig) -> Duration {
         self.grace.map_or(Duration::MAX, |Grace(grace)| grace).min(longest_grace(hub))
     }
 
     /// Builds the program's environment from the node's environment (`node`) and this entry's `env`. The variables in
     /// [`OWN`] are added later.
     pub(super) fn environment(&self, node: impl Iterator<Item = (OsString, OsString)>) -> BTreeMap<OsString, OsString> {
-        let passes = |name: &str| {
-            INHERITED.contains(&name) || name.starts_with("LC_") || self.inherit.iter().any(|named| named == name)
-        };
-        let inherited = node.filter(|(name, _)| name.to_str().is_some_and(passes));
-        inherited.chain(self.env.iter().map(|(name, value)| (name.into(), value.into()))).collect()
+        let inherited = node.filter(|(name, _)| self.inherits(&name.to_string_lossy()));
+        inherited.chain(self.env.iter().map(|(name, Scalar(value))| (name.into(), value.into()))).collect()
     }
+
+    fn inherits(&self, name: &str) -> bool {
+        let is_usual = INHERITED.contains(&name) || name.starts_with("LC_");
+        is_usual || self.inherit.iter().any(|named| named == name) || (self.inherit_env && !is_for_node(name))
+    }
+
+    /// The names of the node's variables that `inherit_env` would add.
+    pub(super) fn withheld(&self) -> Vec<String> {
+        let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
+        names.filter(|name| !(self.inherits(name) || self.env.contains_key(name) || is_for_node(name))).collect()
+    }
+}
+
+/// Whether the variable is meant for the node alone, as are the store's URL and the socket for reports to systemd.
+fn is_for_node(variable: &str) -> bool {
+    variable.starts_with("PROCESS_HUB_") || variable == "NOTIFY_SOCKET"
 }
 
 pub(super) fn check_name(name: &str) -> Result<(), String> {
@@ -195,7 +245,7 @@ mod tests {
     use super::*;
 
     fn hub(settings: &str) -> HubConfig {
-        let mut hub = HubConfig::new(HubId::new("h").unwrap());
+        let mut hub = HubConfig::new("h".parse().unwrap());
         for (name, value) in settings.split(' ').filter_map(|pair| pair.split_once('=')) {
             hub.set(name, value).unwrap();
         }
@@ -218,6 +268,8 @@ mod tests {
             ("env = { PROCESS_HUB_ID = 'c' }", "", "sets PROCESS_HUB_ID itself"),
             ("inherit = ['NO_SUCH_VARIABLE']", "", "no variable NO_SUCH_VARIABLE"),
             ("stop_signal = 'STOP'", "", "expected one of `TERM`"),
+            ("env = { VERSION = 1.10 }", "", "in quotes"),
+            ("grace = 2", "", "write it as"),
             ("grace = 'long'", "", "not a duration"),
             ("grace = '5s'", "", "at most 4.5s"),
             ("", "migration=hot", "use cold"),
@@ -258,5 +310,9 @@ mod tests {
         let text = page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0;
         let file: BTreeMap<String, AllowList> = toml::from_str(text).unwrap();
         assert_eq!(file["programs"]["billing"].messages, Messages::Lines);
+        let unknown = entry("other = 1").unwrap_err();
+        for field in unknown.split_once("expected one of").unwrap().1.split('`').skip(1).step_by(2) {
+            assert!(text.contains(&format!("\n{field} = ")), "the guide lacks {field}");
+        }
     }
 }

@@ -5,11 +5,14 @@
 //! |---|---|
 //! | `allowed` | the allow-list, and which hubs can run programs |
 //! | `run` | `process-hub run` |
+//! | `finished` | its record that a program must not run again |
 //! | `linux` | the kind `program`, in the node's process |
 //! | `keeper` | the process between the node and a program, which ends the program if the node cannot |
 
 #[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "other systems only read and refuse the settings"))]
 pub(crate) mod allowed;
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "other systems run no program"))]
+mod finished;
 #[cfg(target_os = "linux")]
 mod keeper;
 #[cfg(target_os = "linux")]
@@ -53,10 +56,15 @@ pub(crate) fn check_args(args: &Value) -> Result<(), String> {
     allowed::check_name(&args.program)
 }
 
+/// The program that a child of the kind `program` names.
+pub(crate) fn name_of(child: &NewChild) -> Option<&str> {
+    child.args["program"].as_str().filter(|_| child.kind == KIND)
+}
+
 /// If `child` is of the kind `program`, makes it require the label that marks the nodes allowed to run that program.
 /// Other children are returned unchanged.
 pub(crate) fn with_label(mut child: NewChild) -> NewChild {
-    let label = child.args["program"].as_str().filter(|_| child.kind == KIND).map(label);
+    let label = name_of(&child).map(label);
     child.requires.extend(label.filter(|label| !child.requires.contains(label)));
     child
 }

@@ -1,6 +1,7 @@
 //! `process-hub run`: runs a node under a majority quorum, allows it to run one program, and creates that program's
-//! child whenever it is missing.
+//! child whenever it is missing, until the program has finished for good.
 
+use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
@@ -9,8 +10,10 @@ use process_hub_admin::shared::is_loopback;
 use process_hub_core::steering::Obstacle;
 
 use super::allowed::{self, Allowed};
+use super::finished;
 use crate::args::{NodeArgs, RunArgs};
 use crate::failure::{Failure, Outcome};
+use crate::input::Scalar;
 
 /// How often a node checks that the program's child exists in the hub, and where it runs.
 const EVERY: Duration = Duration::from_millis(250);
@@ -25,7 +28,19 @@ pub(crate) struct Job {
 
 /// Converts the arguments of `process-hub run` into those of the node that it starts.
 pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
-    let RunArgs { program: name, command, nodes, env, stop_signal, grace, messages, mut node } = args;
+    let RunArgs {
+        program: name,
+        command,
+        nodes,
+        restart,
+        directory,
+        env,
+        inherit_env,
+        stop_signal,
+        grace,
+        messages,
+        mut node,
+    } = args;
     super::check_system(std::env::consts::OS).and_then(|()| allowed::check_name(&name)).map_err(Failure::usage)?;
     if node.name.is_empty() {
         let host = std::fs::read_to_string("/proc/sys/kernel/hostname");
@@ -37,9 +52,18 @@ pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
     }
     let majority = Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
     node.strategies.partition.get_or_insert(majority);
-    let inherit = env.iter().filter(|variable| !variable.contains('=')).cloned().collect();
-    let env = env.iter().filter_map(|pair| pair.split_once('=')).map(|(name, value)| (name.into(), value.into()));
-    let program = Allowed { command, env: env.collect(), inherit, stop_signal, grace, messages, needs_lease: true };
+    let (mut values, mut inherit) = (BTreeMap::new(), Vec::new());
+    for variable in env {
+        if let Some((name, value)) = variable.split_once('=') {
+            inherit.retain(|earlier| earlier != name);
+            values.insert(name.to_owned(), Scalar(value.to_owned()));
+        } else {
+            values.remove(&variable);
+            inherit.push(variable);
+        }
+    }
+    let job = Some(restart);
+    let program = Allowed { command, directory, env: values, inherit, inherit_env, stop_signal, grace, messages, job };
     node.job = Some(Job { id: ChildId::new(name).map_err(Failure::usage)?, program, nodes });
     Ok(node)
 }
@@ -125,6 +149,18 @@ impl Job {
             }
             (Err(NotReady::Locked), Some(lock)) => return Err(format!("the hub is locked: {lock}")),
             (Err(why), _) => return Err(why.to_string()),
+        }
+        if finished::is_marked(hub, &self.id) {
+            if hub
+                .child(&self.id)
+                .lookup()
+                .and_then(|child| child.spec)
+                .is_some_and(|spec| spec.kind.as_str() == super::KIND)
+            {
+                // If this fails, the next check repeats it.
+                let _ = hub.stop_children([self.id.clone()]).await;
+            }
+            return Err(format!("it has finished; `process-hub stop {}` runs it again", finished::marker(&self.id)));
         }
         self.program.check_shared(&config)?;
         let explained = hub.operator().explain(&self.id).await.ok();

@@ -13,11 +13,15 @@ pub(crate) fn act_as_helper() -> Option<ExitCode> {
     None
 }
 
-pub(crate) struct Programs;
+pub(crate) struct Programs(AllowList);
 
 impl Programs {
-    pub(crate) fn new(_: AllowList, args: &NodeArgs, hubs: &[HubConfig]) -> Outcome<Self> {
-        args.job.iter().try_for_each(|job| job.check(hubs)).map(|()| Self)
+    pub(crate) fn new(allowed: AllowList, args: &NodeArgs, hubs: &[HubConfig]) -> Outcome<Self> {
+        args.job.iter().try_for_each(|job| job.check(hubs)).map(|()| Self(allowed))
+    }
+
+    pub(crate) fn allowed(&self) -> &AllowList {
+        &self.0
     }
 
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {

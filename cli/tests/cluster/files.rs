@@ -1,6 +1,9 @@
-//! Tests input files as editors save them: byte order marks, CRLF and other encodings.
+//! Tests input files as editors save them: byte order marks, CRLF and other encodings. Also tests the flags in
+//! a configuration file.
 
 use std::path::Path;
+
+use serde_json::json;
 
 use crate::support::certificates::Certificates;
 use crate::support::cluster::{agreed, cluster_with};
@@ -108,4 +111,53 @@ fn empty_configuration_logs_a_warning() {
     let node = Node::start("n1", &["--config", &empty]);
     let warned = || node.log().iter().any(|line| line.contains("WARN") && line.contains("sets no option"));
     until("the node warns", || when(warned(), node.log()));
+}
+
+#[test]
+fn flags_come_from_the_file_and_the_command_line_overrides_them() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "name = 'other'\nhub = ['orders']\nweight = 3\nlabel = ['ssd', 7]\nhandover = true\nleave-delay = 0\n\
+                accept_plaintext = false\njoin_timeout = '1s'\nsync = 'gossip'\nset = ['first_start=true', 'migration=cold']\n";
+    let config = write(dir.path(), "config.toml", format!("{MARK}{}", text.replace('\n', "\r\n")));
+    let node = Node::start("n1", &["--config", &config, "--weight", "2", "--migration", "hot"]);
+    node.ready();
+    let own = &node.get("/v1/hubs/orders/steering").1["nodes"]["n1"];
+    assert_eq!((&own["weight"], &own["labels"]), (&json!(2), &json!(["7", "ssd"])));
+    let settings = &node.get("/v1/hubs/orders/settings").1["effective"];
+    assert_eq!((&settings["migration"], &settings["synchronization"]), (&json!("hot:handover"), &json!("gossip")));
+}
+
+#[test]
+fn a_file_can_replace_all_flags() {
+    let dir = tempfile::tempdir().unwrap();
+    let text = "name = 'filed'\nlisten = '127.0.0.1:0'\nadmin = 'off'\nuntil_stdin_closes = true\nlog_format = 'json'";
+    let output = run(&["node", "--config", &write(dir.path(), "config.toml", text)]);
+    assert!(
+        output.status.success() && String::from_utf8_lossy(&output.stderr).contains(r#""node":"filed""#),
+        "{output:?}"
+    );
+}
+
+#[test]
+fn mistakes_in_the_flags_of_a_file_name_their_key() {
+    let dir = tempfile::tempdir().unwrap();
+    for (text, words) in [
+        ("lissen = 1", "unknown field `lissen`"),
+        ("weight = 'heavy'", "weight: invalid value 'heavy'"),
+        ("weight = [1, 2]", "weight: this array is not allowed"),
+        ("handover = 'yes'", "handover: give true or false"),
+        ("record = false", "record: it is not a switch"),
+        ("leave_delay = 1\nleave-delay = 2", "set twice"),
+        ("migration = 'hot'\n[hub]\nmigration = 'cold'", "set twice"),
+        ("tls = 'a'\naccept_plaintext = true", "cannot be used with"),
+        ("config = 'b'", "cannot name another"),
+        ("[hub]\nweight = 2", "flags first"),
+        ("store = postgres://me:hidden@localhost/db", "line 1"),
+    ] {
+        let path = write(dir.path(), "config.toml", text);
+        let output = run(&["node", "--name", "n1", "--admin", "off", "--listen", "127.0.0.1:0", "--config", &path]);
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(output.status.code() == Some(2) && said.contains(&path) && said.contains(words), "{text}: {said}");
+        assert!(!said.contains("hidden"), "{said}");
+    }
 }

@@ -38,3 +38,15 @@ fn commands_have_man_pages() {
     assert!(out.join("process-hub-plan-join.1").exists());
     assert_eq!(run(&["man", "--out", page.to_str().unwrap()]).status.code(), Some(1));
 }
+
+#[test]
+fn help_has_groups() {
+    for (args, groups) in [
+        (&["--help"][..], ["\nRun nodes:\n  node ", "\nTools:\n  certificate "]),
+        (&["durable", "--help"], ["\nOne child:\n  call ", "\nThe store:\n  backup "]),
+        (&["run", "--help"], ["\nProgram:\n      --nodes ", "\nSecurity:\n      --cookie-file "]),
+    ] {
+        let help = printed(args);
+        assert!(groups.iter().all(|group| help.contains(group)) && !help.contains('\u{1b}'), "{help}");
+    }
+}

@@ -87,6 +87,8 @@ fn manual_lists_exactly_the_exported_metrics() {
     let told = Metrics::of(&node).kinds;
     let rows = PAGE.lines().filter_map(|line| line.strip_prefix("| `")?.split_once("` | "));
     let rows = rows.filter(|(name, _)| name.starts_with("process_") && !name.contains([' ', '{']));
+    // This node has no store. The tests of the guide compare the durable metrics.
+    let rows = rows.filter(|(name, _)| !name.starts_with("process_hub_durable_"));
     let listed: BTreeMap<String, String> =
         rows.map(|(name, rest)| (name.to_owned(), rest.split(' ').next().unwrap().to_owned())).collect();
     let names = |of: &BTreeMap<String, String>| of.keys().cloned().collect::<BTreeSet<_>>();

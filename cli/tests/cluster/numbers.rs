@@ -60,3 +60,11 @@ fn negative_numbers_parse_as_values() {
         assert!(output.status.code() == Some(2) && said.contains("invalid value '-1'"), "{said}");
     }
 }
+
+#[test]
+fn durations_take_units() {
+    let node = Node::start("n1", &["--leave-timeout", "1.5m", "--leave-delay", "500ms", "--join-timeout", "1d"]);
+    says(&node, &["ready", "--wait", "--timeout", "2m"], "ready");
+    says(&node, &["start", "c", "--kind", "echo", "--timeout", "90s"], "1 started");
+    says(&node, &["call", "c", "7", "--timeout", "0.5h"], "7");
+}

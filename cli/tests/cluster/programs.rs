@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use crate::support::cluster::{CHILDREN, call};
-use crate::support::process::{Node, run, says};
+use crate::support::process::{Node, client, run, says};
 use crate::support::script::Script;
 use crate::support::{until, when};
 
@@ -61,10 +61,54 @@ fn run_refuses_settings_that_break_its_promise() {
         ("w --nodes 3 --redundancy replication:2", "use singularity"),
         ("w --nodes 3 --distribution guided", "waits for its lost node"),
         ("w --nodes 3 --grace 5s", "at most 4.5s"),
+        ("w --nodes 3 --grace 4s --leave-timeout 2", "raise it to 12s"),
+        ("w --nodes 3 --grace 4s --stop-signal KILL", "leaves no grace"),
     ] {
         let line = format!("run {flags} --listen 127.0.0.1:0 --admin off -- true");
         let output = run(&line.split(' ').collect::<Vec<_>>());
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.code() == Some(2) && error.contains(words), "{flags}: {error}");
     }
+}
+
+#[test]
+fn start_names_why_a_program_cannot_run() {
+    let script = Script::new("");
+    let more =
+        "[programs.typo]\ncommand = ['no-such-worker']\n[programs.lost]\ncommand = ['true']\ndirectory = '/no/such'";
+    std::fs::write(&script.path, "#!/bin/sh\r\n").unwrap();
+    let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
+    node.ready();
+    for (name, timeout, words) in [
+        ("typo", "90s", "`no-such-worker` is missing"),
+        ("lost", "90s", "directory `/no/such` is missing"),
+        ("worker", "90s", "Unix line ends"),
+        ("other", "500ms", "[programs.other]"),
+    ] {
+        let args = json!({"program": name}).to_string();
+        let (status, said) =
+            client(&node, &["start", name, "--kind", "program", "--args", &args, "--timeout", timeout]);
+        assert!(status == 1 && said.contains("0 started") && said.contains(words), "{said}");
+    }
+}
+
+#[test]
+fn entry_sets_directory_signal_and_variables() {
+    let script = Script::new(
+        r#"trap 'echo hup >>log; exit' HUP
+        echo "$PORT $DEBUG $DATABASE_URL ${PROCESS_HUB_ADMIN-hidden}" >>log; while :; do sleep 0.1; done"#,
+    );
+    let dir = script.path.trim_end_matches("/worker");
+    let config = script.config(&format!(
+        "[programs.web]\ncommand = ['./worker']\ndirectory = '{dir}'\nstop_signal = 'SIGHUP'\ninherit_env = true\n\
+         env = {{ PORT = 8080, DEBUG = true }}"
+    ));
+    let variables = [("DATABASE_URL", "the-value"), ("PROCESS_HUB_ADMIN", "0")];
+    let node = Node::start_in(&script.node_name(), &["--config", &config, "--set", "stop_timeout=60s"], &variables);
+    node.ready();
+    assert!(!node.logs(&["does not get", "worker", "DATABASE_URL", "inherit_env"]).contains("the-value"));
+    says(&node, &["start", "w", "--kind", "program", "--args", r#"{"program":"web"}"#], "1 started");
+    script.await_lines(1);
+    says(&node, &["stop", "w"], "w stopped");
+    assert_eq!(script.log(), ["8080 true the-value hidden", "hup"]);
 }

@@ -5,12 +5,12 @@
 mod commands;
 mod history;
 mod links;
+mod reference;
 mod shell;
 
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, MembershipConfig, limits};
 use process_hub_core::hook::HookKind;
@@ -51,10 +51,12 @@ fn guide_lists_every_hub_default() {
         let row = format!("| `{name}` | `{value}` |");
         assert!(page.contains(&row), "docs/configuration.md has no row that begins with {row}");
     }
-    let MembershipConfig { probe_period, probe_rtt, suspicion, keepalive, redial_min, redial_max } = Default::default();
-    let ms = Duration::from_millis;
-    let told = (ms(300), ms(120), ms(2_000), ms(500), ms(50), ms(2_000));
-    assert_eq!(told, (probe_period, probe_rtt, suspicion, keepalive, redial_min, redial_max), "docs/configuration.md");
+    for name in MembershipConfig::SETTINGS {
+        let (_, row) = page.split_once(&format!("| `{name}` | `")).unwrap_or_else(|| panic!("no row for {name}"));
+        let mut config = MembershipConfig::default();
+        config.set(name, row.split('`').next().unwrap()).unwrap();
+        assert_eq!(config, MembershipConfig::default(), "docs/configuration.md: {name}");
+    }
 }
 
 #[test]

@@ -185,3 +185,69 @@ fn silence_stops_a_program_without_ending_its_child() {
     await_log(&node, "the node stalled or lost its lease");
     script.await_lines(2);
 }
+
+#[test]
+fn workers_of_a_wrapper_get_one_signal_and_the_grace() {
+    let script = Script::new(
+        r#"[ "$1" ] || { setsid "$0" daemon & "$0" plain; exit; }
+        trap 'echo "$1 asked" >>"$LOG"; asked=1' TERM; echo up >>"$LOG"
+        until [ "$asked" ]; do sleep 0.1; done; sleep 1; echo "$1 saved" >>"$LOG""#,
+    );
+    let node = run(&script, &["--grace", "30s", "--set", "stop_timeout=31s", "--stop-signal", "sigterm"]);
+    script.await_lines(2);
+    node.signal(Signal::TERM);
+    let (status, log) = node.ended();
+    assert!(status.success() && !log.concat().contains("outlasted"), "{log:#?}");
+    let mut lines = script.log();
+    lines.sort();
+    assert_eq!(lines, ["daemon asked", "daemon saved", "plain asked", "plain saved", "up", "up"]);
+}
+
+fn await_finish(node: &Node) {
+    await_log(node, "it has finished");
+    until("the child is removed", || when(client(node, &["get", "worker"]).0 == 1, ()));
+}
+
+#[test]
+fn restart_rule_decides_when_a_program_has_finished() {
+    for (rule, runs) in [("on-failure", 2), ("never", 1)] {
+        let script = Script::new(r#"echo ran >>"$LOG"; [ "$(wc -l <"$LOG")" -gt 1 ]"#);
+        let node = run(&script, &["--restart", rule]);
+        await_finish(&node);
+        assert_eq!(script.log().len(), runs, "{rule}");
+        says(&node, &["stop", "worker:finished"], "stopped");
+        script.await_lines(runs + 1);
+    }
+}
+
+#[test]
+fn finished_program_stays_finished_while_all_nodes_are_restarted_in_turn() {
+    let script = Script::new(r#"echo billed >>"$LOG""#);
+    let start = |n: usize, more: &[&str]| {
+        let own = ["worker", "--nodes=3", "--restart=on-failure", "--set=stop_timeout=1s", "--env", &script.variable];
+        Node::run(&format!("{}{n}", script.node_name()), &[&own, more, &["--", &script.path]].concat())
+    };
+    let mut nodes = vec![start(0, &[])];
+    for n in 1..3 {
+        nodes.push(start(n, &["--join", &nodes[0].listen]));
+    }
+    nodes.iter().for_each(await_finish);
+    let runs = script.log();
+    for n in 0..3 {
+        nodes.remove(0).kill();
+        nodes.push(start(n, &["--join", &nodes[0].listen]));
+        await_finish(&nodes[2]);
+    }
+    assert!(!runs.is_empty() && script.log() == runs, "{:?}", script.log());
+}
+
+#[test]
+fn run_reads_its_flags_from_a_file() {
+    let script = Script::new(r#"echo "$PORT $MODE $CARGO_PKG_NAME" >>log; exec sleep 600"#);
+    let (config, dir) = (format!("{}.toml", script.path), script.path.trim_end_matches("/worker"));
+    let text = format!("nodes = 1\ndirectory = '{dir}'\ninherit_env = true\n[env]\nPORT = 8080\nMODE = 'file'");
+    std::fs::write(&config, text).unwrap();
+    let args = ["worker", "--config", &config, "--set=first_start=true", "--env=MODE=flag", "--", "./worker"];
+    let _node = Node::run(&script.node_name(), &args);
+    assert_eq!(script.await_lines(1), [format!("8080 flag {}", std::env::var("CARGO_PKG_NAME").unwrap_or_default())]);
+}

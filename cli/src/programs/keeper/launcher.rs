@@ -24,7 +24,13 @@ pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
     }
     setrlimit(Resource::Nofile, Rlimit { current: plan.open_files, ..getrlimit(Resource::Nofile) })?;
     let (file, args) = plan.command.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
-    let error = Command::new(file).args(args).env_remove(PLAN).exec();
+    let mut command = Command::new(file);
+    if let Some(directory) = &plan.directory {
+        std::env::set_current_dir(directory)
+            .map_err(|error| io::Error::other(format!("cannot enter the directory `{directory}`: {error}")))?;
+        command.env("PWD", std::env::current_dir()?);
+    }
+    let error = command.args(args).env_remove(PLAN).exec();
     let (status, remedy) = match error.kind() {
         io::ErrorKind::NotFound => (127, "check its path, and the interpreter on its first line"),
         _ => (126, "check that the node's user may execute it"),

@@ -36,6 +36,8 @@ pub(super) enum Action {
     Spawn,
     /// Send the stop signal to the program's process group.
     Signal,
+    /// Send the stop signal to the descendants outside that group, since the main process can no longer stop them.
+    SignalRest,
     /// Kill all descendants.
     Kill,
     /// Report to the node that some processes outlast the kill.
@@ -123,7 +125,8 @@ impl Machine {
             (_, Input::NodeGone) => Some(self.kill(now)),
             (_, Input::MainEnded(exit)) => {
                 self.end.exit = Some(exit);
-                Some(self.kill(now))
+                // A wrapper script ends at the stop signal, while its worker still needs the grace.
+                Some(if matches!(self.state, State::Stopping { .. }) { Action::SignalRest } else { self.kill(now) })
             }
             (_, Input::AllReaped) => Some(self.finish()),
             (_, Input::Lease { .. } | Input::Locked | Input::Stop(_) | Input::Idle) => None,

@@ -83,6 +83,7 @@ async fn keep(plan: Plan) -> io::Result<ExitCode> {
                 match action {
                     Action::Spawn => keeper.spawn()?,
                     Action::Signal => keeper.signal_stop(),
+                    Action::SignalRest => keeper.signal_rest(),
                     Action::Kill => keeper.kill(),
                     Action::Stuck => keeper.report(Report::Stuck),
                     Action::Finish(end) => {
@@ -124,6 +125,8 @@ struct Keeper {
     /// The program's main process, until it is reaped. Its pid is also the id of the process group, and the system may
     /// reuse it after reaping.
     main: Option<Pid>,
+    /// The process group that has received the stop signal.
+    signalled: Option<Pid>,
 }
 
 impl Keeper {
@@ -133,7 +136,18 @@ impl Keeper {
         reports.set_nonblocking(true)?;
         let orders = tokio::net::UnixStream::from_std(reports.try_clone()?)?;
         let unread = Vec::new();
-        Ok(Self { plan, orders, reports, unread, is_orphaned: false, lock: None, has_waited: false, input, main: None })
+        Ok(Self {
+            plan,
+            orders,
+            reports,
+            unread,
+            is_orphaned: false,
+            lock: None,
+            has_waited: false,
+            input,
+            main: None,
+            signalled: None,
+        })
     }
 
     fn read_orders(&mut self, inputs: &mut Vec<Input>) {
@@ -200,8 +214,18 @@ impl Keeper {
         }
     }
 
-    fn signal_stop(&self) {
-        self.signal_group(match self.plan.stop_signal {
+    fn signal_stop(&mut self) {
+        self.signalled = self.main;
+        self.stop_signals().into_iter().for_each(|signal| self.signal_group(signal));
+    }
+
+    fn signal_rest(&self) {
+        // Many programs take a second signal as an order to stop at once, so skip the group.
+        tree::signal_below(getpid(), self.signalled, &self.stop_signals());
+    }
+
+    fn stop_signals(&self) -> [Signal; 2] {
+        let stop = match self.plan.stop_signal {
             StopSignal::Term => Signal::TERM,
             StopSignal::Int => Signal::INT,
             StopSignal::Hup => Signal::HUP,
@@ -209,9 +233,9 @@ impl Keeper {
             StopSignal::Usr1 => Signal::USR1,
             StopSignal::Usr2 => Signal::USR2,
             StopSignal::Kill => Signal::KILL,
-        });
+        };
         // Also send `SIGCONT`, because a suspended process would not handle the stop signal.
-        self.signal_group(Signal::CONT);
+        [stop, Signal::CONT]
     }
 
     fn kill(&self) {

@@ -32,6 +32,7 @@ pub(crate) fn now() -> Duration {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Plan {
     pub(crate) command: Vec<String>,
+    pub(crate) directory: Option<String>,
     pub(crate) stop_signal: StopSignal,
     pub(crate) lock: PathBuf,
     /// The program's soft limit on open files: the limit that the node started with. The node has since raised its own

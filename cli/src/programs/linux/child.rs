@@ -15,10 +15,11 @@ use tokio::sync::watch;
 
 use super::backoff::{self, Backoff};
 use super::calls::Calls;
+use super::installed;
 use super::link::{Ended, Launch};
-use crate::programs::allowed::{self, AllowList, Allowed, Messages};
+use crate::programs::allowed::{self, AllowList, Allowed, Messages, RestartRule};
 use crate::programs::keeper::protocol::{Cause, End, Exit};
-use crate::programs::{Args, KIND, label};
+use crate::programs::{Args, KIND, finished, label};
 
 /// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
@@ -41,6 +42,8 @@ impl Shared {
 
 pub(super) struct Program {
     shared: Arc<Shared>,
+    /// The `--restart` of `process-hub run`, if this is its child. The rule is not in the spec, which outlasts the flags.
+    rule: Option<RestartRule>,
     /// The restart delay that preceded this instance, from which the next delay is computed.
     waited: Duration,
     calls: Option<Arc<Calls>>,
@@ -55,7 +58,7 @@ impl Child for Program {
     type Reply = AnyJson;
 
     /// Returns success before the program is launched, so that a program that fails at once does not count as a failed
-    /// start. After a failed first start, the hub would remove the child.
+    /// start. After a failed first start, the hub would remove the child. Only a missing file fails a first start.
     async fn start(Args { program: name, args }: Args, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         let (shared, label) = (ctx.resource::<Shared>()?, label(&name));
         if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
@@ -65,6 +68,12 @@ impl Child for Program {
             return Err(ChildError::new(format!("this node does not allow it: add [programs.{name}] to its --config")));
         };
         program.check_shared(&allowed::in_effect(ctx.hub())).map_err(ChildError::new)?;
+        let rule = program.job.filter(|_| ctx.id().as_str() == name);
+        // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
+        if rule.is_none() && ctx.start_cause() == StartCause::New {
+            let program = program.clone();
+            tokio::task::spawn_blocking(move || installed::check(&program)).await?.map_err(ChildError::new)?;
+        }
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() == StartCause::Restarted);
         let (waited, not_before) = delay.unwrap_or_default();
         if delay.is_some() {
@@ -77,7 +86,7 @@ impl Child for Program {
         // Launch from a timer, because timers fire only once the instance is serving. Only then is its fencing token,
         // which the program gets in `PROCESS_HUB_TOKEN`, final.
         ctx.run_after(Duration::ZERO, move |this, ctx| this.launch(program, &args, not_before, ctx));
-        Ok(Self { shared, waited, calls, stop: watch::Sender::new(false) })
+        Ok(Self { shared, rule, waited, calls, stop: watch::Sender::new(false) })
     }
 
     async fn handle(&mut self, AnyJson(message): AnyJson, ctx: &mut Context<Self>) -> AnyJson {
@@ -101,7 +110,8 @@ impl Program {
         let own = [ctx.id().to_string(), ctx.token().to_sortable_text(), args.to_string()];
         environment.extend(allowed::OWN.map(OsString::from).into_iter().zip(own.map(OsString::from)));
         let (hub, id, calls) = (ctx.hub().clone(), ctx.id().clone(), self.calls.clone());
-        let task = supervise(Launch { hub, id, program, environment, calls }, not_before, self.stop.subscribe());
+        let task =
+            supervise(Launch { hub, id, program, environment, calls }, self.rule, not_before, self.stop.subscribe());
         ctx.spawn(task, |this, (ran, outcome), ctx| {
             this.shared.backoff().ended(ctx.now(), ctx.id(), this.waited, ran);
             match outcome {
@@ -130,15 +140,26 @@ async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
 /// Runs the program until it exits or is stopped. Returns how long it ran, and the cause of a failure.
 async fn supervise(
     launch: Launch,
+    rule: Option<RestartRule>,
     mut not_before: Time,
     mut stop: watch::Receiver<bool>,
 ) -> (Duration, Result<(), String>) {
     let (layer, hub, id) = (Layer::of(&launch.hub), launch.hub.id(), &launch.id);
+    let mut has_finished = false;
     loop {
+        let may_run = async {
+            if has_finished {
+                finished::mark(&launch.hub, id).await;
+            }
+            layer.sleep_until(not_before).await;
+            if rule.is_some() {
+                finished::until_unmarked(&launch.hub, id).await;
+            }
+        };
         tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return (Duration::ZERO, Ok(())),
-            () = layer.sleep_until(not_before) => {}
+            () = may_run => {}
         }
         let ended = match launch.run(&mut stop).await {
             Ok(ended) => ended,
@@ -156,6 +177,15 @@ async fn supervise(
             tracing::warn!(%hub, %id, "{text}");
         }
         launch.calls.iter().for_each(|calls| calls.fail_all(&text));
+        has_finished = match rule {
+            _ if end.is_some_and(|end| matches!(end.cause, Cause::Asked | Cause::Lapsed)) => false,
+            None | Some(RestartRule::Always) => false,
+            Some(RestartRule::OnFailure) => end.is_some_and(is_clean),
+            Some(RestartRule::Never) => true,
+        };
+        if has_finished {
+            continue;
+        }
         if end.is_none_or(|end| end.cause != Cause::Lapsed) {
             return (ended.ran, if end.is_some_and(is_clean) { Ok(()) } else { Err(text) });
         }

@@ -114,6 +114,7 @@ impl Launch {
         let (hub, layer) = (&self.hub, Layer::of(&self.hub));
         Plan {
             command: self.program.command.clone(),
+            directory: self.program.directory.clone(),
             stop_signal: self.program.stop_signal,
             lock: lock::path([layer.cluster(), hub.id().as_str(), hub.member().node.as_str(), self.id.as_str()]),
             open_files: descriptors::INHERITED.current,

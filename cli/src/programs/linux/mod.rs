@@ -3,11 +3,10 @@
 mod backoff;
 mod calls;
 mod child;
+mod installed;
 mod link;
 mod output;
 
-use std::os::unix::fs::PermissionsExt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +15,7 @@ use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, SpecExt};
 use process_hub_core::spec::Labels;
 
 use self::child::{Program, Shared};
-use super::allowed::{AllowList, Allowed};
+use super::allowed::AllowList;
 use super::keeper::lock;
 use super::run::Job;
 use super::{Args, label};
@@ -51,13 +50,24 @@ impl Programs {
                     .hint("set TMPDIR to a writable directory, the same at every start")
             })?;
         }
-        // Warn now: otherwise a standby node would show the problem only when it has to take over.
-        for (program, entry) in allowed.iter().filter(|(_, entry)| !is_installed(entry)) {
-            let file = entry.command.first();
-            tracing::warn!(program, file, "the program's file is missing or not executable: it will fail on this node");
+        for (program, entry) in &allowed {
+            // Warn now: otherwise a standby node would show the problem only when it has to take over.
+            if let Err(problem) = installed::check(entry) {
+                tracing::warn!(program, problem, "the program will fail on this node");
+            }
+            let withheld = entry.withheld().join(" ");
+            if !withheld.is_empty() {
+                let remedy =
+                    if entry.job.is_some() { "--env NAME or --inherit-env" } else { "`inherit` or `inherit_env`" };
+                tracing::info!(program, withheld, "the program does not get these variables: pass them with {remedy}");
+            }
         }
         let job = args.job.clone().zip(hubs.first().map(|hub| hub.id.clone()));
         Ok(Self { allowed: Arc::new(allowed), job })
+    }
+
+    pub(crate) fn allowed(&self) -> &AllowList {
+        &self.allowed
     }
 
     /// Registers the kind `program`. Even a node that allows no program needs the kind, to start and call programs that
@@ -101,15 +111,4 @@ impl Programs {
 /// Starts the child unless it already exists. Only one child results, even if all nodes call this at the same time.
 async fn declare(hub: Hub, spec: ChildSpec) -> Result<(), String> {
     hub.get_or_start_spec::<Program>(spec, DECLARE_TIMEOUT).await.map(drop).map_err(|error| error.to_string())
-}
-
-/// Whether the program's file exists and is executable.
-fn is_installed(entry: &Allowed) -> bool {
-    let runs = |path: &Path| path.metadata().is_ok_and(|it| it.is_file() && it.permissions().mode() & 0o111 != 0);
-    let Some(file) = entry.command.first() else { return false };
-    if file.contains('/') {
-        return runs(Path::new(file));
-    }
-    let path = entry.environment(std::env::vars_os()).remove(std::ffi::OsStr::new("PATH"));
-    std::env::split_paths(&path.unwrap_or_else(|| "/bin:/usr/bin".into())).any(|dir| runs(&dir.join(file)))
 }

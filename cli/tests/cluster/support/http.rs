@@ -9,8 +9,8 @@ use ureq::http::Request;
 /// A response's status and JSON body. Status 0 means that no response arrived.
 pub(crate) type Answer = (u16, Value);
 
-/// The manual's page on the admin API, which must list every error code.
-const MANUAL: &str = include_str!("../../../../docs/admin-api.md");
+/// The manual's page that must list every error code.
+const MANUAL: &str = include_str!("../../../../docs/errors.md");
 
 /// The `Authorization` header sent to every node. Only nodes started with a token file check it.
 pub(crate) const BEARER: &str = "Bearer the-token-of-these-tests-which-is-long-enough";

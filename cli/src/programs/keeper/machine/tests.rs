@@ -1,7 +1,7 @@
 use proptest::prelude::*;
 use proptest::test_runner::{RngSeed, TestCaseResult, TestRunner};
 
-use super::Action::{Finish, Kill, Signal, Spawn, Stuck};
+use super::Action::{Finish, Kill, Signal, SignalRest, Spawn, Stuck};
 use super::Input::{AllReaped, Idle, Locked, MainEnded, NodeGone, Stop};
 use super::*;
 
@@ -57,6 +57,13 @@ fn stop_signals_and_kills_after_the_grace() {
         (5_501, MainEnded(Exit::Signal(9)), &[Kill]),
         (5_502, AllReaped, &[end(Cause::Asked, Some(Exit::Signal(9)), true)]),
     ]);
+}
+
+#[test]
+fn grace_outlasts_the_main_process() {
+    let stop = [(0, Stop(Cause::Asked), &[Signal][..]), (1, MainEnded(Exit::Signal(15)), &[SignalRest])];
+    running(&[stop[0], stop[1], (4_499, AllReaped, &[end(Cause::Asked, Some(Exit::Signal(15)), false)])]);
+    running(&[stop[0], stop[1], (4_499, Idle, &[]), (4_500, Idle, &[Kill])]);
 }
 
 #[test]

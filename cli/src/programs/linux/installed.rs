@@ -1,0 +1,43 @@
+//! Checks whether this machine has a program's files, without running it.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::Read;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+
+use crate::programs::allowed::Allowed;
+
+/// Fails if the program's directory, file or interpreter is missing.
+pub(super) fn check(program: &Allowed) -> Result<(), String> {
+    let directory = Path::new(program.directory.as_deref().unwrap_or("."));
+    if program.directory.is_some() && !directory.is_dir() {
+        return Err(format!("the program's directory `{}` is missing: create it", directory.display()));
+    }
+    let name = program.command.first().map_or("", String::as_str);
+    let file = if name.contains('/') {
+        Some(directory.join(name)).filter(|file| is_executable(file))
+    } else {
+        let path = program.environment(std::env::vars_os()).remove(OsStr::new("PATH"));
+        let path = path.unwrap_or_else(|| "/bin:/usr/bin".into());
+        std::env::split_paths(&path).map(|dir| directory.join(dir).join(name)).find(|file| is_executable(file))
+    };
+    let file =
+        file.ok_or_else(|| format!("the program's file `{name}` is missing or not executable: check its path"))?;
+    let mut head = Vec::new();
+    // Ignore errors: a binary need not be readable. Linux reads this much of a script's first line.
+    let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));
+    let line = head.strip_prefix(b"#!").and_then(|rest| rest.split(|byte| *byte == b'\n').next()).unwrap_or_default();
+    match line.split(|byte| b" \t".contains(byte)).find(|word| !word.is_empty()).map(OsStr::from_bytes) {
+        Some(interpreter) if !is_executable(&directory.join(interpreter)) => {
+            let remedy = if line.ends_with(b"\r") { "save the script with Unix line ends" } else { "install it" };
+            Err(format!("the interpreter {interpreter:?} of `{name}` is missing: {remedy}"))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
