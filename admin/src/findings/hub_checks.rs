@@ -22,9 +22,13 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     if let Some(partition) = &partition {
         partition_strategy(partition, row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir), about);
     }
+    // Programs have no state to hand over, and cannot start under hot swap.
+    let mut labels = steering.iter().flat_map(|steering| steering.nodes.values()).flat_map(|node| &node.labels);
+    let has_programs = labels.any(|label| label.starts_with("program:"));
     if effective("migration").and_then(|text| text.parse::<Migration>().ok()).is_some_and(|it| !it.hands_over())
         && effective("redundancy").is_some_and(|it| it == "singularity")
         && row.nodes.len() > 1
+        && !has_programs
     {
         let message = "ordinary children lose their state whenever they move, as in each rolling restart";
         about.add(Note, "no_handover", message, "if they have one: process-hub settings --set migration=hot:handover");

@@ -15,7 +15,7 @@ pub(crate) struct RunArgs {
     /// The name of the program and of its child, the same on all nodes
     #[arg(value_name = "PROGRAM")]
     pub(crate) program: String,
-    /// The command and its arguments. No shell reads them
+    /// The command and its arguments, after `--`. No shell reads them
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<String>,
     /// How many nodes the cluster has. The program runs while a majority of them is connected, so it takes three to

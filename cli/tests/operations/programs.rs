@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 
-use crate::support::cluster::call;
-use crate::support::process::{Node, client, says};
+use crate::support::cluster::{call, cluster_with};
+use crate::support::process::{Node, client, eventually_says, says};
 use crate::support::script::Script;
 use crate::support::{until, when};
 
@@ -250,4 +250,20 @@ fn run_reads_its_flags_from_a_file() {
     let args = ["worker", "--config", &config, "--set=first_start=true", "--env=MODE=flag", "--", "./worker"];
     let _node = Node::run(&script.node_name(), &args);
     assert_eq!(script.await_lines(1), [format!("8080 flag {}", std::env::var("CARGO_PKG_NAME").unwrap_or_default())]);
+}
+
+#[test]
+fn doctor_reports_a_later_setting_that_conflicts_with_a_program() {
+    let script = Script::new("exec sleep 600");
+    let config = script.config("grace = '4s'");
+    let flags = ["--config", &config, "--partition", "majority:1"];
+    let [node, _other] = cluster_with(["n1", "n2"], &flags);
+    assert!(!client(&node, &["doctor", "--json"]).1.contains("no_handover"));
+    for (setting, check) in [("stop_timeout=2s", "grace_shortened"), ("migration=hot", "program_ruled_out")] {
+        eventually_says(&node, &["settings", "--set", setting], "");
+        until(check, || {
+            let (_, findings) = client(&node, &["doctor", "--json"]);
+            when(findings.contains(check), findings)
+        });
+    }
 }

@@ -10,12 +10,12 @@ mod output;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::layer::Layer;
-use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, SpecExt};
+use process_hub::layer::{Layer, Symptom};
+use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 use process_hub_core::spec::Labels;
 
 use self::child::{Program, Shared};
-use super::allowed::AllowList;
+use super::allowed::{AllowList, Allowed, in_effect};
 use super::keeper::lock;
 use super::run::Job;
 use super::{Args, label};
@@ -86,7 +86,10 @@ impl Programs {
         let mut labels = Vec::new();
         for (program, entry) in self.allowed.iter() {
             match entry.check_hub(hub.config()) {
-                Ok(()) => labels.push(label(program)),
+                Ok(()) => {
+                    labels.push(label(program));
+                    tokio::spawn(report_conflicts(hub.clone(), program.clone(), entry.clone()));
+                }
                 Err(why) => tracing::info!(program, "the program cannot run in one of the node's hubs: {why}"),
             }
         }
@@ -105,6 +108,25 @@ impl Programs {
             tokio::spawn(async move { job.keep_declared(&hub, declare).await });
         }
         Ok(())
+    }
+}
+
+/// Reports a finding while the settings in effect do not suit the program. An operator or other nodes can change them
+/// after the node has checked its own, and otherwise only the next takeover would show that.
+async fn report_conflicts(hub: Hub, name: String, program: Allowed) {
+    const EVERY: Duration = Duration::from_secs(1);
+    let layer = Layer::of(&hub);
+    while hub.is_alive() {
+        let config = in_effect(&hub);
+        if let Err(problem) = program.check_hub(&config) {
+            let (check, message) = match program.check_shared(&config) {
+                Ok(()) => ("grace_shortened", format!("`{name}` gets less than its grace: {problem}")),
+                Err(_) => ("program_ruled_out", format!("`{name}` cannot start or be taken over: {problem}")),
+            };
+            let remedy = "change the setting back with `process-hub settings`";
+            layer.vitals().report(layer.now(), 3 * EVERY, Symptom::new(check, &name, &message, remedy));
+        }
+        tokio::time::sleep(EVERY).await;
     }
 }
 
