@@ -1,8 +1,5 @@
-//! The core in a custom event loop: mio, TCP with the real handshake, and one thread for each node.
-//!
-//! [`Driver`] is all the code that an embedder has to write. In this example a child is only an entry in a map, and
-//! does no work. The rest of the file is a demo: three nodes share twelve children, one node is killed, and the others
-//! take over its children.
+//! The core in a custom event loop, on mio: three nodes share twelve counters, one node is killed, and the others take
+//! over its children. `docs/tutorial-core.md` builds this program step by step.
 //!
 //! ```sh
 //! cargo run -p process-hub-core --example embed
@@ -12,23 +9,22 @@ use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::io::{ErrorKind, Read, Write};
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{self, Receiver, Sender};
-use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token};
 use process_hub_core::config::{HubConfig, NodeConfig};
-use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Reply, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
 use process_hub_core::links::{LinkId, Links, Socket};
-use process_hub_core::request::StartOptions;
+use process_hub_core::request::{StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::wire::{Cookie, HandshakeConfig};
-use process_hub_core::{ExitReason, Node, Time};
+use process_hub_core::{ExitReason, Hub, Node, Time};
 
-type Outcome<T> = Result<T, Box<dyn Error + Send + Sync>>;
+type Outcome<T> = Result<T, Box<dyn Error>>;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One node, its sockets and its children.
 struct Driver {
@@ -39,9 +35,11 @@ struct Driver {
     sockets: BTreeMap<LinkId, TcpStream>,
     began: Instant,
     /// The instances that run on this node, by sequence number.
-    running: BTreeMap<u64, ChildId>,
+    counters: BTreeMap<u64, usize>,
     /// Requests and child events that the node has yet to handle.
     inputs: VecDeque<Input>,
+    requests: u64,
+    replies: BTreeMap<RequestId, Reply>,
 }
 
 impl Driver {
@@ -54,14 +52,22 @@ impl Driver {
         let boot = Boot(u64::try_from(SystemTime::UNIX_EPOCH.elapsed()?.as_micros())?);
         let node = Node::new(config, boot, getrandom::u64()?)?;
         let links = Links::new(HandshakeConfig::new(node.member().clone(), addr, "example", cookie)?, seed);
-        let (sockets, running, inputs) = Default::default();
-        Ok(Driver { node, links, poll, listener, sockets, began: Instant::now(), running, inputs })
+        let (sockets, counters, inputs, requests, replies) = Default::default();
+        Ok(Driver { node, links, poll, listener, sockets, began: Instant::now(), counters, inputs, requests, replies })
     }
 
     fn now(&self) -> Time {
         Time::ZERO + self.began.elapsed()
     }
 
+    fn request(&mut self, request: Request) -> RequestId {
+        self.requests += 1;
+        self.inputs.push_back(Input::Request { id: RequestId(self.requests), request });
+        RequestId(self.requests)
+    }
+}
+
+impl Driver {
     /// Runs one iteration of the event loop, blocking for at most `most`.
     fn turn(&mut self, most: Duration) -> Outcome<()> {
         let due = self.node.next_timeout().into_iter().chain(self.links.next_timeout()).min();
@@ -120,123 +126,94 @@ impl Driver {
             }
         }
     }
+}
 
+impl Driver {
     fn carry_out(&mut self, effect: Effect) {
         match self.links.apply(self.now(), &self.node, effect) {
-            Some(Effect::Start { hub, spec, pid, .. }) => {
-                self.running.insert(pid.sequence, spec.id.clone());
+            Some(Effect::Start { hub, pid, .. }) => {
+                self.counters.insert(pid.sequence, 0);
                 self.inputs.push_back(Input::Child { hub, sequence: pid.sequence, event: ChildEvent::Started });
             }
             Some(Effect::Stop { hub, sequence, .. }) => {
-                self.running.remove(&sequence);
+                self.counters.remove(&sequence);
                 let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
                 self.inputs.push_back(Input::Child { hub, sequence, event });
             }
-            // This example has no calls, hooks or handovers.
+            Some(Effect::Deliver { hub, sequence, call: Some(call), .. }) => {
+                let Some(count) = self.counters.get_mut(&sequence) else { return };
+                *count += 1;
+                let event = ChildEvent::Replied { call, reply: Ok(count.to_string().into()) };
+                self.inputs.push_back(Input::Child { hub, sequence, event });
+            }
+            Some(Effect::Reply { id, reply }) => drop(self.replies.insert(id, reply)),
+            // This example has no casts, hooks or handovers.
             _ => {}
         }
     }
 }
 
-const CHILDREN: usize = 12;
-
-/// Runs a node until it is killed, and reports each change of its status. The `first` node also requests the start of
-/// the children.
-fn serve(mut driver: Driver, first: bool, killed: &AtomicBool, report: &Sender<(NodeId, Status)>) -> Outcome<()> {
-    let hub = HubId::new("jobs")?;
-    let request = Request::open_hub(HubConfig::new(hub.clone()));
-    driver.inputs.push_back(Input::Request { id: RequestId(0), request });
-    if first {
-        let spec = |n| Ok(ChildSpec::new(ChildId::new(format!("c{n}"))?, Kind::new("row")?, []));
-        let children = (1..=CHILDREN).map(spec).collect::<Outcome<Vec<_>>>()?;
-        let request = Request::Start { hub: hub.clone(), children, options: StartOptions::default() };
-        driver.inputs.push_back(Input::Request { id: RequestId(1), request });
-    }
-    let mut last = Status::default();
-    while !killed.load(Ordering::Relaxed) {
-        driver.turn(Duration::from_millis(20))?;
-        let Some(hub) = driver.node.hub(&hub) else { continue };
-        let running: Vec<ChildId> = driver.running.values().cloned().collect();
-        let settled = hub.is_settled() && running.iter().all(|id| hub.owner(id) == Some(&driver.node.member().node));
-        let status = Status { members: hub.view().len(), running, settled };
-        if status != last {
-            report.send((driver.node.member().node.clone(), status.clone()))?;
-            last = status;
-        }
+/// Gives the nodes turns until `done` returns true.
+fn until(nodes: &mut [Driver], done: impl Fn(&[Driver]) -> bool) -> Outcome<()> {
+    let began = Instant::now();
+    while !done(nodes) {
+        assert!(began.elapsed() < TIMEOUT, "the cluster is stuck");
+        nodes.iter_mut().try_for_each(|node| node.turn(Duration::from_millis(1)))?;
     }
     Ok(())
 }
 
-/// A node's state, as reported by that node.
-#[derive(Clone, Debug, Default, PartialEq)]
-struct Status {
-    members: usize,
-    running: Vec<ChildId>,
-    /// Whether the node has nothing left to move, start or stop, all members agree on the membership, and the node runs
-    /// only children that are assigned to it.
-    settled: bool,
+/// Makes a request through the first node, and waits for its reply.
+fn ask(nodes: &mut [Driver], request: Request) -> Outcome<Reply> {
+    let id = nodes[0].request(request);
+    until(nodes, |nodes| nodes[0].replies.contains_key(&id))?;
+    Ok(nodes[0].replies.remove(&id).ok_or("no reply")?)
 }
 
-type Statuses = BTreeMap<NodeId, Status>;
-
-/// Collects status reports in `all` until `done` returns true.
-fn until(told: &Receiver<(NodeId, Status)>, all: &mut Statuses, done: impl Fn(&Statuses) -> bool) -> Outcome<()> {
-    while !done(all) {
-        let (node, status) = told.recv_timeout(Duration::from_secs(30)).map_err(|_| format!("stuck at {all:?}"))?;
-        all.insert(node, status);
-    }
-    Ok(())
-}
-
-fn show(heading: &str, all: &Statuses) {
-    println!("{heading}:");
-    for (node, status) in all {
-        println!("  {node} sees {} members and runs {:?}", status.members, status.running);
-    }
-}
-
-/// Runs the demo. Each of the three nodes has its own thread and talks to the others only over TCP.
-pub(crate) fn story() -> Outcome<()> {
-    let (tell, told) = mpsc::channel();
-    let (killed, cookie) = ([(); 3].map(|()| AtomicBool::new(false)), Cookie::new("the secret of this example")?);
-    thread::scope(|scope| {
-        let (mut join, mut nodes) = (Vec::new(), Vec::new());
-        for (name, killed) in ["n1", "n2", "n3"].into_iter().zip(&killed) {
-            let listener = TcpListener::bind("127.0.0.1:0".parse()?)?;
-            let (addr, first, tell) = (listener.local_addr()?, join.is_empty(), tell.clone());
-            let driver = Driver::new(name, listener, &join, &cookie)?;
-            join.push(addr);
-            nodes.push(scope.spawn(move || serve(driver, first, killed, &tell)));
+/// Waits until the nodes see each other and run these children, then calls each child. Returns the sum of the replies.
+fn call_all(nodes: &mut [Driver], hub: &HubId, ids: &[ChildId]) -> Outcome<usize> {
+    until(nodes, |nodes| {
+        let is_settled = |hub: &Hub| hub.readiness().is_ok() && hub.is_settled() && hub.view().len() == nodes.len();
+        nodes.iter().all(|driver| driver.node.hub(hub).is_some_and(is_settled))
+            && nodes.iter().map(|driver| driver.counters.len()).sum::<usize>() == ids.len()
+    })?;
+    let mut sum = 0;
+    for to in ids.iter().cloned().map(Target::Child) {
+        match ask(nodes, Request::Call { hub: hub.clone(), to, payload: "count".into(), timeout: TIMEOUT })? {
+            Reply::Call(reply) => sum += str::from_utf8(&reply?)?.parse::<usize>()?,
+            other => return Err(format!("{other:?}").into()),
         }
-        let story = watch(&told, || killed[2].store(true, Ordering::Relaxed));
-        killed.iter().for_each(|killed| killed.store(true, Ordering::Relaxed));
-        for node in nodes {
-            node.join().map_err(|_| "a node has panicked")??;
-        }
-        story
-    })
+    }
+    let shares = nodes.iter().map(|it| format!("{} {:?}", it.node.member().node, it.counters.values()));
+    println!("{}", shares.collect::<Vec<_>>().join("  "));
+    Ok(sum)
 }
 
-fn watch(told: &Receiver<(NodeId, Status)>, kill_n3: impl FnOnce()) -> Outcome<()> {
-    let share = |all: &Statuses, nodes| {
-        let statuses = || all.values().take(nodes);
-        let is_ready = |status: &Status| status.members == nodes && status.settled && !status.running.is_empty();
-        all.len() == 3
-            && statuses().all(is_ready)
-            && statuses().map(|status| status.running.len()).sum::<usize>() == CHILDREN
-    };
-    let mut all = Statuses::new();
-    until(told, &mut all, |all| share(all, 3))?;
-    show("all have met and share the children", &all);
-    kill_n3();
-    let killed = Instant::now();
-    until(told, &mut all, |all| share(all, 2))?;
-    all.pop_last();
-    show(&format!("n3 was killed; {} ms later the others have taken over", killed.elapsed().as_millis()), &all);
-    Ok(())
-}
-
-#[allow(dead_code, reason = "the test calls the story")]
 fn main() -> Outcome<()> {
-    story()
+    let (hub, cookie) = (HubId::new("jobs")?, Cookie::new("the secret of this example")?);
+    let (mut nodes, mut join) = (Vec::new(), Vec::new());
+    for name in ["n1", "n2", "n3"] {
+        let mut driver = Driver::new(name, TcpListener::bind("127.0.0.1:0".parse()?)?, &join, &cookie)?;
+        driver.request(Request::open_hub(HubConfig::new(hub.clone())));
+        join.push(driver.listener.local_addr()?);
+        nodes.push(driver);
+    }
+    call_all(&mut nodes, &hub, &[])?;
+
+    let ids = (1..=12).map(|n| ChildId::new(format!("c{n}"))).collect::<Result<Vec<_>, _>>()?;
+    let kind = Kind::new("counter")?;
+    let children = ids.iter().map(|id| ChildSpec::new(id.clone(), kind.clone(), [])).collect();
+    ask(&mut nodes, Request::Start { hub: hub.clone(), children, options: StartOptions::default() })?;
+    assert_eq!(call_all(&mut nodes, &hub, &ids)?, 12);
+
+    // Dropping a driver closes its sockets, as a crash would.
+    let lost = nodes.remove(2).counters.len();
+    assert!(lost > 0);
+    assert_eq!(call_all(&mut nodes, &hub, &ids)?, 24 - lost);
+    Ok(())
+}
+
+#[test]
+fn the_others_take_over_from_a_killed_node() -> Outcome<()> {
+    main()
 }

@@ -98,21 +98,5 @@ mod guide {}
 mod subscriptions {}
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-indexes.md")]
-mod indexes_guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-rows.md")]
-mod rows_guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-messages.md")]
-mod messages_guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-activities.md")]
-mod activities_guide {}
-
-#[cfg(doctest)]
 #[doc = include_str!("../../docs/durable-testing.md")]
 mod testing_guide {}

@@ -17,5 +17,6 @@ mod rows;
 mod s3;
 mod sqlite;
 mod support;
+mod tickets;
 mod traces;
 mod without_rows;

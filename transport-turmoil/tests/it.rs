@@ -5,6 +5,7 @@
 #[path = "../../transport-madsim/tests/both/mod.rs"]
 mod both;
 mod guide;
+mod tickets;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

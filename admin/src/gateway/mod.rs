@@ -180,8 +180,3 @@ impl fmt::Debug for Gateway {
         f.debug_struct("Gateway").field("hub", self.hub.id()).field("routes", &self.routes).finish_non_exhaustive()
     }
 }
-
-/// The guide, so that its example is compiled as a test.
-#[cfg(doctest)]
-#[doc = include_str!("../../../docs/gateway.md")]
-mod guide {}

@@ -32,6 +32,25 @@ fn the_tutorial_shows_its_example() {
     assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from transport-tcp/examples/scores.rs");
 }
 
+#[test]
+fn the_other_tutorials_show_tested_code() {
+    let bare = |text: &str| text.split_whitespace().collect::<String>();
+    let blocks = |page| -> Vec<String> {
+        read(page).split("```rust,ignore").skip(1).map(|rest| bare(rest.split("```").next().unwrap())).collect()
+    };
+    let example = read("core/examples/embed.rs");
+    assert_eq!(blocks("docs/tutorial-core.md").concat(), bare(example.split_once("\n\n").unwrap().1));
+
+    let file = |package, name| bare(&read(&format!("{package}/tests/tickets/{name}.rs")));
+    let [mail, flawed, main, unit, simulation, lib] = blocks("docs/tutorial-durable.md").try_into().unwrap();
+    for (block, name) in [(mail, "mail"), (flawed, "flawed"), (main, "main"), (unit, "unit"), (lib, "lib")] {
+        assert_eq!(block, file("durable", name), "the tutorial differs from {name}.rs");
+    }
+    let (scenario, test) = simulation.split_once("#[test]").unwrap();
+    assert_eq!(scenario, file("transport-turmoil", "scenario"));
+    assert!(file("transport-turmoil", "mod").contains(test), "{test}");
+}
+
 /// A node exits if its listen address does not exist yet, and by default systemd gives up after five quick starts. So
 /// the unit must wait for the network and keep retrying.
 #[test]

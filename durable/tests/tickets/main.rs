@@ -1,0 +1,36 @@
+use std::error::Error;
+use std::sync::Arc;
+
+use process_hub::prelude::*;
+use process_hub_durable::{prelude::*, store::Sqlite};
+use process_hub_tcp::Node;
+use tickets::mail::{Console, Mailer};
+use tickets::{Show, Step};
+
+async fn open(node: &process_hub::NodeHandle, store: Sqlite) -> Result<Hub, Box<dyn Error>> {
+    let hub = node.hub(HubConfig::new("tickets".parse()?)).state_store(store);
+    let hub = hub.durable::<Show>().resource::<Mailer>(Arc::new(Console)).start().await?;
+    hub.ready().await?;
+    Ok(hub)
+}
+
+async fn buy(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
+    let (show, buyer) = line.split_once(' ').ok_or("type a show and a name, such as `hamlet ann`")?;
+    let reply = hub.durable_ref::<Show>(show)?.call_once(buyer, Step::Buy(buyer.into())).await?;
+    Ok(reply.map_or_else(|refusal| refusal.to_string(), |seat| format!("{buyer} has seat {seat}")))
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let mut args = std::env::args().skip(1);
+    let (name, address) = args.next().zip(args.next()).ok_or("usage: tickets NAME ADDRESS [OTHER_ADDRESS...]")?;
+    let node = Node::builder(&name).listen(address).join(args).start().await?;
+    let hub = open(&node, Sqlite::open("tickets.db")).await?;
+    println!("{name} is ready");
+
+    // Reading blocks only this thread: the node runs on the workers of tokio.
+    for line in std::io::stdin().lines() {
+        println!("{}", buy(&hub, &line?).await.unwrap_or_else(|error| format!("error: {error}")));
+    }
+    Ok(())
+}
