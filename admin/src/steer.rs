@@ -8,6 +8,7 @@ use axum::extract::{Path, Query, Request, State};
 use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
+use process_hub::layer::Layer;
 use process_hub::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
 use process_hub_core::Difference;
 use process_hub_core::id::NodeId;
@@ -100,13 +101,22 @@ pub(crate) async fn unset_setting(
     settings(State(node), Ok(Path(name))).await
 }
 
+/// A hub's resource that can refuse a change. It gets the setting's name and new value.
+#[derive(Debug)]
+pub struct SettingCheck(pub fn(&Hub, &str, &str) -> Result<(), String>);
+
 pub(crate) async fn change_setting(
     State(node): State<NodeHandle>,
     path: Named,
     body: Body<SettingBody>,
 ) -> Result<Json<SettingsRow>, ApiError> {
     let (Path(name), Sent(body)) = (path?, body?);
-    hub(&node, &name)?.operator().change_setting(&body.name, &body.value).await?;
+    let hub = hub(&node, &name)?;
+    if let Ok(check) = Layer::of(&hub).resource::<SettingCheck>("admin") {
+        check.0(&hub, &body.name, &body.value)
+            .map_err(|why| ApiError::worded(StatusCode::CONFLICT, "refused", &why))?;
+    }
+    hub.operator().change_setting(&body.name, &body.value).await?;
     settings(State(node), Ok(Path(name))).await
 }
 

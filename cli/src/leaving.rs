@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::{HubConfig, NodeHandle};
+use process_hub::NodeHandle;
 use process_hub_admin::{Probes, Signals};
 use tokio::io::AsyncReadExt;
 
@@ -14,23 +14,15 @@ use crate::ready::{Word, notify};
 
 const USUAL_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// How long a leave may take. Programs are killed when the node exits, so it must cover their grace, even after the node
-/// has waited for two thirds of it.
-pub(crate) fn timeout(given: Option<Duration>, programs: &AllowList, hubs: &[HubConfig]) -> Outcome<Duration> {
-    let Some(given) = given else {
-        let graces = programs.values().flat_map(|program| hubs.iter().map(|hub| program.grace_in(hub)));
-        return Ok(graces.map(|grace| 3 * grace).fold(USUAL_TIMEOUT, Duration::max));
-    };
-    for (name, grace) in programs.iter().filter_map(|(name, program)| Some((name, program.grace?.0))) {
-        let problem = format!("--leave-timeout {given:?} cuts short the {grace:?} of grace of `{name}`");
-        let remedy = format!("raise it to {:?}, or lower the grace", 3 * grace);
-        if given < grace {
-            return Err(Failure::usage(problem).hint(remedy));
-        } else if given < 3 * grace {
-            tracing::warn!("{problem} if the node has to wait for others first: {remedy}");
-        }
+/// How long a leave may take. Programs are killed when the node exits, so it should cover their grace, even after the
+/// node has waited for two thirds of it. Only a stated grace counts: a long wait may outlast the service manager's.
+pub(crate) fn timeout(given: Option<Duration>, programs: &AllowList) -> Duration {
+    let needs = programs.iter().filter_map(|(name, program)| Some((name, 3 * program.grace?.0)));
+    let Some(given) = given else { return needs.map(|(_, need)| need).fold(USUAL_TIMEOUT, Duration::max) };
+    for (program, need) in needs.filter(|(_, need)| given < *need) {
+        tracing::warn!(program, "--leave-timeout {given:?} can cut the program's grace short: raise it to {need:?}");
     }
-    Ok(given)
+    given
 }
 
 /// Runs the node until it has been asked to leave and has left.
@@ -74,11 +66,9 @@ mod tests {
 
     #[test]
     fn the_default_timeout_grows_with_a_grace() {
-        let mut hubs = [HubConfig::new("h".parse().unwrap())];
-        hubs[0].stop_timeout = Duration::from_secs(60);
-        for (grace, seconds) in [("4s", 15), ("20s", 60)] {
-            let programs = toml::from_str(&format!("w = {{ command = ['w'], grace = '{grace}' }}")).unwrap();
-            assert_eq!(timeout(None, &programs, &hubs).unwrap(), Duration::from_secs(seconds));
+        for (grace, seconds) in [("", 15), ("grace = '4s'", 15), ("grace = '20s'", 60)] {
+            let programs = toml::from_str(&format!("[w]\ncommand = ['w']\n{grace}")).unwrap();
+            assert_eq!(timeout(None, &programs), Duration::from_secs(seconds));
         }
     }
 }

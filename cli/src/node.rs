@@ -81,7 +81,7 @@ struct Running {
 async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Children>) -> Outcome<Running> {
     let Settings { hubs, membership, programs } = settings::read(args, USUAL_HUB)?;
     let programs = Programs::new(programs, args, &hubs)?;
-    let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed(), &hubs)?;
+    let leave_timeout = leaving::timeout(args.leave_timeout, programs.allowed());
     if let Some((hub, (manifest, _))) = hubs.first().zip(children.as_ref()) {
         manifest.check_for(hub)?;
     }

@@ -13,4 +13,5 @@ pub use crate::findings::{Finding, Level, Silence, check, list};
 pub use crate::guard::is_loopback;
 pub use crate::peers::answer_peers;
 pub use crate::places::LOBBY;
+pub use crate::steer::SettingCheck;
 pub use crate::write::{mapping, specs};

@@ -114,7 +114,11 @@ impl File {
             }
             _ if is_given && !takes_pairs(arg) => {}
             flag if arg.get_action().takes_values() => {
-                return Ok(values(arg, value)?.iter().map(|value| format!("--{flag}={value}").into()).collect());
+                let mut values = values(arg, value)?;
+                for pair in given.get_raw(arg.get_id().as_str()).filter(|_| is_given).into_iter().flatten() {
+                    values.retain(|value| value.split('=').next() != pair.to_string_lossy().split('=').next());
+                }
+                return Ok(values.iter().map(|value| format!("--{flag}={value}").into()).collect());
             }
             flag => {
                 let is_on: bool = Scalar::try_from(value)?.0.parse().map_err(|_| "give true or false")?;

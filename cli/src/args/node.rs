@@ -62,7 +62,7 @@ pub(crate) struct NodeArgs {
 
     /// How long a leave may take; a bare number is seconds. A node that the cluster needs waits for two thirds of it.
     /// The service manager must wait longer than this (Docker's --stop-timeout defaults to 10) [default: 15s, or three
-    /// times a program's grace if that is longer]
+    /// times a program's stated grace if that is longer]
     #[arg(long, value_name = "DURATION", value_parser = duration::seconds, help_heading = "Stopping")]
     pub(crate) leave_timeout: Option<Duration>,
     /// How long to keep serving after a signal, so that load balancers can switch nodes; a bare number is seconds.

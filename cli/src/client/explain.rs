@@ -1,9 +1,12 @@
 //! `process-hub explain`: shows why a child runs where it does, or why it does not run.
 
+use std::cell::LazyCell;
+
 use serde_json::Value;
 
 use super::http::segment;
 use super::{At, at, durable, print_json, table};
+use crate::api::checkup::Reports;
 use crate::api::steering::{ExplanationRow, ObstacleRow, RuleRow};
 use crate::api::{FailureRow, NewChild};
 use crate::args::ExplainArgs;
@@ -54,11 +57,18 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
 
 /// Explains the first few starts that have timed out, in a line each.
 pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -> String {
+    let reports = LazyCell::new(|| hub.client.get::<Reports>("/v1/checkup/all").unwrap_or_default().reports);
+    let missing = |node: &str, program: &str| {
+        let checkup = reports.iter().find(|report| report.health.node == node)?.checkup.as_ref()?;
+        checkup.hubs.get(&hub.name)?.symptoms.iter().find(|it| it.check == programs::MISSING && it.cause == program)
+    };
     let explained = |error: &FailureRow| {
         let child = children.iter().find(|child| child.id == error.id)?;
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).ok()?;
         let obstacle = why.obstacles.first()?;
-        let mut text = format!("{} stays declared, and waits: {}", child.id, obstacle_words(obstacle));
+        let lacking = why.owners.iter().find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
+        let cause = lacking.map_or_else(|| obstacle_words(obstacle), |(node, it)| format!("on {node}, {}", it.message));
+        let mut text = format!("{} stays declared, and waits: {cause}", child.id);
         if matches!(obstacle, ObstacleRow::NoOwner) && !child.requires.is_empty() {
             text += &format!(" ({})", child.requires.join(", "));
             if let Some(name) = programs::name_of(child) {

@@ -133,9 +133,6 @@ impl Allowed {
         if self.command.first().is_none_or(String::is_empty) {
             return Err("the command is empty: name the program's file first, then its arguments".to_owned());
         }
-        if matches!(self.stop_signal, StopSignal::Kill) && self.grace.is_some_and(|Grace(grace)| !grace.is_zero()) {
-            return Err("the stop signal KILL leaves no grace: choose another signal, or give no grace".to_owned());
-        }
         let values = self.env.values().map(|Scalar(value)| value);
         if self.command.iter().chain(&self.directory).chain(values).any(|text| text.contains('\0')) {
             return Err("the command, the directory or a variable has a NUL character: remove it".to_owned());
@@ -172,23 +169,12 @@ impl Allowed {
     /// Fails if the hub's strategies are unsafe for the program, for example because a new instance could start while
     /// the previous one still runs.
     pub(super) fn check_shared(&self, hub: &HubConfig) -> Result<(), String> {
-        let HubConfig { id, migration, redundancy, partition, .. } = hub;
-        if !matches!(migration, Migration::ColdSwap { .. }) {
-            Err(format!("hub `{id}` would run a moving program twice, with migration `{migration}`: use cold"))
-        } else if matches!(redundancy, Redundancy::Replication { model: Model::ActivePassive, .. }) {
-            Err(format!("hub `{id}` has passive copies, and a program cannot stand by: use singularity"))
-        } else if self.job.is_some() && *redundancy != Redundancy::Singularity {
-            Err(format!("hub `{id}` would run the program several times, with `{redundancy}`: use singularity"))
-        } else if self.job.is_some() && !partition.is_leased() {
-            Err(format!("hub `{id}` would run the program twice in a partition, with `{partition}`: use majority:N"))
-        } else {
-            Ok(())
-        }
+        check_strategies(hub, self.job.is_some())
     }
 
     /// The time that the program gets to stop in this hub. It is capped to fit the current `stop_timeout`, which an
     /// operator may have lowered since the allow-list entry was checked.
-    pub(crate) fn grace_in(&self, hub: &HubConfig) -> Duration {
+    pub(super) fn grace_in(&self, hub: &HubConfig) -> Duration {
         self.grace.map_or(Duration::MAX, |Grace(grace)| grace).min(longest_grace(hub))
     }
 
@@ -208,6 +194,22 @@ impl Allowed {
     pub(super) fn withheld(&self) -> Vec<String> {
         let names = std::env::vars_os().map(|(name, _)| name.to_string_lossy().into_owned());
         names.filter(|name| !(self.inherits(name) || self.env.contains_key(name) || is_for_node(name))).collect()
+    }
+}
+
+/// [`Allowed::check_shared`] for any program, or for that of `process-hub run` if `is_job`.
+pub(super) fn check_strategies(hub: &HubConfig, is_job: bool) -> Result<(), String> {
+    let HubConfig { id, migration, redundancy, partition, .. } = hub;
+    if !matches!(migration, Migration::ColdSwap { .. }) {
+        Err(format!("hub `{id}` would run a moving program twice, with migration `{migration}`: use cold"))
+    } else if matches!(redundancy, Redundancy::Replication { model: Model::ActivePassive, .. }) {
+        Err(format!("hub `{id}` has passive copies, and a program cannot stand by: use singularity"))
+    } else if is_job && *redundancy != Redundancy::Singularity {
+        Err(format!("hub `{id}` would run the program several times, with `{redundancy}`: use singularity"))
+    } else if is_job && !partition.is_leased() {
+        Err(format!("hub `{id}` would run the program twice in a partition, with `{partition}`: use majority:N"))
+    } else {
+        Ok(())
     }
 }
 

@@ -33,6 +33,8 @@ pub(crate) use unsupported::{Programs, act_as_helper};
 pub(crate) use {keeper::act_as_helper, linux::Programs};
 
 pub(crate) const KIND: &str = "program";
+/// The check under which a node reports that a child waits for its program's files.
+pub(crate) const MISSING: &str = "program_missing";
 
 /// The arguments in a program's spec.
 #[derive(Debug, Serialize, Deserialize)]

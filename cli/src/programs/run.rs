@@ -1,7 +1,6 @@
 //! `process-hub run`: runs a node under a majority quorum, allows it to run one program, and creates that program's
 //! child whenever it is missing, until the program has finished for good.
 
-use std::collections::BTreeMap;
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
@@ -52,18 +51,11 @@ pub(crate) fn node_args(args: RunArgs) -> Outcome<NodeArgs> {
     }
     let majority = Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };
     node.strategies.partition.get_or_insert(majority);
-    let (mut values, mut inherit) = (BTreeMap::new(), Vec::new());
-    for variable in env {
-        if let Some((name, value)) = variable.split_once('=') {
-            inherit.retain(|earlier| earlier != name);
-            values.insert(name.to_owned(), Scalar(value.to_owned()));
-        } else {
-            values.remove(&variable);
-            inherit.push(variable);
-        }
-    }
+    let inherit = env.iter().filter(|variable| !variable.contains('=')).cloned().collect();
+    let pairs = env.iter().filter_map(|pair| pair.split_once('='));
+    let env = pairs.map(|(name, value)| (name.into(), Scalar(value.into()))).collect();
     let job = Some(restart);
-    let program = Allowed { command, directory, env: values, inherit, inherit_env, stop_signal, grace, messages, job };
+    let program = Allowed { command, directory, env, inherit, inherit_env, stop_signal, grace, messages, job };
     node.job = Some(Job { id: ChildId::new(name).map_err(Failure::usage)?, program, nodes });
     Ok(node)
 }

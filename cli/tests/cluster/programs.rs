@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use crate::support::cluster::{CHILDREN, call};
+use crate::support::cluster::{CHILDREN, call, meet};
 use crate::support::process::{Node, client, run, says};
 use crate::support::script::Script;
 use crate::support::{until, when};
@@ -61,8 +61,6 @@ fn run_refuses_settings_that_break_its_promise() {
         ("w --nodes 3 --redundancy replication:2", "use singularity"),
         ("w --nodes 3 --distribution guided", "waits for its lost node"),
         ("w --nodes 3 --grace 5s", "at most 4.5s"),
-        ("w --nodes 3 --grace 4s --leave-timeout 2", "raise it to 12s"),
-        ("w --nodes 3 --grace 4s --stop-signal KILL", "leaves no grace"),
     ] {
         let line = format!("run {flags} --listen 127.0.0.1:0 --admin off -- true");
         let output = run(&line.split(' ').collect::<Vec<_>>());
@@ -79,16 +77,20 @@ fn start_names_why_a_program_cannot_run() {
     std::fs::write(&script.path, "#!/bin/sh\r\n").unwrap();
     let node = Node::start(&script.node_name(), &["--config", &script.config(more)]);
     node.ready();
-    for (name, timeout, words) in [
-        ("typo", "90s", "`no-such-worker` is missing"),
-        ("lost", "90s", "directory `/no/such` is missing"),
-        ("worker", "90s", "Unix line ends"),
-        ("other", "500ms", "[programs.other]"),
+    let asked = Node::start("asked", &["--join", &node.listen]);
+    meet(&[&node, &asked]);
+    for (name, words) in [
+        ("typo", "`no-such-worker` is missing"),
+        ("lost", "directory `/no/such` is missing"),
+        ("worker", "Unix line ends"),
+        ("other", "[programs.other]"),
     ] {
         let args = json!({"program": name}).to_string();
-        let (status, said) =
-            client(&node, &["start", name, "--kind", "program", "--args", &args, "--timeout", timeout]);
-        assert!(status == 1 && said.contains("0 started") && said.contains(words), "{said}");
+        until(words, || {
+            let (status, said) = client(&asked, &["start", name, "--kind=program", "--args", &args, "--timeout=1s"]);
+            says(&asked, &["stop", name], "stopped");
+            when(status == 1 && said.contains("0 started") && said.contains(words), said)
+        });
     }
 }
 

@@ -267,3 +267,60 @@ fn doctor_reports_a_later_setting_that_conflicts_with_a_program() {
         });
     }
 }
+
+#[test]
+fn settings_that_rule_out_a_declared_program_are_refused() {
+    let [job, listed] = [(); 2].map(|()| Script::new(STUBBORN));
+    let nodes = [run(&job, &[]), allowing(&listed, "", "w", "permanent")];
+    job.await_lines(1);
+    for (node, setting, words) in [
+        (0, "migration=hot", "use cold"),
+        (0, "redundancy=replication:2", "use singularity"),
+        (0, "partition=divergence", "use majority"),
+        (1, "migration=hot:handover", "use cold"),
+    ] {
+        let (status, said) = client(&nodes[node], &["settings", "--set", setting]);
+        assert!(status == 1 && said.contains(words), "{setting}: {said}");
+    }
+    eventually_says(&nodes[1], &["settings", "--set", "redundancy=replication:2"], "replication");
+}
+
+#[test]
+fn child_of_a_manifest_waits_for_its_file() {
+    let script = Script::new(r#"echo ran >>"$LOG""#);
+    let (aside, manifest) = (format!("{}.aside", script.path), format!("{}.children.toml", script.path));
+    std::fs::rename(&script.path, &aside).unwrap();
+    let child = |id| format!("[[child]]\nid = '{id}'\nkind = 'program'\nargs = {{ program = '{id}' }}\n");
+    std::fs::write(&manifest, child("typo") + &child("worker") + "restart = 'temporary'").unwrap();
+    let config = script.config("[programs.typo]\ncommand = ['no-such-worker']");
+    let node = Node::start(&script.node_name(), &["--config", &config, "--children", &manifest]);
+    node.logs(&["waits for its files", &script.path]);
+    eventually_says(&node, &["ready"], "");
+    std::fs::rename(&aside, &script.path).unwrap();
+    script.await_lines(1);
+    node.signal(Signal::TERM);
+    let (status, log) = node.ended();
+    assert!(status.success(), "{log:#?}");
+}
+
+#[test]
+fn missing_or_interrupted_program_has_not_finished() {
+    let script = Script::new(r#"echo ran >>"$LOG"; exec sleep 600"#);
+    let directory = format!("{}.mount", script.path);
+    let node = run(&script, &["--restart=never", "--directory", &directory]);
+    await_log(&node, "exited with status 126");
+    std::fs::create_dir(directory).unwrap();
+    script.await_lines(1);
+    kill_process(keeper(&script), Signal::TERM).unwrap();
+    script.await_lines(2);
+}
+
+#[test]
+fn flags_that_overlap_still_run_the_program() {
+    let script = Script::new(r#"echo "$PATH" >>"$LOG""#);
+    let node =
+        run(&script, &["--grace=4s", "--leave-timeout", "2", "--stop-signal=KILL", "--env=PATH=/a", "--env=PATH"]);
+    await_log(&node, "raise it to 12s");
+    await_log(&node, "leaves no grace");
+    assert_eq!(script.await_lines(1)[0], "/a");
+}

@@ -26,8 +26,10 @@ pub(super) fn launch(plan: &Plan) -> io::Result<ExitCode> {
     let (file, args) = plan.command.split_first().ok_or_else(|| io::Error::other("the command is empty"))?;
     let mut command = Command::new(file);
     if let Some(directory) = &plan.directory {
-        std::env::set_current_dir(directory)
-            .map_err(|error| io::Error::other(format!("cannot enter the directory `{directory}`: {error}")))?;
+        if let Err(error) = std::env::set_current_dir(directory) {
+            complain(format_args!("cannot enter the directory `{directory}`: {error}"));
+            return Ok(ExitCode::from(126));
+        }
         command.env("PWD", std::env::current_dir()?);
     }
     let error = command.args(args).env_remove(PLAN).exec();

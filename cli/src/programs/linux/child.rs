@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use process_hub::layer::Layer;
+use process_hub::layer::{Layer, Symptom};
 use process_hub::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
 use process_hub_core::Time;
 use process_hub_core::spec::Labels;
@@ -19,14 +19,14 @@ use super::installed;
 use super::link::{Ended, Launch};
 use crate::programs::allowed::{self, AllowList, Allowed, Messages, RestartRule};
 use crate::programs::keeper::protocol::{Cause, End, Exit};
-use crate::programs::{Args, KIND, finished, label};
+use crate::programs::{Args, KIND, MISSING, finished, label};
 
 /// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// The state that the programs of one hub share on this node.
 pub(super) struct Shared {
-    allowed: Arc<AllowList>,
+    pub(super) allowed: Arc<AllowList>,
     backoff: Mutex<Backoff>,
 }
 
@@ -58,7 +58,7 @@ impl Child for Program {
     type Reply = AnyJson;
 
     /// Returns success before the program is launched, so that a program that fails at once does not count as a failed
-    /// start. After a failed first start, the hub would remove the child. Only a missing file fails a first start.
+    /// start. After a failed first start, the hub would remove the child.
     async fn start(Args { program: name, args }: Args, ctx: &mut Context<Self>) -> Result<Self, ChildError> {
         let (shared, label) = (ctx.resource::<Shared>()?, label(&name));
         if !ctx.spec().requires.cover(&Labels::from_iter([&label])) {
@@ -69,17 +69,16 @@ impl Child for Program {
         };
         program.check_shared(&allowed::in_effect(ctx.hub())).map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
-        // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
-        if rule.is_none() && ctx.start_cause() == StartCause::New {
-            let program = program.clone();
-            tokio::task::spawn_blocking(move || installed::check(&program)).await?.map_err(ChildError::new)?;
-        }
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() == StartCause::Restarted);
-        let (waited, not_before) = delay.unwrap_or_default();
+        let (waited, mut not_before) = delay.unwrap_or_default();
+        let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
         if delay.is_some() {
-            let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
             back_off(&hub, &id, not_before).await;
+        }
+        // The child of `process-hub run` has no caller to report to, so it backs off until the file exists.
+        if rule.is_none() && ctx.start_cause() == StartCause::New && !await_files(&hub, &id, &name, &program).await {
+            not_before = ctx.now() + backoff::FIRST;
         }
         let calls = (program.messages == Messages::Lines).then(Arc::default);
         let args = args.map_or(Value::Null, |AnyJson(args)| args);
@@ -127,14 +126,34 @@ impl Program {
 /// [`supervise`] then waits for the remaining time.
 async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
     let layer = Layer::of(hub);
-    while layer.now() < until && !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked)) {
-        let explained = hub.operator().explain(id).await;
-        let is_owner = explained.is_ok_and(|explained| explained.owners.contains(&hub.member().node));
-        if !is_owner || hub.child(id).lookup().is_none_or(|lookup| lookup.spec.is_none()) {
-            return;
-        }
+    while layer.now() < until && is_wanted(hub, id).await {
         layer.sleep_until(until.min(layer.now() + CHECK_EVERY)).await;
     }
+}
+
+/// Waits for the program's files, which a mount or a deployment may still bring, and reports the cause to `doctor` and
+/// `process-hub start`. Returns false if a stop seems imminent.
+async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> bool {
+    let (layer, mut is_logged) = (Layer::of(hub), false);
+    while let Some(problem) = installed::problem(program).await {
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::warn!(hub = %hub.id(), %id, problem, "the program waits for its files");
+        }
+        let symptom = Symptom::new(MISSING, name, &problem, "install the program on this node, or stop its children");
+        layer.vitals().report(layer.now(), 15 * CHECK_EVERY, symptom);
+        layer.sleep_until(layer.now() + CHECK_EVERY).await;
+        if !is_wanted(hub, id).await {
+            return false;
+        }
+    }
+    true
+}
+
+/// Whether the child should still run on this node.
+async fn is_wanted(hub: &Hub, id: &ChildId) -> bool {
+    !matches!(hub.readiness(), Err(NotReady::Leaving | NotReady::Locked))
+        && hub.operator().explain(id).await.is_ok_and(|explained| explained.owners.contains(&hub.member().node))
+        && hub.child(id).lookup().is_some_and(|lookup| lookup.spec.is_some())
 }
 
 /// Runs the program until it exits or is stopped. Returns how long it ran, and the cause of a failure.
@@ -155,12 +174,14 @@ async fn supervise(
             if rule.is_some() {
                 finished::until_unmarked(&launch.hub, id).await;
             }
+            // A launch that finds no file does not count as the program's one run.
+            rule == Some(RestartRule::Never) && installed::problem(&launch.program).await.is_some()
         };
-        tokio::select! {
+        let was_missing = tokio::select! {
             biased;
             _ = stop.wait_for(|stop| *stop) => return (Duration::ZERO, Ok(())),
-            () = may_run => {}
-        }
+            was_missing = may_run => was_missing,
+        };
         let ended = match launch.run(&mut stop).await {
             Ok(ended) => ended,
             Err(error) => return (Duration::ZERO, Err(format!("the program's keeper cannot be started: {error}"))),
@@ -178,10 +199,12 @@ async fn supervise(
         }
         launch.calls.iter().for_each(|calls| calls.fail_all(&text));
         has_finished = match rule {
-            _ if end.is_some_and(|end| matches!(end.cause, Cause::Asked | Cause::Lapsed)) => false,
+            _ if end.is_none_or(|end| end.cause != Cause::Itself) => false,
             None | Some(RestartRule::Always) => false,
             Some(RestartRule::OnFailure) => end.is_some_and(is_clean),
-            Some(RestartRule::Never) => true,
+            Some(RestartRule::Never) => {
+                !(was_missing && end.is_some_and(|end| matches!(end.exit, Some(Exit::Status(126 | 127)))))
+            }
         };
         if has_finished {
             continue;

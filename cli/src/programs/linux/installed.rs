@@ -9,6 +9,12 @@ use std::path::Path;
 
 use crate::programs::allowed::Allowed;
 
+/// Runs [`check`] on a thread that may block.
+pub(super) async fn problem(program: &Allowed) -> Option<String> {
+    let program = program.clone();
+    tokio::task::spawn_blocking(move || check(&program)).await.ok()?.err()
+}
+
 /// Fails if the program's directory, file or interpreter is missing.
 pub(super) fn check(program: &Allowed) -> Result<(), String> {
     let directory = Path::new(program.directory.as_deref().unwrap_or("."));
@@ -16,15 +22,21 @@ pub(super) fn check(program: &Allowed) -> Result<(), String> {
         return Err(format!("the program's directory `{}` is missing: create it", directory.display()));
     }
     let name = program.command.first().map_or("", String::as_str);
-    let file = if name.contains('/') {
-        Some(directory.join(name)).filter(|file| is_executable(file))
+    let files = if name.contains('/') {
+        vec![directory.join(name)]
     } else {
         let path = program.environment(std::env::vars_os()).remove(OsStr::new("PATH"));
         let path = path.unwrap_or_else(|| "/bin:/usr/bin".into());
-        std::env::split_paths(&path).map(|dir| directory.join(dir).join(name)).find(|file| is_executable(file))
+        std::env::split_paths(&path).map(|dir| directory.join(dir).join(name)).collect()
     };
-    let file =
-        file.ok_or_else(|| format!("the program's file `{name}` is missing or not executable: check its path"))?;
+    // Like `execvp`, try the next file on the path if a script lacks its interpreter.
+    let found = files.iter().filter(|file| is_executable(file)).map(|file| check_interpreter(file, name, directory));
+    found
+        .reduce(Result::or)
+        .ok_or_else(|| format!("the program's file `{name}` is missing or not executable: check its path"))?
+}
+
+fn check_interpreter(file: &Path, name: &str, directory: &Path) -> Result<(), String> {
     let mut head = Vec::new();
     // Ignore errors: a binary need not be readable. Linux reads this much of a script's first line.
     let _ = File::open(file).and_then(|file| file.take(256).read_to_end(&mut head));

@@ -12,13 +12,14 @@ use std::time::Duration;
 
 use process_hub::layer::{Layer, Symptom};
 use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
+use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
 
 use self::child::{Program, Shared};
-use super::allowed::{AllowList, Allowed, in_effect};
+use super::allowed::{AllowList, Allowed, StopSignal, check_strategies, in_effect};
 use super::keeper::lock;
 use super::run::Job;
-use super::{Args, label};
+use super::{Args, KIND, label};
 use crate::args::NodeArgs;
 use crate::failure::{Failure, Outcome};
 
@@ -55,6 +56,9 @@ impl Programs {
             if let Err(problem) = installed::check(entry) {
                 tracing::warn!(program, problem, "the program will fail on this node");
             }
+            if matches!(entry.stop_signal, StopSignal::Kill) && entry.grace.is_some_and(|grace| !grace.0.is_zero()) {
+                tracing::warn!(program, "the stop signal KILL leaves no grace: choose another signal");
+            }
             let withheld = entry.withheld().join(" ");
             if !withheld.is_empty() {
                 let remedy =
@@ -73,7 +77,7 @@ impl Programs {
     /// Registers the kind `program`. Even a node that allows no program needs the kind, to start and call programs that
     /// run on other nodes.
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
-        let hub = hub.resource(Shared::new(self.allowed.clone()));
+        let hub = hub.resource(Shared::new(self.allowed.clone())).resource(SettingCheck(check_setting));
         // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
         // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
@@ -109,6 +113,24 @@ impl Programs {
         }
         Ok(())
     }
+}
+
+/// Refuses an operator's change after which the hub's declared programs could not start again.
+fn check_setting(hub: &Hub, name: &str, value: &str) -> Result<(), String> {
+    let (layer, mut config) = (Layer::of(hub), in_effect(hub));
+    let is_program = |spec: &ChildSpec| spec.kind.as_str() == KIND;
+    if layer.page(None, 1, |child| child.spec().is_some_and(is_program)).total == 0 {
+        return Ok(());
+    }
+    let is_job = |(name, program): (&String, &Allowed)| {
+        program.job.is_some() && name.parse().is_ok_and(|id| hub.child(&id).lookup().is_some())
+    };
+    let has_job = layer.resource::<Shared>(KIND).is_ok_and(|shared| shared.allowed.iter().any(is_job));
+    // A hub that is already unfit may need several changes. The hub itself reports a malformed value.
+    if check_strategies(&config, has_job).is_err() || config.set(name, value).is_err() {
+        return Ok(());
+    }
+    check_strategies(&config, has_job)
 }
 
 /// Reports a finding while the settings in effect do not suit the program. An operator or other nodes can change them
