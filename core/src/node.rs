@@ -1,5 +1,6 @@
 //! A node: membership, and the hubs it takes part in.
 
+mod attempts;
 mod leave;
 mod parts;
 mod relay;
@@ -14,7 +15,6 @@ use crate::driver::{DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet
 use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{OverdueStop, Stops};
-use crate::peers::departure::Attempt;
 use crate::peers::forget;
 use crate::peers::readiness::NotReady;
 use crate::peers::search::Search;
@@ -25,6 +25,7 @@ use crate::steering::{Steer, SteerError};
 use crate::swim::{Fact, Membership, Route};
 use crate::time::Time;
 use crate::wire::version;
+use attempts::Attempt;
 
 /// A member's state, as this node sees it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, serde::Serialize, serde::Deserialize)]
@@ -196,7 +197,7 @@ impl Node {
     fn review_search(&mut self) {
         let Some(search) = &mut self.search else { return };
         search.expire(self.now);
-        if self.hubs.values().any(Hub::has_joined) {
+        if self.hubs.values().any(|hub| hub.presence().has_joined()) {
             self.search = None;
         }
         let obstacle = self.search_obstacle().map(|(why, _)| why);
@@ -363,9 +364,9 @@ impl Node {
 
     /// Removes from the member list the nodes that an operator has asked the hubs to forget, and stops dialling them.
     fn hide_forgotten(&mut self, effects: &mut Effects) {
-        let digest = forget::digest(self.hubs.values());
+        let digest = forget::digest(self.hubs.values().map(Hub::presence));
         if self.forgotten.replace(digest) != Some(digest)
-            && self.membership.hide(|member| forget::is_forgotten(self.hubs.values(), member))
+            && self.membership.hide(|member| forget::is_forgotten(self.hubs.values().map(Hub::presence), member))
         {
             effects.push(Effect::ViewChanged { hub: None });
         }
@@ -383,7 +384,7 @@ impl Node {
     fn hub_input(&mut self, hub: &HubId, input: HubInput, effects: &mut Effects) {
         let Some(hub) = self.hubs.get_mut(hub) else { return };
         self.only_calls = hub.run_step(self.now, [input], effects);
-        if let Some(known) = hub.presence.take_outlived() {
+        if let Some(known) = hub.take_outlived() {
             self.only_calls = false;
             self.with_membership(effects, |membership, now, facts| membership.outlived(now, known, facts));
         }

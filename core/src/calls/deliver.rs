@@ -191,7 +191,7 @@ impl Calls {
             return self.answer(step, call.number, reply);
         }
         self.callers.replied(step.now, call, &reply);
-        if topology.peer(&call.caller).is_some() {
+        if topology.peers.of(&call.caller).is_some() {
             step.send(&call.caller, HubMessage::CallReply { number: call.number, reply });
         }
     }

@@ -107,7 +107,7 @@ impl Calls {
         if self.is_full(routes) {
             return;
         }
-        let token = routes.registry.record(key).and_then(Record::mine).map_or(0, |row| row.token);
+        let token = routes.registry.mine(key).map_or(0, |row| row.token);
         let sent = smallvec![Sent { to: routes.topology.me.clone(), sequence, token }];
         let (key, deadline) = (key.clone(), step.now + CAST_TIMEOUT);
         let call =

@@ -41,7 +41,7 @@ impl Hub {
         let merged = |row: &Row| {
             row.state == RowState::Kept && self.migrations.has_merged(sequence, &self.as_minted(&self.target(row)))
         };
-        if self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(merged)) {
+        if self.registry.theirs(key).any(merged) {
             return self.work.wait(key);
         }
         let room = if yields { Room::Yield } else { Room::Take };
@@ -266,7 +266,7 @@ impl Hub {
         if self.migrations.is_empty() {
             return;
         }
-        let (mine, it) = (self.registry.record(key).and_then(Record::mine), self.target(row));
+        let (mine, it) = (self.registry.mine(key), self.target(row));
         let sending = mine.and_then(|mine| self.migrations.source_mut(mine.sequence)?.sending.as_mut());
         if let Some(sending) = sending.filter(|sending| sending.to == it) {
             sending.served = Some(true);
@@ -276,7 +276,7 @@ impl Hub {
     /// Handles a member's removal of an instance's registry row. A member's updates arrive in order, so the row's last
     /// state shows whether that instance ever served.
     pub(crate) fn receiver_gone(&mut self, key: &Key, from: &Member, row: &Row) {
-        let mine = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence);
+        let mine = self.registry.mine(key).map(|row| row.sequence);
         mine.into_iter().for_each(|sequence| self.migrations.forget_abandoned(sequence, &(from.clone(), row.sequence)));
         let Some(source) = mine.and_then(|sequence| self.migrations.source_mut(sequence)) else { return };
         source.tried = true;
@@ -360,7 +360,7 @@ impl Hub {
     fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, renewed: bool) {
         self.abort_sending(step, sequence);
         let Some(mut source) = self.migrations.end_source(sequence) else { return };
-        let Some(row) = self.registry.record(key).and_then(Record::mine).cloned() else { return };
+        let Some(row) = self.registry.mine(key).cloned() else { return };
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(&row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
         for message in source.take_buffer(true) {
@@ -406,7 +406,7 @@ impl Hub {
     }
 
     fn serve_despite_freeze(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let Some(row) = self.registry.record(key).and_then(Record::mine) else { return };
+        let Some(row) = self.registry.mine(key) else { return };
         let (hub, id, token) = (self.config.id.clone(), key.id.clone(), self.registry.token(row));
         step.fx.push(Effect::Serve { hub, id, sequence, token });
     }
@@ -588,6 +588,6 @@ impl Hub {
         }
         self.migrations.source(sequence).filter(|source| !source.tried)?;
         let owner = self.peers.get(&self.successor(key)?)?;
-        Some(owner.busy_at + self.way(key).kept_for).filter(|until| *until > now)
+        Some(owner.busy_at() + self.way(key).kept_for).filter(|until| *until > now)
     }
 }

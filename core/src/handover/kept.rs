@@ -7,7 +7,7 @@ use crate::handover::{Room, Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState, StateUse};
-use crate::registry::{Key, Record};
+use crate::registry::Key;
 use crate::time::Time;
 
 impl Hub {
@@ -38,7 +38,7 @@ impl Hub {
     /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
     pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let span = self.way(key).kept_for;
-        let token = self.registry.record(key).and_then(Record::mine).map(|row| self.registry.token(row));
+        let token = self.registry.mine(key).map(|row| self.registry.token(row));
         if let Some(source) = self.migrations.source_mut(sequence) {
             source.stage = Stage::Kept;
             // A state that was already kept once expires at its original deadline, and retains its original token.

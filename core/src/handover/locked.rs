@@ -10,7 +10,7 @@ use crate::driver::{Effect, StopReason};
 use crate::handover::{KEPT, Source, Stage};
 use crate::hub::{Hub, Step};
 use crate::protocol::RowState;
-use crate::registry::{Key, Record};
+use crate::registry::Key;
 
 impl Hub {
     /// How many states this node has dropped although their children should still run. Each loss was reported by a
@@ -43,7 +43,7 @@ impl Hub {
     /// Ends an instance because the hub has lost its quorum, and keeps its state if the child uses handover.
     pub(crate) fn lock_instance(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let is_ending = self.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() || local.kept);
-        let runs = self.registry.record(key).and_then(Record::mine).is_some_and(|row| row.state == RowState::Running);
+        let runs = self.registry.mine(key).is_some_and(|row| row.state == RowState::Running);
         if !(self.migrations.proof.doubts(sequence) || runs && self.way(key).hands_over) {
             return self.stop_instance(step, key, sequence, StopReason::Locked);
         }

@@ -6,7 +6,6 @@ use alloc::collections::BTreeMap;
 
 use super::history::Basis;
 use crate::hub::Hub;
-use crate::hub::work::Job;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
 use crate::time::Time;
@@ -99,7 +98,7 @@ impl Hub {
 
     fn end_outage(&mut self) {
         if core::mem::take(&mut self.migrations.outage).lasts() {
-            self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+            self.work.reconcile_all();
         }
     }
 }

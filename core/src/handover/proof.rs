@@ -7,10 +7,9 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::history::{Basis, Finding, History, Judgement, Rule};
+use super::{REPEAT, Target};
 use crate::config::Migration;
 use crate::driver::StopReason;
-use crate::handover::{REPEAT, Target};
-use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::protocol::{HubMessage, WireHistory};
@@ -165,7 +164,7 @@ impl Hub {
     /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
     /// current boot, this number never changes while the process runs.
     pub(super) fn process_of(&self, node: &NodeId) -> Member {
-        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.minted) }
+        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.minted()) }
     }
 
     /// The members of the view that can report their history, this node included.
@@ -208,7 +207,7 @@ impl Hub {
     /// are any: the report then waits until each has ended, or has come up after all.
     fn stop_takeovers(&mut self, step: &mut Step<'_>, asker: &Member, since: u64) -> bool {
         let is_claimed = |key: &Key| {
-            let mut rows = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));
+            let mut rows = self.registry.theirs(key);
             rows.any(|row| *self.registry.node_of(row) == asker.node) && self.way(key).hands_over
         };
         let starting =
@@ -239,7 +238,7 @@ impl Hub {
         if inquiry.finding.is_none() {
             inquiry.finding = self.collect_reports(step, &mut inquiry);
             if inquiry.finding.is_some() {
-                self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+                self.work.reconcile_all();
             }
         }
         self.migrations.proof.inquiry = Some(inquiry);

@@ -11,7 +11,7 @@ use crate::handover::{Given, Identity, Offer, RETRY, TAKEN, Taker, Target, Trans
 use crate::hub::{Hub, Step};
 use crate::id::{Member, Token};
 use crate::protocol::{HandoverStep, HubMessage, RowState, StateUse};
-use crate::registry::{Key, Record, Row};
+use crate::registry::{Key, Row};
 
 /// The fields by which handover messages identify the transfer that they belong to.
 #[derive(Clone, Copy, Debug)]
@@ -146,8 +146,8 @@ impl Hub {
     /// running node raises its boot when it learns that its name has had a higher one, but the ids of its instances
     /// keep the original boot.
     pub(crate) fn as_minted(&self, (member, sequence): &Target) -> Target {
-        let peer = self.peers.get(&member.node).filter(|peer| peer.member == *member);
-        let boot = peer.map_or(member.boot, |peer| peer.minted);
+        let peer = self.peers.of(member);
+        let boot = peer.map_or(member.boot, |peer| peer.minted());
         (Member { node: member.node.clone(), boot }, *sequence)
     }
 
@@ -242,7 +242,7 @@ impl Hub {
     /// Stops waiting for the remaining chunks of a state to merge, because its sender has been removed from the
     /// registry.
     pub(crate) fn source_gone(&mut self, step: &mut Step<'_>, key: &Key, from: &Member, row: &Row) {
-        let Some(to) = self.registry.record(key).and_then(Record::mine).map(|row| row.sequence) else { return };
+        let Some(to) = self.registry.mine(key).map(|row| row.sequence) else { return };
         let its = |transfer: &Transfer| {
             transfer.stage == TransferStage::Receiving && transfer.from.0 == *from && transfer.from.1 == row.sequence
         };
@@ -296,7 +296,7 @@ impl Hub {
 
     /// The fencing token of another member's instance, according to the registry.
     fn token_of(&self, key: &Key, target: &Target) -> Option<Token> {
-        let mut theirs = self.registry.record(key)?.theirs(&self.registry);
+        let mut theirs = self.registry.theirs(key);
         theirs.find(|row| self.target(row) == *target).map(|row| self.registry.token(row))
     }
 
@@ -371,7 +371,7 @@ impl Hub {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && !self.migrations.has_succeeded(sequence, &self.as_minted(&self.target(row)), row.token)
         };
-        self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(goes_on))
+        self.registry.theirs(key).any(goes_on)
     }
 
     pub(super) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {

@@ -80,12 +80,12 @@ impl Hub {
 
     pub(super) fn serves_elsewhere(&self, key: &Key) -> bool {
         let serves = |row: &Row| row.state == RowState::Running;
-        self.registry.record(key).is_some_and(|record| record.theirs(&self.registry).any(serves))
+        self.registry.theirs(key).any(serves)
     }
 
     /// The remote instance with this node name and sequence number, if the local registry shows it in `state`.
     pub(super) fn named(&self, key: &Key, (node, sequence): (&NodeId, u64), state: RowState) -> Option<Target> {
         let its = |row: &&Row| (row.sequence, row.state) == (sequence, state) && self.registry.node_of(row) == node;
-        self.registry.record(key)?.theirs(&self.registry).find(its).map(|row| self.target(row))
+        self.registry.theirs(key).find(its).map(|row| self.target(row))
     }
 }

@@ -7,7 +7,7 @@ macro_rules! topology {
         &crate::peers::Topology {
             me: &$hub.me,
             phase: $hub.phase,
-            seniority: $hub.attributes.seniority,
+            attributes: &$hub.attributes,
             max_protocol: $hub.options.max_protocol,
             peers: &$hub.peers,
             view: &$hub.view,

@@ -5,14 +5,16 @@
 mod lend;
 
 mod explain;
+mod peers;
+mod presence;
 mod quorum;
 mod requests;
 mod sabotage;
+mod status;
 mod step;
 mod timers;
 pub(crate) mod work;
 
-use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -27,8 +29,7 @@ use crate::handover::Migrations;
 use crate::hashing::Subject;
 use crate::hub::work::Work;
 use crate::id::{ChildId, Member, NodeId, RequestId};
-use crate::peers::Presence;
-use crate::peers::peer::Peer;
+use crate::peers::{Peers, Presence};
 use crate::placement::Placement;
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
@@ -42,6 +43,7 @@ use crate::sync::Synchronizer;
 use crate::sync::outbox::Outbox;
 use crate::time::Time;
 use crate::view::View;
+use crate::wire::version::{OLDEST, PROTOCOL};
 pub(crate) use step::{Delivery, Step, bounded};
 
 /// An input to a hub's state machine.
@@ -162,7 +164,7 @@ pub struct Hub {
     // The state of each topic. `docs/architecture.md` lists the parts, which keep theirs private.
     pub(crate) presence: Presence,
     pub(crate) settings: Settings,
-    pub(crate) peers: BTreeMap<NodeId, Peer>,
+    pub(crate) peers: Peers,
     pub(crate) view: View,
     pub(crate) quorum: Quorum,
     pub(crate) registry: Registry,
@@ -251,7 +253,7 @@ impl Hub {
             attributes: Attributes { seniority: u64::from(is_ready), ..attributes },
             presence: Presence::new(&me, alone, is_ready, now),
             settings,
-            peers: BTreeMap::new(),
+            peers: Peers::default(),
             view,
             quorum,
             registry,
@@ -456,5 +458,13 @@ impl Hub {
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::in_flight).sum()
+    }
+
+    /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to
+    /// [`VERSIONS`](crate::wire::VERSIONS).
+    #[must_use]
+    pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
+        self.options.max_protocol = max_protocol.clamp(OLDEST, PROTOCOL);
+        self
     }
 }

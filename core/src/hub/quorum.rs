@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 
 use crate::driver::{Effect, Reply};
 use crate::hook::HookEvent;
-use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId, RequestId};
 use crate::protocol::{Known, Phase, WireMemory};
@@ -66,7 +65,7 @@ impl Hub {
         step.hook(HookEvent::QuorumRegained { members: self.quorum.connected() });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
         if self.view.is_complete() {
-            self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+            self.work.reconcile_all();
         } else {
             // Nothing could start in a view that completed while the hub was locked, so make the next complete view
             // reconcile all children.
@@ -204,8 +203,8 @@ impl Hub {
     }
 
     pub(super) fn lease_released(&mut self, step: &mut Step<'_>, from: &Member, round: u64) {
-        if let Some(peer) = self.peers.get_mut(&from.node).filter(|peer| peer.member == *from) {
-            peer.released = peer.released.max(Some(round));
+        if let Some(peer) = self.peers.of_mut(from) {
+            peer.release(round);
         }
         if self.quorum.released(from, round) {
             reached!(ReleaseEndsFence);
@@ -283,9 +282,7 @@ impl Hub {
         }
         let Some(owed) = self.quorum.write_confirmed(number) else { return };
         for (member, round) in owed {
-            if self.quorum.needed().is_some()
-                && topology!(self).peer(&member).is_some_and(|peer| self.has_my_rule(peer))
-            {
+            if self.quorum.needed().is_some() && self.peers.of(&member).is_some_and(|peer| self.has_my_rule(peer)) {
                 self.answer_round(step, &member, round);
             }
         }

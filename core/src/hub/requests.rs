@@ -9,13 +9,14 @@ use crate::config::limits;
 use crate::driver::{CallKey, ExitReason};
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, Member, NodeId};
-use crate::peers::peer::Compared;
+use crate::peers::peer::Peer;
 use crate::protocol::{Assignment, Decision, Phase, RowState, WireGone};
-use crate::registry::{Dot, Key, Record, Row};
+use crate::registry::{Dot, Key, Row};
 use crate::request::{ChildFailure, StartOptions};
 use crate::requests::finishing::Finishing;
 use crate::requests::{Caller, Number, Slice};
 use crate::spec::ChildSpec;
+use crate::time::Time;
 
 impl Hub {
     /// Processes a bounded number of the open requests' children. Pauses while a member cannot keep up.
@@ -48,9 +49,9 @@ impl Hub {
         if !self.requests.may_declare(&self.registry, number, &key) {
             return;
         }
-        self.sync.count_op();
+        self.outbox.count_op();
         let dot = Dot::new(origin, self.sync.mint());
-        let mut nodes = self.requests.await_start(number, &spec.id, dot, self.sync.op());
+        let mut nodes = self.requests.await_start(number, &spec.id, dot, self.outbox.op());
         if sabotaged!(self.config, OneOfMapping) {
             nodes = nodes.map(|nodes| nodes.into_iter().take(1).collect());
         }
@@ -82,13 +83,13 @@ impl Hub {
                 self.requests.await_stopped(&self.registry, number, &key, awaited);
             }
         }
-        self.requests.stopped_slice(step, number, self.sync.op());
+        self.requests.stopped_slice(step, number, self.outbox.op());
         children.len()
     }
 
     /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
     pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
-        self.sync.count_op();
+        self.outbox.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
         for dot in dots {
             self.requests.start_stopped(cluster!(self), *dot);
@@ -154,9 +155,8 @@ impl Hub {
     #[must_use]
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
-        let has_copy = self.registry.record(&key).is_some_and(|record| record.theirs(&self.registry).next().is_some());
-        let compared = self.sync.pulls.deadline().is_none()
-            || topology!(self).partners().all(|peer| peer.compared != Compared::Never);
+        let has_copy = self.registry.theirs(&key).next().is_some();
+        let compared = self.sync.pulls.deadline().is_none() || topology!(self).partners().all(Peer::was_compared);
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }
@@ -238,7 +238,7 @@ impl Hub {
 
     pub(crate) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
         let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
-        let mine = self.registry.record(&key).and_then(Record::mine);
+        let mine = self.registry.mine(&key);
         let finishes = |row: &&Row| row.state == RowState::Running && self.is_over(&key, row.dot(), reason);
         let Some(pid) = mine.filter(finishes).map(|row| self.registry.pid(row)) else { return };
         if self.finishing.begin(step.now, sequence, pid) {
@@ -253,5 +253,13 @@ impl Hub {
                 self.changed(step, &instance.id);
             }
         }
+    }
+
+    /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
+    /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
+    pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
+        let Some(counter) = self.presence.lone_counter(now) else { return };
+        // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any node.
+        self.registry.see_upto(origin, self.sync.skip_to(counter));
     }
 }

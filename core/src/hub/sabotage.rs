@@ -48,7 +48,7 @@ impl Hub {
             step.starting.push(Effect::Start { hub, spec, pid, token, role, standby });
         }
         if sabotaged!(self, AnswerEarly)
-            && let Some(row) = self.registry.record(key).and_then(|record| record.mine()).cloned()
+            && let Some(row) = self.registry.mine(key).cloned()
         {
             self.copy_is_up(step, key, &row);
         }

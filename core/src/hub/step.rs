@@ -13,6 +13,7 @@ use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
+use crate::peers::peer::Peer;
 use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
@@ -155,7 +156,9 @@ impl Hub {
                 HubInput::Child { sequence, event } => self.child(step, sequence, event),
                 HubInput::Load(sample) => self.load(step, sample),
                 HubInput::Leave => self.leave(step),
-                HubInput::WishToLeave(ticket) => self.wish_to_leave(step, ticket),
+                HubInput::WishToLeave(ticket) => {
+                    self.presence.wish_to_leave(step, topology!(self), &self.quorum, ticket)
+                }
                 HubInput::Close => {
                     self.close(step);
                     return false;
@@ -167,7 +170,7 @@ impl Hub {
                 HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
                 HubInput::Cancel(id) => self.getters.cancel(step, id),
                 HubInput::Persisted(number) => self.confirm_write(step, number),
-                HubInput::Datagram { to, payload } => self.send_datagram(step, &to, payload),
+                HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
             }
             only_calls &= step.named.is_empty();
             self.reconcile_named(step);
@@ -224,7 +227,9 @@ impl Hub {
     pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
         self.stop_locked(step);
         self.join(step);
-        self.resume_deferred_leave(step);
+        if self.presence.may_resume_leave(&self.peers, &self.quorum, &self.outbox) {
+            self.leave(step);
+        }
         // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
         // from it if that takes too long.
         self.continue_claiming(step);
@@ -233,8 +238,8 @@ impl Hub {
         self.reconcile_named(step);
         self.complete_view(step);
         self.follow_lock(step);
-        self.note_acting(step.now);
-        self.note_readiness();
+        self.presence.note_acting(step.now, &self.config, topology!(self));
+        self.presence.note_readiness(topology!(self), &self.quorum);
         self.follow_wishes(step);
         if self.disk.is_outdated() {
             self.persist(step);
@@ -291,7 +296,7 @@ impl Hub {
             self.defects.hoard.push(body.clone());
         }
         // Drop messages of other incarnations, and of members that are not up.
-        if self.peers.get(&from.node).is_none_or(|peer| peer.member != from) {
+        if self.peers.of(&from).is_none() {
             return;
         }
         if self.presence.incarnations().is_past(&from) {
@@ -319,8 +324,10 @@ impl Hub {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
-            HubMessage::Datagram { payload } => self.datagram_arrived(step, from, payload),
-            _ if !self.peers.get(&from.node).is_some_and(crate::peers::peer::Peer::is_accepted) => (),
+            HubMessage::Datagram { payload } => {
+                step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
+            }
+            _ if !self.peers.get(&from.node).is_some_and(Peer::is_accepted) => (),
             _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
@@ -356,7 +363,7 @@ impl Hub {
                 self.quorum.note_reset(memory.known.epoch);
             }
             HubMessage::Departure { ticket, clock, answer } => {
-                self.receive_departure(step, &from, (ticket, clock), answer);
+                self.presence.receive_departure(step, topology!(self), &from, (ticket, clock), answer);
             }
             HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
             HubMessage::HistoryAsk { view, since } => self.history_asked(&from.node, view, since),

@@ -126,9 +126,9 @@ impl Hub {
             Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
-            Timer::Departure => self.presence.departure.deadline(),
+            Timer::Departure => self.presence.wish_deadline(),
             Timer::Restore => self.sync.restoring_until,
-            Timer::Join => self.join_deadline().filter(|_| !self.is_restoring()),
+            Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.is_restoring()),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Disk => self.disk.deadline(),
             Timer::Broadcast => self.broadcast_at(),
@@ -162,7 +162,7 @@ impl Hub {
             }
             Timer::Deferral => self.expire_deferrals(step),
             Timer::Disk => self.disk.answer_due(step, step.now),
-            Timer::Departure => self.repeat_wish(step),
+            Timer::Departure => self.presence.repeat_wish(step, topology!(self)),
             Timer::Restore => self.end_restore(step),
             // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
             // of every step.

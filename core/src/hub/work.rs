@@ -102,4 +102,8 @@ impl Work {
     pub(crate) fn swept(&mut self, host: HostIx) {
         self.passes.retain(|pass| pass.job != Job::Sweep(host));
     }
+
+    pub(crate) fn reconcile_all(&mut self) {
+        self.add_ranges([(0, u64::MAX)], Job::Reconcile);
+    }
 }

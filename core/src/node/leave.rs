@@ -4,10 +4,10 @@ use alloc::vec::Vec;
 use core::mem;
 
 use super::Node;
+use super::attempts::{self, Attempt};
 use crate::driver::{Effect, Effects, Lane, Packet, Reply, Request};
 use crate::hub::{Hub, HubInput};
 use crate::id::{HubId, Member, RequestId};
-use crate::peers::departure::{self, Attempt};
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;
 
@@ -55,7 +55,7 @@ impl Node {
     }
 
     fn announce_wishes(&mut self, effects: &mut Effects) {
-        for (hub, ticket) in departure::wishes(self, &self.attempts) {
+        for (hub, ticket) in attempts::wishes(self, &self.attempts) {
             self.hub_input(&hub, HubInput::WishToLeave(ticket), effects);
         }
     }

@@ -2,9 +2,11 @@
 //! children that already run there, so the cluster's copies must win when the two meet (`docs/ALGORITHM.md`, "A node
 //! that began alone").
 
-use crate::hub::Hub;
+use crate::config::HubConfig;
 use crate::id::{Boot, NodeId};
+use crate::peers::{Peers, Presence, Topology};
 use crate::registry::{Dot, Row};
+use crate::supervision::Supervisor;
 use crate::time::Time;
 
 /// The first protocol version in which a node's hello identifies the instances that it started before it met another
@@ -32,33 +34,29 @@ fn lone_counter(boot: Boot, millis: u128) -> u64 {
     FIRST_COUNTER + (boot.min(Boot::MAX).0 >> 16) + elapsed
 }
 
-impl Hub {
-    /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
-    /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
-    pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
-        let Company::NotSince(opened) = self.presence.company else { return };
-        let skipped = self.sync.skip_to(lone_counter(self.presence.pid_boot, now.since(opened).as_millis()));
-        // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any
-        // node.
-        self.registry.see_upto(origin, skipped);
+impl Presence {
+    /// The counter above which this node numbers its starts, if it has met no other node.
+    pub(crate) fn lone_counter(&self, now: Time) -> Option<u64> {
+        let Company::NotSince(opened) = self.company else { return None };
+        Some(lone_counter(self.pid_boot, now.since(opened).as_millis()))
     }
 
     /// Records that this node has accepted another's hello.
-    pub(crate) fn end_solitude(&mut self) {
-        if let Company::NotSince(_) = self.presence.company {
-            self.presence.company = Company::Met { lone: self.supervisor.last_sequence() };
+    pub(crate) fn end_solitude(&mut self, supervisor: &Supervisor) {
+        if let Company::NotSince(_) = self.company {
+            self.company = Company::Met { lone: supervisor.last_sequence() };
         }
     }
 
     /// The sequence number of the last instance that this node started before it met another node, as announced in its
     /// hellos; 0 if there is none.
-    pub(crate) fn lone_for_hello(&self) -> u64 {
-        if self.options.max_protocol < SINCE { 0 } else { self.last_lone() }
+    pub(crate) fn lone_for_hello(&self, topology: &Topology<'_>, supervisor: &Supervisor) -> u64 {
+        if topology.max_protocol < SINCE { 0 } else { self.last_lone(supervisor) }
     }
 
-    fn last_lone(&self) -> u64 {
-        match self.presence.company {
-            Company::NotSince(_) => self.supervisor.last_sequence(),
+    pub(crate) fn last_lone(&self, supervisor: &Supervisor) -> u64 {
+        match self.company {
+            Company::NotSince(_) => supervisor.last_sequence(),
             Company::Met { lone } => lone,
         }
     }
@@ -66,21 +64,28 @@ impl Hub {
     /// Forgets which instances were started before their node had met another. Called when this node and a member lose
     /// each other: later duplicates come from one taking over the other's children, and the original instances on a
     /// cluster's first node must not lose to such duplicates.
-    pub(crate) fn forget_lone_instances(&mut self) {
-        if let Company::Met { lone } = &mut self.presence.company {
+    pub(crate) fn forget_lone_instances(&mut self, peers: &mut Peers) {
+        if let Company::Met { lone } = &mut self.company {
             *lone = 0;
         }
-        self.peers.values_mut().for_each(|peer| peer.lone = 0);
+        peers.values_mut().for_each(|peer| peer.lone = 0);
     }
 
     /// The boot (incarnation number) of `node`, if it started the instance that `row` describes before it had met
     /// another node. Always `None` with leases, where fencing tokens show which instance is the later one.
-    pub(crate) fn started_alone(&self, node: &NodeId, row: &Row) -> Option<Boot> {
-        let (lone, boot) = match self.peers.get(node) {
+    pub(crate) fn started_alone(
+        &self,
+        config: &HubConfig,
+        peers: &Peers,
+        supervisor: &Supervisor,
+        node: &NodeId,
+        row: &Row,
+    ) -> Option<Boot> {
+        let (lone, boot) = match peers.get(node) {
             Some(peer) => (peer.lone, peer.minted),
-            None => (self.last_lone(), self.presence.pid_boot),
+            None => (self.last_lone(supervisor), self.pid_boot),
         };
-        (lone > 0 && row.sequence <= lone && !self.config.partition.is_leased()).then_some(boot)
+        (lone > 0 && row.sequence <= lone && !config.partition.is_leased()).then_some(boot)
     }
 }
 

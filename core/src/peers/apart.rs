@@ -5,12 +5,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::config::Distribution;
-use crate::hub::Hub;
+use crate::config::{Distribution, HubConfig};
 use crate::id::{HubId, Member, NodeId};
-use crate::node::{MemberState, Node};
-use crate::protocol::{Phase, RowState};
-use crate::registry::Key;
+use crate::peers::Peers;
+use crate::protocol::Phase;
 use crate::settings::Difference;
 
 /// A member that cannot agree with this node on a hub's shared settings, so that the two do not share the hub.
@@ -65,28 +63,18 @@ pub enum NotTaking {
 }
 
 /// Whether a member would take over the children of a leaving node.
-enum Stance {
+pub(crate) enum Stance {
     Takes,
     Leaves,
     TakesNone(NotTaking),
 }
 
-impl Hub {
-    /// The members that run this hub with other settings, sorted by name. The hub reports each by a
-    /// [`ConfigMismatch`](crate::hook::HookEvent::ConfigMismatch) event when it meets the member.
-    #[must_use]
-    pub fn mismatches(&self) -> Vec<Mismatch> {
-        let differing = |peer: &crate::peers::peer::Peer| {
-            peer.mismatch().cloned().map(|fields| Mismatch { member: peer.member.clone(), fields })
-        };
-        self.peers.values().filter_map(differing).collect()
-    }
-
-    fn stance(&self, member: &Member) -> Stance {
-        let Some(peer) = self.peers.get(&member.node).filter(|peer| peer.member == *member) else {
+impl Peers {
+    pub(crate) fn stance(&self, config: &HubConfig, member: &Member) -> Stance {
+        let Some(peer) = self.of(member) else {
             return Stance::TakesNone(NotTaking::NotInHub);
         };
-        let by_weight = self.config.distribution == Distribution::ConsistentHashing;
+        let by_weight = config.distribution == Distribution::ConsistentHashing;
         Stance::TakesNone(match (peer.mismatch(), peer.phase()) {
             (Some(fields), _) => NotTaking::OtherSettings(fields.clone()),
             (None, None) => NotTaking::NotInHub,
@@ -97,49 +85,6 @@ impl Hub {
             // A member that is still joining also counts as taking children, because the leaving node waits for it.
             _ => return Stance::Takes,
         })
-    }
-
-    /// How many children run on this node and have no running copy on any node that is not leaving.
-    fn last_copies(&self) -> u64 {
-        let elsewhere = |key: &Key| {
-            let others = self.registry.record(key).into_iter().flat_map(|record| record.theirs(&self.registry));
-            others
-                .filter(|row| row.state == RowState::Running)
-                .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
-        };
-        let here = self.supervisor.iter().filter(|(_, local)| !local.kept && !elsewhere(&local.key));
-        here.count() as u64
-    }
-}
-
-impl Node {
-    /// The nodes that are up and stay, but would take none of this node's children in `hub`, with the reasons. Empty if
-    /// any node would take some, or if no other node stays.
-    #[must_use]
-    pub fn non_takers(&self, hub: &HubId) -> Vec<(NodeId, NotTaking)> {
-        let Some(hub) = self.hub(hub) else { return Vec::new() };
-        let mut others = Vec::new();
-        for info in self.members() {
-            if info.member == *self.member() || !matches!(info.state, MemberState::Up | MemberState::Suspect) {
-                continue;
-            }
-            match hub.stance(&info.member) {
-                Stance::Takes => return Vec::new(),
-                Stance::Leaves => {}
-                Stance::TakesNone(why) => others.push((info.member.node, why)),
-            }
-        }
-        others
-    }
-
-    /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node
-    /// would take them, no other node stays, or nothing runs here. Children tied to a node by labels or a mapping count
-    /// only if no other node takes any children.
-    #[must_use]
-    pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
-        let others = self.non_takers(hub);
-        let children = if others.is_empty() { 0 } else { self.hub(hub)?.last_copies() };
-        (children > 0).then(|| LastCopies { hub: hub.clone(), children, others })
     }
 }
 

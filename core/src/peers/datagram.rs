@@ -4,25 +4,21 @@
 use bytes::Bytes;
 
 use crate::config::limits;
-use crate::driver::Effect;
-use crate::hub::{Hub, Step};
-use crate::id::{Member, NodeId};
+use crate::hub::Step;
+use crate::id::NodeId;
+use crate::peers::Topology;
 use crate::protocol::HubMessage;
 
 /// The first protocol version that has datagrams.
 const SINCE: u16 = 4;
 
-impl Hub {
+impl<'a> Topology<'a> {
     pub(crate) fn send_datagram(&self, step: &mut Step<'_>, to: &NodeId, payload: Bytes) {
         if let Some(peer) = self.peers.get(to)
-            && peer.protocol.min(self.max_protocol()) >= SINCE
+            && peer.protocol.min(self.max_protocol) >= SINCE
             && payload.len() <= limits::PAYLOAD
         {
             step.send(&peer.member, HubMessage::Datagram { payload });
         }
-    }
-
-    pub(crate) fn datagram_arrived(&self, step: &mut Step<'_>, from: Member, payload: Bytes) {
-        step.fx.push(Effect::Datagram { hub: self.config.id.clone(), from: from.node, payload });
     }
 }

@@ -4,11 +4,16 @@
 use alloc::vec::Vec;
 use core::fmt;
 
-use crate::hub::{Hub, Step};
-use crate::id::{Member, NodeId};
+use crate::hook::HookEvent;
+use crate::hub::Step;
+use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::Incarnation;
-use crate::protocol::Phase;
-use crate::registry::MAX_ORIGINS;
+use crate::peers::peer::Peer;
+use crate::peers::{Presence, SEARCH, Topology};
+use crate::protocol::{Phase, WireLife};
+use crate::quorum::Quorum;
+use crate::registry::{MAX_ORIGINS, Registry};
+use crate::steering::SteerError;
 
 /// With this many nodes that are neither up nor forgotten, a hub gets a `Crowded` warning: its operator probably never
 /// runs `forget` for nodes that are gone.
@@ -41,44 +46,89 @@ impl fmt::Display for Crowded {
     }
 }
 
-impl Hub {
-    /// The size of this hub's history of nodes, if an operator should reduce it.
-    #[must_use]
-    pub fn crowded(&self) -> Option<Crowded> {
-        let (known, incarnations) = (self.presence.incarnations(), self.registry.lives());
-        let is_absent = |node: &&NodeId| **node != self.me.node && !self.peers.contains_key(*node);
+impl Presence {
+    /// Whether an operator has forgotten a name on this node since the last call.
+    pub(crate) fn take_news(&mut self) -> bool {
+        self.incarnations.take_news()
+    }
+
+    /// Records an operator's declaration that the last incarnation of `node` will never return.
+    pub(crate) fn forget_name(&mut self, topology: &Topology<'_>, node: &NodeId) -> Result<(), SteerError> {
+        if *node == topology.me.node || topology.peers.contains_key(node) {
+            return Err(SteerError::StillHere(node.clone()));
+        }
+        if self.incarnations.get(node).is_none_or(|incarnation| incarnation.forgotten) {
+            return Err(SteerError::UnknownName(node.clone()));
+        }
+        self.incarnations.forget(node);
+        Ok(())
+    }
+
+    /// Handles a member's rejection of this node's incarnation. This node raises its boot (incarnation number) if the
+    /// member knows a later incarnation. It also does so if only a minority of members has marked it as forgotten,
+    /// since their views could otherwise never agree. If a majority has done so, this node withdraws from the hub until
+    /// it is restarted.
+    /// Returns whether it must withdraw now.
+    pub(crate) fn handle_rejection(
+        &mut self,
+        step: &mut Step<'_>,
+        topology: &Topology<'_>,
+        from: &NodeId,
+        known: &WireLife,
+    ) -> bool {
+        if known.member.node != topology.me.node
+            || known.member.boot < topology.me.boot
+            || known.member.boot > Boot::MAX
+        {
+            return false;
+        }
+        if known.member.boot > topology.me.boot {
+            self.outlived = self.outlived.max(Some(known.member.boot));
+        } else if known.forgotten && !self.has_withdrawn {
+            if self.forgotten_by.is_empty() {
+                self.forgotten_at = step.now;
+                step.hook(HookEvent::NameForgotten { by: from.clone() });
+            }
+            self.forgotten_by.insert(from.clone());
+            // Wait only a limited time for a majority: some members may not run the hub, or may not have answered yet.
+            let (by, waited) = (self.forgotten_by.len(), step.now.since(self.forgotten_at) >= SEARCH);
+            let listens = |(node, peer): &(&NodeId, &Peer)| peer.is_accepted() && !self.forgotten_by.contains(*node);
+            let listen = topology.peers.iter().filter(listens).count();
+            // Require a majority before withdrawing, so that a single lying member cannot evict this node.
+            if 2 * by > topology.peers.len() || (waited && by > listen) {
+                self.has_withdrawn = true;
+                return true;
+            } else if waited {
+                self.outlived = self.outlived.max(Some(topology.me.boot));
+            }
+        }
+        false
+    }
+
+    /// See [`Hub::crowded`](crate::Hub::crowded).
+    pub(crate) fn crowded(&self, topology: &Topology<'_>, registry: &Registry) -> Option<Crowded> {
+        let (known, incarnations) = (self.incarnations(), registry.lives());
+        let is_absent = |node: &&NodeId| **node != topology.me.node && !topology.peers.contains_key(*node);
         let absent: Vec<NodeId> = known.names().filter(is_absent).cloned().collect();
         let is_crowded = absent.len() >= MANY_ABSENT || incarnations >= MAX_ORIGINS / 4 || known.is_crowded();
         is_crowded.then(|| Crowded { absent, incarnations, names: known.count() })
     }
 
-    /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
-    /// registries with this node, so they learn of it before their next periodic sync.
-    pub(crate) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
-        if !self.presence.incarnations.take_news() {
-            return;
-        }
-        let accepted = self.peers.values().filter(|peer| peer.is_accepted());
-        for node in accepted.map(|peer| peer.member.node.clone()).collect::<Vec<_>>() {
-            self.send_hello(step, &node, false);
-        }
-    }
-
     /// Records a member that is down and that only the membership protocol knows of, so that an operator can forget it.
     /// It may have died before its first hello, or never have run this hub.
-    pub(crate) fn introduce_absent(&mut self, member: &Member) {
-        let is_known = self.presence.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
-        if !is_known && !self.quorum.is_locked() && self.phase != Phase::Leaving {
+    pub(crate) fn introduce_absent(&mut self, phase: Phase, quorum: &Quorum, member: &Member) {
+        let is_known = self.incarnations.get(&member.node).is_some_and(|known| known.boot >= member.boot);
+        if !is_known && !quorum.is_locked() && phase != Phase::Leaving {
             let incarnation = Incarnation { boot: member.boot, mints: member.boot, forgotten: false };
-            self.presence.incarnations.meet(&member.node, incarnation);
+            self.incarnations.meet(&member.node, incarnation);
         }
     }
 }
 
 /// Whether a node with these hubs can drop a member: one hub has forgotten it, and no other still knows its name.
-pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Hub>, member: &Member) -> bool {
+pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Presence>, member: &Member) -> bool {
     let mut is_forgotten = false;
-    for known in hubs.filter_map(|hub| hub.presence.incarnations.get(&member.node)) {
+    for known in hubs.filter_map(|hub| hub.incarnations.get(&member.node)) {
         if !known.forgotten {
             return false;
         }
@@ -88,6 +138,6 @@ pub(crate) fn is_forgotten<'a>(hubs: impl Iterator<Item = &'a Hub>, member: &Mem
 }
 
 /// A digest that changes whenever [`is_forgotten`] may change for these hubs.
-pub(crate) fn digest<'a>(hubs: impl Iterator<Item = &'a Hub>) -> u64 {
-    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.presence.incarnations.print()))
+pub(crate) fn digest<'a>(hubs: impl Iterator<Item = &'a Presence>) -> u64 {
+    hubs.fold(0, |digest, hub| digest.wrapping_add(hub.incarnations.print()))
 }

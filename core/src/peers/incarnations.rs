@@ -174,11 +174,6 @@ impl Incarnations {
         self.names.keys()
     }
 
-    /// The names that no operator has forgotten.
-    pub(crate) fn remembered(&self) -> impl Iterator<Item = &NodeId> {
-        self.names.keys()
-    }
-
     /// Whether this member is superseded by a later incarnation, or forgotten.
     pub(crate) fn is_past(&self, member: &Member) -> bool {
         self.get(&member.node).is_some_and(|incarnation| {

@@ -3,13 +3,16 @@
 
 use core::time::Duration;
 
-use super::SEARCH;
 use super::peer::{Compared, Peer};
 use super::readiness::{NotReady, WasReady};
-use crate::config::Migration;
-use crate::hub::{Hub, Step};
+use super::{Peers, Presence, SEARCH, Topology};
+use crate::config::{HubConfig, Migration};
+use crate::hub::Step;
 use crate::id::NodeId;
 use crate::protocol::{Phase, Standing};
+use crate::quorum::Quorum;
+use crate::registry::Registry;
+use crate::sync::outbox::Outbox;
 use crate::time::Time;
 
 /// How often a node that has restored children from disk checks whether the members with incompatible settings, which
@@ -20,16 +23,25 @@ const APART: Duration = Duration::from_secs(1);
 /// recognises restored children by seeing them during that phase.
 const NEXT_STEP: Duration = Duration::from_millis(1);
 
-impl Hub {
+impl Presence {
     /// Makes this node ready once it has received the hub's list of children (the declared set), or knows that no
     /// member can send that list.
-    pub(crate) fn join(&mut self, step: &mut Step<'_>) {
-        if self.phase != Phase::Joining || self.quorum.standing() != Standing::Counted || self.is_restoring() {
-            return;
+    /// Returns whether it has announced that.
+    pub(crate) fn try_join(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+        outbox: &mut Outbox,
+    ) -> bool {
+        if quorum.standing() != Standing::Counted {
+            return false;
         }
-        let accepted = || self.peers.values().filter(|peer| peer.is_accepted());
+        let accepted = || topology.peers.accepted();
         let knowing = accepted().any(Peer::has_declared_set);
-        let waited = self.presence.searches_until.is_none_or(|until| until <= step.now) && self.obstacle().is_none();
+        let waited = self.searches_until.is_none_or(|until| until <= now)
+            && self.obstacle(config, topology.peers, quorum).is_none();
         let informed = if knowing {
             accepted().any(|peer| peer.compared == Compared::InThisPhase && peer.has_declared_set())
         } else {
@@ -38,120 +50,126 @@ impl Hub {
         };
         // Extend the grace period after a restore if members with incompatible settings outnumber the accepted peers:
         // those members probably run the restored children.
-        let apart = self.peers.values().filter(|peer| peer.has_other_settings()).count();
+        let apart = topology.peers.values().filter(|peer| peer.has_other_settings()).count();
         let is_outnumbered = apart > accepted().count();
-        if self.presence.grace.is_some() && is_outnumbered {
-            self.presence.grace = self.presence.grace.max(Some(step.now + APART));
+        if self.grace.is_some() && is_outnumbered {
+            self.grace = self.grace.max(Some(now + APART));
         }
         // The grace period after a restore ends early if a member that has already joined appears. Otherwise it
         // continues, because more nodes may be back soon with their children.
-        self.presence.grace = self.presence.grace.filter(|until| *until > step.now && !knowing);
+        self.grace = self.grace.filter(|until| *until > now && !knowing);
         let alone = waited && accepted().count() == 0;
-        if (informed || alone) && (self.presence.grace.is_none() || !is_outnumbered && self.are_all_back()) {
-            self.phase = Phase::Ready;
-            self.sync.count_op();
-            self.presence.ready_op = self.sync.op();
-            (self.presence.searches_until, self.presence.grace, self.presence.founds) = (None, None, !knowing);
-            self.outbox.phase(Phase::Ready);
-            self.calls.reject_undeclared(step, &self.registry);
-            // Send this node's seniority together with its new phase, so that all members that have it in their view
-            // agree on its seniority.
-            let highest = self.peers.values().map(|peer| peer.attributes.seniority).max().unwrap_or(0);
-            self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
-            self.refresh_view(step);
-        } else if self.presence.searches_until.is_some_and(|until| until <= step.now) {
+        if (informed || alone) && (self.grace.is_none() || !is_outnumbered && self.are_all_back(topology)) {
+            (self.searches_until, self.grace, self.founds) = (None, None, !knowing);
+            self.ready_op = outbox.probe(Phase::Ready);
+            return true;
+        }
+        if self.searches_until.is_some_and(|until| until <= now) {
             // The search time is over, but a peer has yet to answer. Clear the timer, and keep waiting for the registry
             // comparison.
-            self.presence.searches_until = None;
+            self.searches_until = None;
         }
+        false
     }
 
     /// Whether this node has compared its restored registry with every node that any of the saved states mentions. If
     /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
-    fn are_all_back(&self) -> bool {
+    pub(crate) fn are_all_back(&self, topology: &Topology<'_>) -> bool {
         let is_back = |node: &NodeId| {
-            *node == self.me.node
-                || self.peers.get(node).is_some_and(|peer| peer.is_accepted() && peer.compared == Compared::InThisPhase)
+            *node == topology.me.node
+                || topology
+                    .peers
+                    .get(node)
+                    .is_some_and(|peer| peer.is_accepted() && peer.compared == Compared::InThisPhase)
         };
-        self.presence.incarnations.remembered().all(is_back)
+        self.incarnations.names().all(is_back)
     }
 
     /// Whether a joiner may have become ready at the same time as this node, so that both would start the same
     /// children. A joiner sends its own phase change before it acknowledges this node's, so its acknowledgement removes
     /// the doubt.
-    pub(crate) fn may_have_cofounder(&self) -> bool {
-        let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.presence.ready_op;
-        self.presence.founds && self.peers.values().any(unaware)
+    pub(crate) fn may_have_cofounder(&self, peers: &Peers) -> bool {
+        let unaware = |peer: &Peer| peer.phase() == Some(Phase::Joining) && peer.acked_op() < self.ready_op;
+        self.founds && peers.values().any(unaware)
     }
 
     /// Stops waiting for joining nodes that may have become ready at the same time as this node. Called when all
     /// members have confirmed a view, or when the joining nodes have not answered in time.
     pub(crate) fn end_founding(&mut self) {
-        self.presence.founds = false;
+        self.founds = false;
     }
 
     /// Extends the search: other nodes exist, though they have not admitted this one yet.
-    pub(crate) fn extend_search(&mut self, now: Time) {
-        if self.phase == Phase::Joining {
-            self.presence.searches_until = Some(now + SEARCH);
+    pub(crate) fn extend_search(&mut self, now: Time, phase: Phase) {
+        if phase == Phase::Joining {
+            self.searches_until = Some(now + SEARCH);
         }
     }
 
     /// Whether this node has finished joining, even if it has begun to leave since.
     pub(crate) fn has_joined(&self) -> bool {
-        self.presence.ready_op != u64::MAX
+        self.ready_op != u64::MAX
     }
 
     /// Records why this node cannot find its cluster, such as a failed name lookup or a rejected handshake. When that
     /// clears, the search timeout restarts, so that there is time to reach the other nodes.
-    pub(crate) fn set_obstacle(&mut self, now: Time, obstacle: Option<NotReady>) {
-        if obstacle.is_none() && self.obstacle().is_some() {
-            self.extend_search(now);
+    pub(crate) fn set_obstacle(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+        obstacle: Option<NotReady>,
+    ) {
+        if obstacle.is_none() && self.obstacle(config, topology.peers, quorum).is_some() {
+            self.extend_search(now, topology.phase);
         }
-        self.presence.obstacle = obstacle;
+        self.obstacle = obstacle;
     }
 
     /// The reason why this node may not become the hub's first member, however long it has searched for others. `None`
     /// if the operator founds a cluster on purpose, or if several connected nodes make a quorum, since no other part of
     /// the cluster can then serve.
-    pub(crate) fn obstacle(&self) -> Option<NotReady> {
-        let obstacle = self.presence.obstacle.filter(|_| !self.config.first_start)?;
-        let nodes = self.peers.values().filter(|peer| peer.is_accepted()).count() + 1;
-        let is_quorum = nodes > 1 && self.quorum.needed().is_some_and(|needed| nodes >= needed as usize);
-        (!is_quorum && !self.peers.values().any(Peer::has_declared_set)).then_some(obstacle)
+    pub(crate) fn obstacle(&self, config: &HubConfig, peers: &Peers, quorum: &Quorum) -> Option<NotReady> {
+        let obstacle = self.obstacle.filter(|_| !config.first_start)?;
+        let nodes = peers.accepted().count() + 1;
+        let is_quorum = nodes > 1 && quorum.needed().is_some_and(|needed| nodes >= needed as usize);
+        (!is_quorum && !peers.values().any(Peer::has_declared_set)).then_some(obstacle)
     }
 
     /// When a joining node stops waiting for others.
-    pub(crate) fn join_deadline(&self) -> Option<Time> {
-        let grace = self.presence.grace.filter(|_| self.phase == Phase::Joining);
-        self.presence
-            .searches_until
-            .into_iter()
-            .chain(grace)
-            .min()
-            .filter(|_| self.quorum.standing() == Standing::Counted)
+    pub(crate) fn join_deadline(&self, phase: Phase, quorum: &Quorum) -> Option<Time> {
+        let grace = self.grace.filter(|_| phase == Phase::Joining);
+        self.searches_until.into_iter().chain(grace).min().filter(|_| quorum.standing() == Standing::Counted)
     }
 
     /// Begins the grace period after a restore from disk: the nodes that went down with this one may be back soon.
-    pub(crate) fn await_recovery(&mut self, step: &mut Step<'_>) {
-        self.presence.grace = Some(step.now + self.config.recovery_grace);
-        if self.phase == Phase::Ready && self.peers.is_empty() && self.registry.is_empty() {
+    /// Returns whether this node must go back to joining.
+    pub(crate) fn await_recovery(
+        &mut self,
+        step: &Step<'_>,
+        config: &HubConfig,
+        topology: &Topology<'_>,
+        registry: &Registry,
+    ) -> bool {
+        self.grace = Some(step.now + config.recovery_grace);
+        if topology.phase == Phase::Ready && topology.peers.is_empty() && registry.is_empty() {
             reached!(RestoreRejoins);
             // A node without join addresses is ready at once, but other nodes may still dial it. Go back to joining, to
             // wait for them.
-            self.phase = Phase::Joining;
-            self.presence.searches_until = Some(step.now + NEXT_STEP);
-            (self.presence.acts_since, self.presence.ready_op) = (None, u64::MAX);
-            self.presence.was_ready = WasReady::default();
-            self.refresh_view(step);
+            self.searches_until = Some(step.now + NEXT_STEP);
+            (self.acts_since, self.ready_op) = (None, u64::MAX);
+            self.was_ready = WasReady::default();
+            return true;
         }
+        false
     }
 
     /// Records the time from which this node may have started children.
-    pub(crate) fn note_acting(&mut self, now: Time) {
-        let acts = self.view.is_complete() || self.config.migration == Migration::Autonomous;
-        if self.presence.acts_since.is_none() && self.phase != Phase::Joining && acts {
-            self.presence.acts_since = Some(now);
+    pub(crate) fn note_acting(&mut self, now: Time, config: &HubConfig, topology: &Topology<'_>) {
+        let acts = topology.view.is_complete() || config.migration == Migration::Autonomous;
+        if self.acts_since.is_none() && topology.phase != Phase::Joining && acts {
+            self.acts_since = Some(now);
         }
     }
 }

@@ -2,7 +2,6 @@
 
 mod alone;
 pub(crate) mod apart;
-mod change;
 mod compact;
 mod datagram;
 pub(crate) mod departure;
@@ -12,17 +11,20 @@ pub(crate) mod incarnations;
 mod join;
 mod leave;
 pub(crate) mod peer;
-mod protocol;
 pub(crate) mod readiness;
 pub(crate) mod search;
+mod table;
 mod topology;
 
 use alloc::collections::BTreeSet;
 use core::time::Duration;
 
 use crate::id::{Boot, Member, NodeId};
+use crate::peers::peer::Peer;
+use crate::protocol::Phase;
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
+pub(crate) use table::Peers;
 pub(crate) use topology::Topology;
 
 /// How long a joining node looks for a member that has the hub's list of children. A node that an operator has marked
@@ -46,7 +48,7 @@ pub(crate) struct Presence {
     has_withdrawn: bool,
     /// The node was asked to leave, but defers that while a joiner needs it.
     leave_deferred: bool,
-    pub(crate) departure: departure::Departure,
+    departure: departure::Departure,
     /// Whether this leaving node runs nothing any more, and has broadcast `Leaving` for the second time (see
     /// `send_goodbye`).
     parted: bool,
@@ -127,5 +129,23 @@ impl Presence {
     /// acknowledged the change to `Ready`.
     pub(crate) fn is_known_to(&self, peer: &peer::Peer) -> bool {
         self.acts_since.is_some_and(|since| peer.since > since) || peer.acked_op() >= self.ready_op
+    }
+
+    pub(crate) fn has_withdrawn(&self) -> bool {
+        self.has_withdrawn
+    }
+
+    /// Records the identity that this node has after raising its boot.
+    pub(crate) fn raised(&mut self, me: &Member) {
+        self.incarnations.meet(&me.node, Incarnation { boot: me.boot, mints: self.start_boot, forgotten: false });
+        self.forgotten_by.clear();
+    }
+
+    pub(crate) fn peer_dropped(&mut self, phase: Phase, peers: &mut Peers, peer: &Peer) {
+        self.lost_peer_while_leaving |= phase == Phase::Leaving && peer.phase() != Some(Phase::Leaving);
+        self.forgotten_by.remove(&peer.member.node);
+        if peer.takes_part() {
+            self.forget_lone_instances(peers);
+        }
     }
 }

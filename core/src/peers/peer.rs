@@ -3,6 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::hook::HookEvent;
+use crate::hub::Step;
 use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
 use crate::settings::Difference;
@@ -32,7 +34,7 @@ enum Status {
 
 /// Whether the peer's list of children has been compared with this node's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Compared {
+pub(super) enum Compared {
     Never,
     /// Only before the peer entered its current phase. A joining peer may have lacked some children.
     Earlier,
@@ -44,30 +46,30 @@ pub(crate) enum Compared {
 pub(crate) struct Peer {
     pub(crate) member: Member,
     /// When the peer came up, or was last reset.
-    pub(crate) since: Time,
+    pub(super) since: Time,
     status: Status,
-    pub(crate) compared: Compared,
+    pub(super) compared: Compared,
     /// Whether a comparison has found that the peer has the same list of children as this node.
-    pub(crate) was_in_sync: bool,
+    pub(super) was_in_sync: bool,
     /// The peer's weight, labels and other attributes.
-    pub(crate) attributes: Attributes,
+    pub(super) attributes: Attributes,
     /// The boot (incarnation number) that appears in the pids of the peer's instances.
-    pub(crate) minted: Boot,
+    pub(super) minted: Boot,
     /// The sequence of the last instance that the peer started before it had met another node, or 0.
-    pub(crate) lone: u64,
+    pub(super) lone: u64,
     /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
     /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
     pub(crate) needs_settings: bool,
     /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
     /// the quorum allows.
-    pub(crate) refused: bool,
+    refused: bool,
     /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
     pub(crate) missed: bool,
     /// The number of the last round of lease requests for which the peer has released its lease.
-    pub(crate) released: Option<u64>,
+    released: Option<u64>,
     /// When a child last came up on the peer.
-    pub(crate) busy_at: Time,
+    busy_at: Time,
     pub(crate) out: Option<Outbound>,
     pub(crate) inb: Inbound,
     /// The stream position to acknowledge at the end of this step.
@@ -80,7 +82,7 @@ pub(crate) struct Peer {
     /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
     pub(crate) slow: bool,
     /// The highest protocol version that the peer speaks, according to its hello.
-    pub(crate) protocol: u16,
+    pub(super) protocol: u16,
     hello_at: Time,
     hello_wait: Duration,
 }
@@ -264,5 +266,52 @@ impl Peer {
     pub(crate) fn backlog_deadline(&self) -> Option<Time> {
         let out = self.out.as_ref().filter(|_| self.is_accepted() && !self.slow)?;
         out.full_since().map(|since| since + BACKLOG_TIMEOUT)
+    }
+
+    pub(crate) fn attributes(&self) -> &Attributes {
+        &self.attributes
+    }
+
+    pub(crate) fn minted(&self) -> Boot {
+        self.minted
+    }
+
+    pub(crate) fn protocol(&self) -> u16 {
+        self.protocol
+    }
+
+    pub(crate) fn busy_at(&self) -> Time {
+        self.busy_at
+    }
+
+    pub(crate) fn started_child(&mut self, now: Time) {
+        self.busy_at = now;
+    }
+
+    /// Records that the peer has released the lease that it asked for in `round`.
+    pub(crate) fn release(&mut self, round: u64) {
+        self.released = self.released.max(Some(round));
+    }
+
+    pub(crate) fn was_compared(&self) -> bool {
+        self.compared != Compared::Never
+    }
+
+    pub(crate) fn end_comparison(&mut self) {
+        self.compared = Compared::InThisPhase;
+    }
+
+    pub(crate) fn found_in_sync(&mut self) {
+        self.was_in_sync = true;
+    }
+
+    /// Reports, once, that the quorum has no place for the peer, since `taken` names have them all.
+    pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, taken: usize) {
+        if !core::mem::replace(&mut self.refused, true) {
+            step.hook(HookEvent::JoinerRefused {
+                node: self.member.clone(),
+                names: u32::try_from(taken).unwrap_or(u32::MAX),
+            });
+        }
     }
 }

@@ -4,9 +4,11 @@ use core::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::hub::Hub;
+use crate::config::HubConfig;
 use crate::peers::peer::Peer;
+use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{Phase, Standing};
+use crate::quorum::Quorum;
 
 /// Why a node is not ready to serve in a hub.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -19,7 +21,7 @@ pub enum NotReady {
     Comparing,
     /// Other nodes run the hub with shared settings that this node cannot follow.
     ConfigMismatch,
-    /// The hub lacks its quorum on this node. [`Hub::lock_cause`] has the reason.
+    /// The hub lacks its quorum on this node. [`Hub::lock_cause`](crate::Hub::lock_cause) has the reason.
     Locked,
     /// The node is leaving, or has left.
     Leaving,
@@ -106,56 +108,59 @@ impl core::hash::Hash for WasReady {
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
 }
 
-impl Hub {
-    /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
-    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
-    ///
-    /// # Errors
-    /// The reason why the node is not ready.
-    pub fn readiness(&self) -> Result<(), NotReady> {
-        if self.phase == Phase::Leaving || self.presence.leave_deferred || self.presence.has_withdrawn {
+/// Whether the nodes that are up are too few for the quorum, so that this node waits for more to be started.
+pub(crate) fn lacks_members(peers: &Peers, quorum: &Quorum) -> bool {
+    let Some(needed) = quorum.needed() else { return true };
+    let count = |counts: fn(&Peer) -> bool| peers.values().filter(|peer| counts(peer)).count();
+    let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
+    match quorum.standing() {
+        Standing::Counted => all < needed as usize,
+        // A restarted node must first recover the quorum state that it lost, either from a quorum of members or
+        // from all nodes that the cluster may have.
+        Standing::Waiting | Standing::Waited => serving < needed as usize && !quorum.is_whole(all),
+    }
+}
+
+impl Presence {
+    /// See [`Hub::readiness`](crate::Hub::readiness).
+    pub(crate) fn readiness(
+        &self,
+        config: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+    ) -> Result<(), NotReady> {
+        if topology.phase == Phase::Leaving || self.leave_deferred || self.has_withdrawn {
             return Err(NotReady::Leaving);
         }
-        if self.waits_to_leave() {
+        if self.wishes_to_leave() && self.needed_for_quorum(config, topology, quorum).is_some() {
             return Err(NotReady::NeededForQuorum);
         }
         // Report a failure to find the cluster in preference to `Locked`, which would prompt the operator to start or
         // restart the next node.
-        if let Some(obstacle) = self.obstacle().filter(|_| self.phase == Phase::Joining) {
+        if let Some(obstacle) =
+            self.obstacle(config, topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
+        {
             return Err(obstacle);
         }
-        if self.quorum.is_locked() && (self.presence.was_ready.0 || self.lacks_members()) {
+        if quorum.is_locked() && (self.was_ready.0 || lacks_members(topology.peers, quorum)) {
             return Err(NotReady::Locked);
         }
-        if self.presence.was_ready.0 {
+        if self.was_ready.0 {
             return Ok(());
         }
-        if self.peers.values().any(|peer| peer.has_other_settings()) {
+        if topology.peers.values().any(|peer| peer.has_other_settings()) {
             return Err(NotReady::ConfigMismatch);
         }
-        let others_serve = self.peers.values().any(Peer::has_declared_set);
-        Err(if others_serve || self.phase == Phase::Ready { NotReady::Comparing } else { NotReady::Joining })
-    }
-
-    /// Whether the nodes that are up are too few for the quorum, so that this node waits for more to be started.
-    fn lacks_members(&self) -> bool {
-        let Some(needed) = self.quorum.needed() else { return true };
-        let count = |counts: fn(&Peer) -> bool| self.peers.values().filter(|peer| counts(peer)).count();
-        let (serving, all) = (count(Peer::takes_part), count(Peer::is_accepted) + 1);
-        match self.quorum.standing() {
-            Standing::Counted => all < needed as usize,
-            // A restarted node must first recover the quorum state that it lost, either from a quorum of members or
-            // from all nodes that the cluster may have.
-            Standing::Waiting | Standing::Waited => serving < needed as usize && !self.quorum.is_whole(all),
-        }
+        let others_serve = topology.peers.values().any(Peer::has_declared_set);
+        Err(if others_serve || topology.phase == Phase::Ready { NotReady::Comparing } else { NotReady::Joining })
     }
 
     /// Records whether this node has become ready.
-    pub(crate) fn note_readiness(&mut self) {
-        let serves = self.phase == Phase::Ready && self.view.is_complete() && !self.quorum.is_locked();
+    pub(crate) fn note_readiness(&mut self, topology: &Topology<'_>, quorum: &Quorum) {
+        let serves = topology.phase == Phase::Ready && topology.view.is_complete() && !quorum.is_locked();
         // Once ready, this node stays ready: if a node with other settings comes later, that node is not ready.
-        if serves && !self.presence.was_ready.0 {
-            self.presence.was_ready.0 = !self.peers.values().any(|peer| peer.has_other_settings());
+        if serves && !self.was_ready.0 {
+            self.was_ready.0 = !topology.peers.values().any(|peer| peer.has_other_settings());
         }
     }
 }

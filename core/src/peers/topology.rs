@@ -1,11 +1,10 @@
 //! This node among its peers, as the hub lends it to a part.
 
-use alloc::collections::BTreeMap;
-
+use super::Peers;
 use super::peer::Peer;
 use crate::hub::Step;
 use crate::id::{Member, NodeId};
-use crate::protocol::{HubMessage, Phase};
+use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::view::View;
 use crate::wire::version::OLDEST;
 
@@ -14,19 +13,13 @@ use crate::wire::version::OLDEST;
 pub(crate) struct Topology<'a> {
     pub(crate) me: &'a Member,
     pub(crate) phase: Phase,
-    /// This node's rank by age, or 0 if it has never been ready.
-    pub(crate) seniority: u64,
+    pub(crate) attributes: &'a Attributes,
     pub(crate) max_protocol: u16,
-    pub(crate) peers: &'a BTreeMap<NodeId, Peer>,
+    pub(crate) peers: &'a Peers,
     pub(crate) view: &'a View,
 }
 
 impl<'a> Topology<'a> {
-    /// The record of `member`, unless it is down or has another incarnation.
-    pub(crate) fn peer(&self, member: &Member) -> Option<&'a Peer> {
-        self.peers.get(&member.node).filter(|peer| peer.member == *member)
-    }
-
     /// The other members of the view, which excludes peers that were not admitted.
     pub(crate) fn partners(&self) -> impl Iterator<Item = &'a Peer> {
         self.peers.values().filter(|peer| peer.takes_part() && self.view.has(&peer.member))
@@ -39,19 +32,19 @@ impl<'a> Topology<'a> {
 
     /// Whether this member is up, and its link has room.
     pub(crate) fn can_call(&self, to: &Member) -> bool {
-        self.peer(to).is_some_and(|peer| !peer.congested)
+        self.peers.of(to).is_some_and(|peer| !peer.congested)
     }
 
     /// Sends a message to every peer whose hello was accepted, through the link's priority queue.
     pub(crate) fn send_to_all(&self, step: &mut Step<'_>, body: &HubMessage) {
-        for peer in self.peers.values().filter(|peer| peer.is_accepted()) {
+        for peer in self.peers.accepted() {
             step.send_first(&peer.member, body.clone());
         }
     }
 
     /// Whether this node takes part in the hub, or did before it began to leave.
     pub(crate) fn has_taken_part(&self) -> bool {
-        self.phase == Phase::Ready || self.seniority > 0
+        self.phase == Phase::Ready || self.attributes.seniority > 0
     }
 
     /// The highest protocol version that a node is known to speak. Until its hello arrives, the oldest is assumed.

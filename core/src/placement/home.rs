@@ -77,14 +77,14 @@ impl Hub {
         for (member, start, _) in others.iter().filter(|(.., withdrawn)| !withdrawn) {
             self.send_grant(key, *start, member.clone(), None, None);
             reached!(GrantWithdrawn);
-            self.placement.grants.withdraw(key, member, self.sync.op());
+            self.placement.grants.withdraw(key, member, self.outbox.op());
         }
         others.is_empty()
     }
 
     fn send_grant(&mut self, key: &Key, start: Dot, to: NodeId, claim: Option<Stamp>, act: Option<Act>) {
-        self.sync.count_op();
-        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.sync.op(), self.quorum.token());
+        self.outbox.count_op();
+        let (id, view, number, token) = (key.id.clone(), self.view.name(), self.outbox.op(), self.quorum.token());
         let grant = |dot| WireGrant { id, dot, to, view, number, token, claim, act };
         self.outbox.grant(&self.registry, &key.id, start, grant);
     }
@@ -145,7 +145,13 @@ impl Hub {
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
-            alone: self.started_alone(self.registry.node_of(row), row),
+            alone: self.presence.started_alone(
+                &self.config,
+                &self.peers,
+                &self.supervisor,
+                self.registry.node_of(row),
+                row,
+            ),
         };
         record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
     }

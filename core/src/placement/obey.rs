@@ -9,7 +9,7 @@ use crate::handover::Room;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{Act, RowState, WireGrant};
-use crate::registry::{Dot, Key, Record, Row};
+use crate::registry::{Dot, Key, Row};
 use crate::spec::Role;
 
 impl Hub {
@@ -20,7 +20,7 @@ impl Hub {
         // On a withdrawal, publish the state of this node's instance even if the sender's view differs: once the
         // withdrawal is acknowledged, the sender assumes that it has seen every effect of the grant.
         let is_news = |row: &Row| !row.published || row.state == RowState::Stopping;
-        if grant.act.is_none() && self.registry.record(&key).and_then(Record::mine).is_some_and(is_news) {
+        if grant.act.is_none() && self.registry.mine(&key).is_some_and(is_news) {
             self.publish(&key);
         }
         let holds = grant.view == self.view.name() && self.view.home(key.hash) == Some(from);

@@ -29,11 +29,11 @@ impl Hub {
 
     /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
     pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
-        let start = self.registry.record(key).and_then(Record::winner)?;
+        let start = self.registry.winner(key)?;
         let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
         let is_preference = self.config.distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.sync.count_op();
+        self.outbox.count_op();
         self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
         self.assigned(step, key, dot, assignment.clone());
         Some(assignment)

@@ -5,7 +5,6 @@ use alloc::vec::Vec;
 use crate::config::{Distribution, limits};
 use crate::driver::{Effect, Reply};
 use crate::hashing::MAX_WEIGHT;
-use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::moves::{Moving, Stage};
@@ -66,7 +65,10 @@ impl Hub {
             Steer::Set { name, value } => self.order_setting(step, &name, &value),
             Steer::Unset { name } => self.withdraw_order(step, &name),
             Steer::Forget { node } => {
-                let forgotten = self.forget_name(&node);
+                let forgotten = self.presence.forget_name(topology!(self), &node);
+                if forgotten.is_ok() {
+                    self.compact();
+                }
                 // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
                 // in the quorum although it was forgotten before, or never took part in the hub.
                 if self.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
@@ -89,19 +91,6 @@ impl Hub {
             }
             done => answer(step, id, done.map(|()| Steered::Done)),
         }
-    }
-
-    /// Changes this node's attributes, and broadcasts them.
-    pub(crate) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut crate::protocol::Attributes)) {
-        let mut attributes = self.attributes.clone();
-        change(&mut attributes);
-        if attributes == self.attributes {
-            return;
-        }
-        attributes.version += 1;
-        self.attributes = attributes.clone();
-        self.outbox.attributes(attributes);
-        self.refresh_view(step);
     }
 
     fn set_weight(&mut self, step: &mut Step<'_>, weight: u32) -> Result<(), SteerError> {
@@ -177,9 +166,9 @@ impl Hub {
         if self.open_requests() >= limits::OPEN_REQUESTS {
             return Err(SteerError::Overloaded(self.open_requests()));
         }
-        self.sync.count_op();
+        self.outbox.count_op();
         self.outbox.phase(self.phase);
-        let (dot, stage) = (start.dot, Stage::Probing(self.sync.op()));
+        let (dot, stage) = (start.dot, Stage::Probing(self.outbox.op()));
         if let Some(former) = self.placement.moves.on_the_way.insert(Moving { caller, key, dot, to, stage, deadline }) {
             answer(step, former.caller, Err(SteerError::Superseded(child.clone())));
         }
@@ -301,7 +290,7 @@ impl Hub {
         self.placement.pause = Some(pause);
         self.persist(step);
         if was != self.placement.is_paused() {
-            self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+            self.work.reconcile_all();
         }
         true
     }

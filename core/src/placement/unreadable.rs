@@ -16,7 +16,7 @@ use crate::hashing::Subject;
 use crate::hub::{Hub, Step, bounded};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Phase, RowState};
-use crate::registry::{Dot, Key, Record};
+use crate::registry::{Dot, Key};
 use crate::steering::SteerError;
 use crate::view::Owners;
 
@@ -80,7 +80,7 @@ impl Hub {
 
     /// If this node cannot read a child's spec, announces that. Skipped if this node lacks the required labels anyway.
     pub(crate) fn announce_unreadable(&mut self, key: &Key) {
-        let Some(start) = self.registry.record(key).and_then(Record::winner) else { return };
+        let Some(start) = self.registry.winner(key) else { return };
         let is_due =
             |(dot, _): &&(Dot, SmolStr)| *dot == start.dot && self.attributes.labels.cover(&start.spec.requires);
         if let Some((dot, reason)) = self.placement.unreadable.mine.get(key).filter(is_due) {
@@ -164,6 +164,6 @@ impl Hub {
     }
 
     fn winner_of(&self, key: &Key) -> Option<Dot> {
-        self.registry.record(key).and_then(Record::winner).map(|start| start.dot)
+        self.registry.winner(key).map(|start| start.dot)
     }
 }

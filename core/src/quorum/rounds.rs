@@ -212,7 +212,7 @@ impl Quorum {
     pub(crate) fn rule(&mut self, now: Time, topology: &Topology<'_>, to: &Member, round: u64) -> Option<Ruling> {
         // The member may have released its lease before its request arrived, or while the answer waited for the disk.
         // Do not grant it again: the next view would have to wait out a lease that the member no longer uses.
-        if topology.peer(to).is_some_and(|peer| peer.has_released(round)) {
+        if topology.peers.of(to).is_some_and(|peer| peer.has_released(round)) {
             return None;
         }
         let counts = self.standing == Standing::Counted && topology.phase != Phase::Joining;

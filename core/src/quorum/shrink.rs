@@ -102,7 +102,8 @@ impl Quorum {
         let memory = &self.memory;
         for node in memory.shrinking.ordered() {
             let request = HubMessage::Retire { epoch: memory.known().epoch, node: node.clone() };
-            let members = topology.peers.values().filter(|peer| topology.view.has(&peer.member) && peer.protocol >= 4);
+            let members =
+                topology.peers.values().filter(|peer| topology.view.has(&peer.member) && peer.protocol() >= 4);
             for peer in members.filter(|_| topology.max_protocol >= 4) {
                 step.send_first(&peer.member, request.clone());
             }

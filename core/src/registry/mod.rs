@@ -266,6 +266,26 @@ impl Registry {
         }
         result
     }
+
+    /// This node's row for a child.
+    pub(crate) fn mine(&self, key: &Key) -> Option<&Row> {
+        self.record(key)?.mine()
+    }
+
+    /// The visible rows of other members for a child.
+    pub(crate) fn theirs(&self, key: &Key) -> impl Iterator<Item = &Row> + use<'_> {
+        self.record(key).into_iter().flat_map(|record| record.theirs(self))
+    }
+
+    /// The start from which a child's instances are started.
+    pub(crate) fn winner(&self, key: &Key) -> Option<&Start> {
+        self.record(key)?.winner()
+    }
+
+    /// The child's start with this id, if it is declared.
+    pub(crate) fn start(&self, key: &Key, dot: Dot) -> Option<&Start> {
+        self.record(key)?.starts().iter().find(|start| start.dot == dot)
+    }
 }
 
 /// Where a walk over the registry begins.

@@ -156,7 +156,11 @@ impl Hub {
         }
         // A rejected node is not ready. Its `reach` (the member count that ranks its settings) stays 0, so that it
         // never outranks the hub that rejected it.
-        let members = if self.readiness().is_ok() { self.quorum.connected() } else { 0 };
+        let members = if self.presence.readiness(&self.config, topology!(self), &self.quorum).is_ok() {
+            self.quorum.connected()
+        } else {
+            0
+        };
         let settings = &mut self.settings;
         settings.agreed.reach = settings.agreed.reach.max(members);
         if self.phase != Phase::Ready {

@@ -100,7 +100,7 @@ impl Hub {
 
     /// The values of a setting with which this node and its peers are configured.
     fn configured_values(&self, name: &str) -> Vec<SmolStr> {
-        let peers = self.peers.values().filter(|peer| peer.is_accepted());
+        let peers = self.peers.accepted();
         let theirs = peers.filter_map(|peer| peer.terms.as_ref()?.configured(name));
         let Settings { overridden, wished, configured, .. } = &self.settings;
         let mine = super::configured_value(overridden, wished, name).cloned().or_else(|| configured.value_of(name));

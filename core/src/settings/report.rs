@@ -19,7 +19,7 @@ impl Hub {
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
         let effective = &self.settings.agreed.shared;
-        let peers = || self.peers.values().filter(|peer| peer.is_accepted());
+        let peers = || self.peers.accepted();
         let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.wished)));
         let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(&self.config));
         let wishes = theirs.chain([(&self.me.node, &self.settings.wished)]);

@@ -6,7 +6,6 @@ use alloc::vec::Vec;
 use super::Agreement;
 use crate::config::HubConfig;
 use crate::hook::HookEvent;
-use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::WireMemory;
@@ -50,7 +49,7 @@ impl Hub {
             self.begin_gossip(step);
         }
         if self.acts_alone() {
-            self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+            self.work.reconcile_all();
         }
         let fields = self.settings.agreed.shared.changes_since(&before);
         step.hook(HookEvent::SettingsChanged { fields });
@@ -67,6 +66,6 @@ impl Hub {
         for node in self.peers.keys().cloned().collect::<Vec<NodeId>>() {
             self.update_needs_settings(&node);
         }
-        self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
+        self.peers.greet_all(step.now);
     }
 }

@@ -10,7 +10,7 @@ use crate::hook::{HookEvent, StartedChild};
 use crate::hub::{Hub, Step};
 use crate::id::Pid;
 use crate::protocol::RowState;
-use crate::registry::{Dot, Key, Record, Row};
+use crate::registry::{Dot, Key, Row};
 use crate::request::ChildFailure;
 use crate::spec::{Restart, Role};
 
@@ -55,7 +55,7 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, stopped) = (local.key.clone(), local.stop.is_some());
         if stopped {
-            let mine = self.registry.record(&key).and_then(|record| record.mine());
+            let mine = self.registry.mine(&key);
             if let Some(row) = mine.filter(|row| row.sequence == sequence) {
                 let words = SmolStr::new_static("was told to stop before it was up");
                 self.announce_started(step, &key, row.dot(), Err(words));
@@ -94,7 +94,7 @@ impl Hub {
         let stood_by = self.migrations.stands_by(sequence);
         let Some(local) = self.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
-        let Some(dot) = self.registry.record(&key).and_then(Record::mine).map(Row::dot) else { return };
+        let Some(dot) = self.registry.mine(&key).map(Row::dot) else { return };
         let kept = self.leaves_inherited(&key, sequence);
         if kept {
             self.keep(step, &key, sequence);
@@ -136,9 +136,9 @@ impl Hub {
         // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
         // the node leaves. Such an exit can still end the child.
         let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
-        let dot = self.registry.record(&key).and_then(Record::mine).map(Row::dot);
+        let dot = self.registry.mine(&key).map(Row::dot);
         let serves_elsewhere = || {
-            let others = self.registry.record(&key).into_iter().flat_map(|record| record.theirs(&self.registry));
+            let others = self.registry.theirs(&key);
             others.filter(|row| Some(row.dot()) == dot).any(|row| row.state == RowState::Running)
         };
         let by_itself = match reason {

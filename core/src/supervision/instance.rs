@@ -7,7 +7,7 @@ use crate::driver::{Effect, StopReason};
 use crate::handover::Taker;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState};
-use crate::registry::{Key, ME, Record, Row};
+use crate::registry::{Key, ME, Row};
 use crate::supervision::Local;
 
 impl Hub {
@@ -90,11 +90,7 @@ impl Hub {
         }
         // Emit pending starts first, in case this instance starts and stops in the same step.
         self.announce_starts(step);
-        let was_up = self
-            .registry
-            .record(key)
-            .and_then(|record| record.mine())
-            .is_some_and(|row| row.state == RowState::Running);
+        let was_up = self.registry.mine(key).is_some_and(|row| row.state == RowState::Running);
         match why {
             StopReason::Superseded => self.announce_superseded(step, key),
             StopReason::Moved => self.note_moving(step, key),
@@ -178,7 +174,7 @@ impl Hub {
 
     /// Broadcasts this node's row for a child (the record of its instance), unless it has been broadcast before.
     pub(crate) fn publish_once(&mut self, key: &Key) {
-        if self.registry.record(key).and_then(Record::mine).is_some_and(|row| !row.published) {
+        if self.registry.mine(key).is_some_and(|row| !row.published) {
             self.publish(key);
         }
     }

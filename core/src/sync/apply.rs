@@ -185,9 +185,9 @@ impl Hub {
         }
         if let Some(start) = &removed {
             if self.requests.start_removed(cluster!(self), key, dot, start.spec.restart != Restart::Permanent) {
-                self.sync.count_op();
+                self.outbox.count_op();
                 self.outbox.stop(&self.registry, &key.id, &[dot]);
-                self.requests.doubt(dot.counter(), self.sync.op());
+                self.requests.doubt(dot.counter(), self.outbox.op());
             }
             self.requests.start_stopped(cluster!(self), dot);
         }
@@ -268,7 +268,7 @@ impl Hub {
         if matches!(row.state, RowState::Running | RowState::Standby)
             && let Some(peer) = self.peers.get_mut(from)
         {
-            peer.busy_at = step.now;
+            peer.started_child(step.now);
         }
         if row.state == RowState::Running {
             self.receiver_serves(&key, &row);

@@ -48,7 +48,7 @@ impl Hub {
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
                 self.sync.log += u64::from(gossip);
                 batch.log = self.sync.log;
-                let op = if at == last { self.sync.op() } else { 0 };
+                let op = if at == last { self.outbox.op() } else { 0 };
                 self.spread(step, &nodes, &Arc::new(batch), bytes, op);
             }
         }
@@ -92,7 +92,7 @@ impl Hub {
         peer.out = Some(Outbound::new(self.sync.epoch, self.config.window(), step.now));
         self.sync.listing.insert(node.clone());
         let mut opening = Outbox::of(&self.config);
-        let phase = self.greeting_phase();
+        let phase = self.presence.greeting_phase(self.phase);
         opening.phase(phase);
         if phase != self.phase {
             self.outbox.phase(self.phase);
@@ -124,7 +124,7 @@ impl Hub {
         }
         let next = |hub: &mut Self| hub.peers.get_mut(node)?.out.as_mut()?.next_opening();
         while let Some((batch, bytes, last)) = next(self) {
-            let op = if last { self.sync.op() } else { 0 };
+            let op = if last { self.outbox.op() } else { 0 };
             self.push(step, node, &batch, bytes, op);
         }
     }
@@ -173,7 +173,7 @@ impl Hub {
         let mut part = Outbox::of(&self.config);
         let (mut last, mut count) = (from, 0);
         for (sequence, local) in self.supervisor.after(from).take(self.config.slice()) {
-            if let Some(row) = self.registry.record(&local.key).and_then(|record| record.mine()) {
+            if let Some(row) = self.registry.mine(&local.key) {
                 part.row(&self.registry, &local.key.id, row);
             }
             (last, count) = (sequence, count + 1);
@@ -196,7 +196,7 @@ impl Hub {
             }
         }
         for (batch, bytes) in batches {
-            self.push(step, node, &Arc::new(batch), bytes, self.sync.op());
+            self.push(step, node, &Arc::new(batch), bytes, self.outbox.op());
         }
         if let Some(out) = self.peers.get_mut(node).and_then(|peer| peer.out.as_mut()) {
             out.listed_to((!complete).then_some(last));
@@ -259,7 +259,7 @@ impl Hub {
     fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.inb.installed.is_some();
-        let (member, minted) = (peer.member.clone(), peer.minted);
+        let (member, minted) = (peer.member.clone(), peer.minted());
         let staged = self.registry.add_host(member.clone(), minted);
         let registry = &self.registry;
         for gone in peer.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0) {

@@ -11,7 +11,6 @@ use crate::hashing::stable_hash;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::WINDOW;
-use crate::peers::peer::Compared;
 use crate::protocol::{HubMessage, WireAssign, WireContext, WireDot, WireEntry, WireSeen};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key, RangeStart, Registry};
 use crate::sync::apply::resolve;
@@ -140,7 +139,7 @@ impl Hub {
             round.context = Some(context);
             round.ranges.clear();
             if let Some(peer) = self.peers.get_mut(&from.node) {
-                peer.was_in_sync = true;
+                peer.found_in_sync();
             }
             self.next_range(step, from);
         }
@@ -184,7 +183,7 @@ impl Hub {
             }
             self.compact();
             if let Some(peer) = self.peers.get_mut(&from.node) {
-                peer.compared = Compared::InThisPhase;
+                peer.end_comparison();
             }
             return self.join(step);
         }
@@ -261,7 +260,7 @@ impl Hub {
             let Some(dot) = resolve(&origins, entry.dot) else { continue };
             let declared = self.registry.record(&Key::new(&entry.spec.id)).is_some_and(|record| record.has(dot));
             if !declared && self.registry.context().covers(dot) {
-                self.sync.count_op();
+                self.outbox.count_op();
                 self.outbox.stop(&self.registry, &entry.spec.id, &[dot]);
             }
         }
@@ -402,12 +401,12 @@ impl Hub {
     /// lists, and which past incarnations it acknowledges.
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.presence.incarnations().count();
-        self.merge_incarnations(from, &wire.names);
+        self.presence.merge_incarnations(topology!(self), from, &wire.names);
         if wire.names.len() >= WINDOW && self.presence.incarnations().count() > known {
             // The list of incarnations may be incomplete, so queue another comparison, which brings its next part.
             self.sync.pulls.want(from);
         }
-        self.acknowledged(from, wire);
+        self.presence.acknowledged(&self.config, &self.registry, from, wire);
         self.context(wire)
     }
 

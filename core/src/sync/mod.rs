@@ -28,7 +28,6 @@ pub(crate) struct Synchronizer {
     pub(crate) tombstones: tombstones::Tombstones,
     /// The counter of the last start that this node created.
     counter: u64,
-    op: u64,
     /// The highest epoch of any outgoing stream.
     epoch: u32,
     /// The position of this node's last batch in its log of changes. Under gossip, a batch has the same log position in
@@ -54,17 +53,6 @@ impl Synchronizer {
         // Offset by node name, so that members do not all run anti-entropy at the same time.
         let share = u32::try_from(stable_hash(me.as_str().as_bytes()) % 1_000).unwrap_or(0);
         Self { sync_at: now + interval * share / 1_000 + interval / 10, ..Self::default() }
-    }
-
-    /// The number of this node's latest operation: a change whose acknowledgement a request or a placement order can
-    /// wait for.
-    pub(crate) fn op(&self) -> u64 {
-        self.op
-    }
-
-    /// Advances the operation number. The caller puts the change into the outbox.
-    pub(crate) fn count_op(&mut self) {
-        self.op += 1;
     }
 
     /// Allocates the counter for a new start.

@@ -14,7 +14,7 @@ use crate::protocol::{
     Assignment, Attributes, Batch, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone,
     WireGrant, WireRow, WireStop,
 };
-use crate::registry::{Dot, MAX_STARTS, Registry, Row};
+use crate::registry::{Dot, MAX_STARTS, Registry, Row, Start};
 use crate::spec::ChildSpec;
 use crate::time::Time;
 
@@ -80,6 +80,7 @@ pub(crate) struct Outbox {
     waiting: usize,
     /// The send window of a stream, in bytes.
     window: usize,
+    op: u64,
 }
 
 impl Outbox {
@@ -92,6 +93,7 @@ impl Outbox {
             bytes: 0,
             waiting: 0,
             window: config.window(),
+            op: 0,
         }
     }
 
@@ -229,6 +231,32 @@ impl Outbox {
         let bytes = mem::take(&mut self.bytes) + origins + 16;
         self.waiting += bytes;
         self.done.push((batch, bytes));
+    }
+
+    /// The number of this node's latest operation: a change whose acknowledgement a request or a placement order can
+    /// wait for.
+    pub(crate) fn op(&self) -> u64 {
+        self.op
+    }
+
+    /// Advances the operation number. The caller then adds the change.
+    pub(crate) fn count_op(&mut self) {
+        self.op += 1;
+    }
+
+    /// Adds an operation that announces this node's phase, and returns its number. If the phase is unchanged, members only acknowledge it.
+    pub(crate) fn probe(&mut self, phase: Phase) -> u64 {
+        self.count_op();
+        self.phase(phase);
+        self.op
+    }
+
+    /// Adds a start after its pin (its assignment to nodes), so that the start never arrives without it.
+    pub(crate) fn restate(&mut self, registry: &Registry, start: &Start) {
+        if let Some(assignment) = start.assigned.as_deref() {
+            self.assign(registry, &start.spec.id, start.dot, assignment.clone());
+        }
+        self.start(registry, start.dot, start.spec.clone());
     }
 }
 

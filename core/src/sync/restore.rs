@@ -85,8 +85,8 @@ impl Hub {
     /// restore.
     pub(crate) fn end_restore(&mut self, step: &Step<'_>) {
         if self.sync.restoring_until.take().is_some() && !self.peers.is_empty() {
-            self.extend_search(step.now);
-            self.peers.values_mut().for_each(|peer| peer.greet_at(step.now));
+            self.presence.extend_search(step.now, self.phase);
+            self.peers.greet_all(step.now);
         }
     }
 
@@ -112,10 +112,13 @@ impl Hub {
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.saw_lineage(part.lineage);
         }
-        self.merge_incarnations(&self.me.node.clone(), &part.context.names);
+        self.presence.merge_incarnations(topology!(self), &self.me.node, &part.context.names);
         let last = part.is_last();
-        if !part.entries.is_empty() || !last {
-            self.await_recovery(step);
+        if (!part.entries.is_empty() || !last)
+            && self.presence.await_recovery(step, &self.config, topology!(self), &self.registry)
+        {
+            self.phase = Phase::Joining;
+            self.refresh_view(step);
         }
         let SavedPart { mut context, origins, entries, assigns, .. } = part;
         if from == 0 {

@@ -57,7 +57,7 @@ impl Hub {
         if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
             return;
         }
-        self.end_founding();
+        self.presence.end_founding();
         let next_round = Barrier::until(step.now + self.barrier());
         let probe = core::mem::replace(&mut self.view.barrier, next_round).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
@@ -92,9 +92,9 @@ impl Hub {
     /// Broadcasts the probe: an update that changes nothing, but that members acknowledge. Returns its operation number
     /// and its deadline.
     fn send_probe(&mut self, now: Time) -> (u64, Time) {
-        self.sync.count_op();
+        self.outbox.count_op();
         self.outbox.phase(self.phase);
-        (self.sync.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
+        (self.outbox.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
     }
 
     /// Counts a large message or a handover message as progress by its sender. Such a message is not part of the

@@ -34,11 +34,11 @@ impl Hub {
     fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let mut members = Members::new();
         let mut new = 0;
-        for peer @ Peer { member, attributes, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
+        for peer @ Peer { member, .. } in self.peers.values().filter(|peer| peer.takes_part()) {
             let Some(phase) = peer.phase() else { continue };
             if self.quorum.has_room_for(topology!(self), &member.node, new) {
                 new += usize::from(!self.quorum.names().contains(&member.node));
-                let seat = Seat { boot: member.boot, phase, attributes: attributes.clone() };
+                let seat = Seat { boot: member.boot, phase, attributes: peer.attributes().clone() };
                 members.insert(member.node.clone(), seat);
             }
         }
@@ -214,8 +214,12 @@ impl Hub {
     /// may move.
     pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
         let all_have = || self.view.claiming.is_none() && self.silent().next().is_none();
-        if !self.view.is_complete() && all_have() && !self.may_have_cofounder() && self.confirms_view(step) {
-            self.end_founding();
+        if !self.view.is_complete()
+            && all_have()
+            && !self.presence.may_have_cofounder(&self.peers)
+            && self.confirms_view(step)
+        {
+            self.presence.end_founding();
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
             self.note_complete_view();
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
@@ -223,7 +227,7 @@ impl Hub {
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {
                 // Check every child again: a start request that waits for all copies may need fewer of them in this
                 // view.
-                self.work.add_ranges([(0, u64::MAX)], Job::Reconcile);
+                self.work.reconcile_all();
             }
         }
         if self.view.is_complete()

@@ -18,7 +18,7 @@ struct Node {
     quorum: Quorum,
     now: Time,
     phase: Phase,
-    peers: BTreeMap<NodeId, Peer>,
+    peers: Peers,
     view: View,
     effects: Effects,
 }
@@ -30,7 +30,7 @@ fn member(node: &str) -> Member {
 impl Node {
     fn new(quorum: Quorum, phase: Phase) -> Self {
         let view = View::new(name("a"), &HubConfig::new(HubId::new("h").unwrap()));
-        Self { quorum, now: Time::ZERO, phase, peers: BTreeMap::new(), view, effects: Effects::new() }
+        Self { quorum, now: Time::ZERO, phase, peers: Peers::default(), view, effects: Effects::new() }
     }
 
     /// A first start, with `b` and `c` in the view.

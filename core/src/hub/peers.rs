@@ -1,0 +1,287 @@
+//! Carries to all parts that a member comes, sends a hello, becomes reachable again, or goes.
+
+use alloc::vec::Vec;
+
+use crate::hook::HookEvent;
+use crate::hub::work::Job;
+use crate::hub::{Delivery, Hub, Step};
+use crate::id::{Member, NodeId};
+use crate::peers::peer::Peer;
+use crate::protocol::{Hello, HubMessage, Phase, WireTerms};
+use crate::registry::HostIx;
+use crate::settings::Difference;
+use crate::sync::stream::Inbound;
+use crate::time::Time;
+
+impl Hub {
+    /// Handles a member that came up: sends it a hello to find out whether it runs this hub.
+    pub(crate) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
+        if member.node == self.me.node {
+            return;
+        }
+        if self.presence.has_withdrawn() {
+            return step.send(&member, HubMessage::Bye);
+        }
+        match self.peers.get(&member.node) {
+            Some(peer) if peer.member.boot >= member.boot => return,
+            Some(peer) => {
+                let before = peer.member.clone();
+                self.drop_peer(step, &before);
+            }
+            None => {}
+        }
+        let node = member.node.clone();
+        self.peers.insert(Peer::new(member, step.now));
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.resume_retracted(&node);
+        }
+        self.send_hello(step, &node, true);
+        self.refresh_view(step);
+    }
+
+    /// Handles a member that is down: hides its instances in the registry, and switches to a view without it.
+    pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
+        if self.drop_peer(step, member) {
+            self.refresh_view(step);
+        }
+    }
+
+    /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
+    pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
+        if let Some(peer) = self.peers.of_mut(member) {
+            peer.advance_phase(Phase::Leaving, false);
+        }
+        // The quorum allows a limited number of node names. Release any place among them that was reserved for this
+        // member.
+        self.quorum.return_place(member);
+        self.member_down(step, member);
+        self.quorum.retire_leaver(topology!(self), &member.node);
+    }
+
+    pub(crate) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
+        if self.peers.of(member).is_none() {
+            return false;
+        }
+        self.requests.doubt_stops(topology!(self), &member.node);
+        let Some(peer) = self.peers.remove(&member.node) else { return false };
+        self.presence.peer_dropped(self.phase, &mut self.peers, &peer);
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.defects.retracted.insert(member.clone(), peer.inb.clone());
+        }
+        self.forget_rows(&peer.inb, member);
+        if sabotaged!(self, CountBrokenOff) {
+            self.count_broken_off(&member.node);
+        }
+        self.sync.forget(&member.node);
+        self.placement.forget(&member.node);
+        self.calls.member_down(step, member);
+        self.requests.recount();
+        true
+    }
+
+    /// Ignores a peer until its next hello, and hides its instances in the registry.
+    pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
+        self.requests.doubt_stops(topology!(self), node);
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        let (rows, member) = (peer.reset(now), peer.member.clone());
+        self.forget_rows(&rows, &member);
+        self.presence.forget_lone_instances(&mut self.peers);
+    }
+
+    /// Hides a member's instance records (rows) and queues their removal. In a large registry the removal begins with
+    /// the hash ranges that the member owns, which hold most of its records.
+    pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
+        for host in inbound.all_rows() {
+            self.retire(host, member);
+        }
+    }
+
+    pub(crate) fn retire(&mut self, host: HostIx, member: &Member) {
+        self.registry.retire(host);
+        if self.registry.rows_of(host) > 0 {
+            if self.registry.len() > self.config.pass() {
+                self.work.add_ranges(self.view.arcs_of(&member.node), Job::Sweep(host));
+            }
+            self.work.add_ranges([(0, u64::MAX)], Job::Sweep(host));
+        }
+    }
+
+    /// Repeats the hellos and stream messages that peers have not answered in time.
+    pub(crate) fn expire_peers(&mut self, step: &mut Step<'_>) {
+        let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
+        let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
+        let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
+        for (node, greets) in due {
+            if greets {
+                self.send_hello(step, &node, true);
+            }
+            self.expire_stream(step, &node);
+        }
+    }
+
+    /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
+    pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
+        let Some(peer) = self.peers.of(member) else { return };
+        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
+        if greets {
+            self.send_hello(step, &member.node, true);
+        }
+        if is_accepted {
+            self.release(&member.node);
+            self.resend(step, &member.node);
+            self.sync.pulls.again(&member.node);
+            self.migrations.repeat_to(member, step.now);
+            if self.quorum.needed().is_some() {
+                // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
+                // stream, so they may have been lost too.
+                self.quorum.send_memory(step, member);
+                self.quorum.ask_member(step, topology!(self), &member.node);
+            }
+        }
+        self.calls.recover(step, topology!(self), member);
+    }
+
+    /// Pauses the stream of changes to a member whose link is congested and drops messages.
+    pub(crate) fn congested(&mut self, member: &Member) {
+        if let Some(peer) = self.peers.of_mut(member) {
+            peer.congested = true;
+        }
+    }
+
+    /// Resumes the stream to a member after congestion.
+    pub(crate) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
+        let congested = self.peers.get(&member.node).is_some_and(|peer| peer.member == *member && peer.congested);
+        if congested {
+            self.release(&member.node);
+            self.retry(step, &member.node);
+        }
+        self.calls.inquire(step, topology!(self), member);
+    }
+
+    pub(crate) fn release(&mut self, node: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(node) {
+            peer.congested = false;
+        }
+    }
+
+    /// Handles the report that a relay could not forward a message to `to`. The message may have been a hello, so the
+    /// next hello is sent sooner.
+    pub(crate) fn relay_failed(&mut self, now: Time, to: &Member) {
+        if let Some(peer) = self.peers.of_mut(to) {
+            peer.hello_lost(now);
+        }
+    }
+
+    pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+        // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
+        // have overtaken this hello.
+        self.outbox.close();
+        let (unsent, phase, is_fixed) =
+            (self.outbox.batches(), self.presence.greeting_phase(self.phase), self.has_fixed_settings());
+        let Some(peer) = self.peers.get_mut(to) else { return };
+        peer.hello_sent(step.now);
+        peer.missed = false;
+        // The hello acknowledges the peer's changes, and this node's reactions to them may still be in the outbox. So
+        // the stream position that the hello announces (`told`) includes the unsent batches.
+        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
+        let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
+        // The hellos of version 2 carry no version.
+        let protocol = Some(self.max_protocol()).filter(|version| *version > 2);
+        let hello = Hello {
+            config,
+            terms: WireTerms {
+                protocol,
+                lone: self.presence.lone_for_hello(topology!(self), &self.supervisor),
+                ..terms
+            },
+            phase,
+            minted: self.presence.pid_boot(),
+            position,
+            told,
+            answer,
+            attributes: self.attributes.clone(),
+            memory: self.quorum.wire_memory(step.now),
+            known: self.presence.incarnations().past(&member),
+        };
+        step.send(&member, HubMessage::Hello(hello.into()));
+    }
+
+    pub(crate) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
+        if let Some(known) = &hello.known {
+            if self.presence.handle_rejection(step, topology!(self), from, known) {
+                self.withdraw_forgotten(step);
+            }
+            return;
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        let delivery = peer.hello_arrived(&hello, delivery);
+        if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
+            return self.refuse(step, from, &hello, differing);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        self.presence.accept(&self.supervisor, peer, &hello, delivery);
+        if hello.position.is_none() && peer.inb.installed.take().is_some() {
+            // The peer had accepted this node, and has dropped it since.
+            self.doubt_view(step, from);
+            self.presence.forget_lone_instances(&mut self.peers);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        let resumed = match (&mut peer.out, hello.position) {
+            (Some(out), Some((epoch, expected))) => out.resume(epoch, expected, hello.told, step.now),
+            _ => false,
+        };
+        if hello.answer {
+            self.send_hello(step, from, false);
+        }
+        if resumed {
+            self.settle_acks(from);
+            self.resend(step, from);
+        } else {
+            self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
+        }
+        // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
+        // so ask again.
+        self.sync.pulls.again(from);
+        self.sync.pulls.want(from);
+        if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
+            self.remember(step, from, &hello.memory);
+        }
+        self.refuse_joiner(step, from);
+        self.refresh_view(step);
+    }
+
+    /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
+    /// out of the view.
+    pub(crate) fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
+        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_place_for(from, 0) {
+            self.report_refused(step, from);
+        }
+    }
+
+    pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.report_refused(step, self.quorum.places_taken());
+        }
+    }
+
+    /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
+    pub(crate) fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
+        if self.peers.get(from).is_some_and(Peer::is_accepted) {
+            self.reset_peer(step.now, from);
+            self.refresh_view(step);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        if peer.reject(fields.clone(), hello.phase) {
+            step.hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+            self.send_hello(step, from, false);
+        }
+    }
+
+    /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
+    /// hello, replies with the reason.
+    pub(crate) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
+        if matches!(body, HubMessage::Hello(hello) if hello.answer) {
+            self.send_hello(step, &from.node, false);
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Requests to leave only if that costs no hub its quorum, and no child its last copy.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::hub::Hub;
+use crate::id::{HubId, NodeId, RequestId};
+use crate::node::{MemberState, Node};
+use crate::peers::apart::{LastCopies, NotTaking, Stance};
+use crate::peers::departure::{NeededForQuorum, Stayed};
+use crate::time::Time;
+
+/// An open [`Request::TryLeave`](crate::driver::Request::TryLeave).
+#[derive(Debug)]
+pub(super) struct Attempt {
+    pub(super) id: RequestId,
+    /// The hub to leave; `None` for all hubs and the cluster.
+    pub(super) hub: Option<HubId>,
+    /// When the node stops waiting for its turn.
+    pub(super) until: Time,
+    pub(super) deadline: Time,
+    guards_last_copies: bool,
+}
+
+impl Attempt {
+    pub(super) fn new(id: RequestId, hub: Option<HubId>, now: Time, span: Duration, guards_last_copies: bool) -> Self {
+        // Wait for a turn to leave for only two thirds of `span`. The last third is for the children to move or stop.
+        Self { id, hub, until: now + span / 3 * 2, deadline: now + span, guards_last_copies }
+    }
+
+    fn concerns(&self, hub: &Hub) -> bool {
+        !hub.presence().is_leaving(hub.phase()) && self.hub.as_ref().is_none_or(|id| *id == hub.config().id)
+    }
+
+    /// Whether the node leaves or stays; `None` while it waits.
+    pub(super) fn outcome(&self, node: &Node, now: Time) -> Option<Result<(), Stayed>> {
+        let hubs = || node.hubs().filter(|hub| self.concerns(hub));
+        if now < self.until && hubs().any(Hub::awaits_turn) {
+            return None;
+        }
+        let needed: Vec<NeededForQuorum> = hubs().filter_map(Hub::needed_for_quorum).collect();
+        if !needed.is_empty() {
+            return Some(Err(Stayed::Quorum(needed)));
+        }
+        let guarded = hubs().filter(|hub| self.guards_last_copies && !hub.presence().stops_with_all(hub.peers()));
+        let last: Vec<LastCopies> = guarded.filter_map(|hub| node.last_copies(&hub.config().id)).collect();
+        Some(if last.is_empty() { Ok(()) } else { Err(Stayed::LastCopies(last)) })
+    }
+}
+
+/// The hubs in which this node must announce or withdraw a ticket (its position in the order of leaving) for these
+/// requests to leave. All hubs get the same ticket: if the order differed between hubs, two nodes could wait for each
+/// other.
+pub(super) fn wishes(node: &Node, attempts: &[Attempt]) -> Vec<(HubId, Option<u64>)> {
+    let ticket = node.hubs().map(|hub| hub.presence().last_ticket()).max().unwrap_or(0).saturating_add(1);
+    let change = |hub: &Hub| {
+        let wishes = hub.has_margin() && attempts.iter().any(|attempt| attempt.concerns(hub));
+        (wishes != hub.presence().wishes_to_leave()).then(|| (hub.config().id.clone(), wishes.then_some(ticket)))
+    };
+    node.hubs().filter_map(change).collect()
+}
+
+impl Node {
+    /// The nodes that are up and stay, but would take none of this node's children in `hub`, with the reasons. Empty if
+    /// any node would take some, or if no other node stays.
+    #[must_use]
+    pub fn non_takers(&self, hub: &HubId) -> Vec<(NodeId, NotTaking)> {
+        let Some(hub) = self.hub(hub) else { return Vec::new() };
+        let mut others = Vec::new();
+        for info in self.members() {
+            if info.member == *self.member() || !matches!(info.state, MemberState::Up | MemberState::Suspect) {
+                continue;
+            }
+            match hub.peers().stance(hub.config(), &info.member) {
+                Stance::Takes => return Vec::new(),
+                Stance::Leaves => {}
+                Stance::TakesNone(why) => others.push((info.member.node, why)),
+            }
+        }
+        others
+    }
+
+    /// The children that would be lost if this node left a hub now, although other nodes stay. `None` if another node
+    /// would take them, no other node stays, or nothing runs here. Children tied to a node by labels or a mapping count
+    /// only if no other node takes any children.
+    #[must_use]
+    pub fn last_copies(&self, hub: &HubId) -> Option<LastCopies> {
+        let others = self.non_takers(hub);
+        let children = if others.is_empty() { 0 } else { self.hub(hub)?.last_copies() };
+        (children > 0).then(|| LastCopies { hub: hub.clone(), children, others })
+    }
+}

@@ -1,0 +1,63 @@
+//! The other members of the cluster that are up.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::id::{Member, NodeId};
+use crate::peers::peer::Peer;
+use crate::time::Time;
+
+/// The peers by name, one incarnation of each. Readers see a map.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Peers(BTreeMap<NodeId, Peer>);
+
+impl core::ops::Deref for Peers {
+    type Target = BTreeMap<NodeId, Peer>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Peers {
+    pub(crate) fn insert(&mut self, peer: Peer) {
+        let former = self.0.insert(peer.member.node.clone(), peer);
+        invariant!(former.is_none(), "a peer is replaced before its rows are dropped");
+    }
+
+    pub(crate) fn remove(&mut self, node: &NodeId) -> Option<Peer> {
+        self.0.remove(node)
+    }
+
+    pub(crate) fn get_mut(&mut self, node: &NodeId) -> Option<&mut Peer> {
+        self.0.get_mut(node)
+    }
+
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut Peer> {
+        self.0.values_mut()
+    }
+
+    /// The record of `member`, unless it is down or has another incarnation.
+    pub(crate) fn of(&self, member: &Member) -> Option<&Peer> {
+        self.get(&member.node).filter(|peer| peer.member == *member)
+    }
+
+    pub(crate) fn of_mut(&mut self, member: &Member) -> Option<&mut Peer> {
+        self.get_mut(&member.node).filter(|peer| peer.member == *member)
+    }
+
+    /// The peers whose hellos were accepted.
+    pub(crate) fn accepted(&self) -> impl Iterator<Item = &Peer> {
+        self.values().filter(|peer| peer.is_accepted())
+    }
+
+    /// The names of the peers that `is_wanted` accepts.
+    pub(crate) fn names(&self, is_wanted: impl Fn(&Peer) -> bool) -> Vec<NodeId> {
+        self.values().filter(|peer| is_wanted(peer)).map(|peer| peer.member.node.clone()).collect()
+    }
+
+    /// Makes a hello to each peer due at once.
+    pub(crate) fn greet_all(&mut self, now: Time) {
+        self.values_mut().for_each(|peer| peer.greet_at(now));
+    }
+}
