@@ -1,7 +1,8 @@
 //! The settings that nodes must agree on to share a hub. All others may differ, so they can be changed node by node.
 
 use alloc::format;
-use alloc::string::{String, ToString};
+use alloc::string::String;
+use alloc::string::ToString;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
@@ -76,6 +77,10 @@ impl HubConfig {
             }
         };
         Err(ConfigError::new(field, value, &problem))
+    }
+
+    pub(crate) fn becomes_guided(&self, next: &HubConfig) -> bool {
+        next.distribution == Distribution::Guided && self.distribution != Distribution::Guided
     }
 }
 

@@ -77,7 +77,7 @@ impl Hub {
             return obstacles;
         }
         if !self.view.is_complete() {
-            obstacles.push(Obstacle::ViewIncomplete(self.silent().cloned().collect()));
+            obstacles.push(Obstacle::ViewIncomplete(self.view.silent(&self.peers, &self.settings).cloned().collect()));
         }
         if self.placement.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);

@@ -10,9 +10,11 @@ mod presence;
 mod quorum;
 mod requests;
 mod sabotage;
+mod settings;
 mod status;
 mod step;
 mod timers;
+mod view;
 pub(crate) mod work;
 
 use alloc::vec::Vec;

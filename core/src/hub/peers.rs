@@ -176,15 +176,15 @@ impl Hub {
         // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
         // have overtaken this hello.
         self.outbox.close();
-        let (unsent, phase, is_fixed) =
-            (self.outbox.batches(), self.presence.greeting_phase(self.phase), self.has_fixed_settings());
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
         peer.missed = false;
         // The hello acknowledges the peer's changes, and this node's reactions to them may still be in the outbox. So
         // the stream position that the hello announces (`told`) includes the unsent batches.
-        let (member, position, told) = (peer.member.clone(), peer.inb.position(), peer.position_after(unsent));
-        let (config, terms) = self.settings.for_hello(peer.terms.as_ref(), is_fixed);
+        let (member, position, told) =
+            (peer.member.clone(), peer.inb.position(), peer.position_after(self.outbox.batches()));
+        let (config, terms) =
+            self.settings.for_hello(topology!(self), self.peers.get(to).and_then(|peer| peer.terms.as_ref()));
         // The hellos of version 2 carry no version.
         let protocol = Some(self.max_protocol()).filter(|version| *version > 2);
         let hello = Hello {
@@ -194,7 +194,7 @@ impl Hub {
                 lone: self.presence.lone_for_hello(topology!(self), &self.supervisor),
                 ..terms
             },
-            phase,
+            phase: self.presence.greeting_phase(self.phase),
             minted: self.presence.pid_boot(),
             position,
             told,
@@ -243,7 +243,7 @@ impl Hub {
         // so ask again.
         self.sync.pulls.again(from);
         self.sync.pulls.want(from);
-        if self.peers.get(from).is_some_and(|peer| self.has_my_rule(peer)) {
+        if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
             self.remember(step, from, &hello.memory);
         }
         self.refuse_joiner(step, from);

@@ -282,7 +282,9 @@ impl Hub {
         }
         let Some(owed) = self.quorum.write_confirmed(number) else { return };
         for (member, round) in owed {
-            if self.quorum.needed().is_some() && self.peers.of(&member).is_some_and(|peer| self.has_my_rule(peer)) {
+            if self.quorum.needed().is_some()
+                && self.peers.of(&member).is_some_and(|peer| self.settings.has_my_rule(peer))
+            {
                 self.answer_round(step, &member, round);
             }
         }

@@ -3,6 +3,7 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::config::HubConfig;
 use crate::hub::Hub;
 use crate::id::NodeId;
 use crate::peers::apart::Mismatch;
@@ -13,6 +14,7 @@ use crate::peers::readiness::NotReady;
 use crate::peers::{Peers, Presence};
 use crate::protocol::RowState;
 use crate::registry::Key;
+use crate::steering::SharedSettings;
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {
@@ -103,7 +105,20 @@ impl Hub {
     /// The highest protocol version of each member of the installed view, and of this node.
     #[must_use]
     pub fn protocols(&self) -> BTreeMap<NodeId, u16> {
-        let nodes = self.view.members().keys().chain([&self.me.node]);
-        nodes.map(|node| (node.clone(), topology!(self).protocol_of(node))).collect()
+        topology!(self).protocols()
+    }
+
+    /// The configuration that this node asks for: the one that it opened the hub with, after applying operators'
+    /// overrides. [`Hub::config`] is the effective configuration.
+    #[must_use]
+    pub fn wish(&self) -> &HubConfig {
+        self.settings.wish()
+    }
+
+    /// The effective values of the settings that members must agree on, and the values that members ask for but that
+    /// are not in effect yet.
+    #[must_use]
+    pub fn settings(&self) -> SharedSettings {
+        self.settings.report(&self.config, topology!(self), &self.quorum, self.has_disk())
     }
 }

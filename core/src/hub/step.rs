@@ -240,7 +240,11 @@ impl Hub {
         self.follow_lock(step);
         self.presence.note_acting(step.now, &self.config, topology!(self));
         self.presence.note_readiness(topology!(self), &self.quorum);
-        self.follow_wishes(step);
+        if self.view.is_complete() {
+            let switch =
+                self.settings.follow_wishes(&self.config, topology!(self), &self.quorum, self.readiness().is_ok());
+            self.switch(step, switch, None);
+        }
         if self.disk.is_outdated() {
             self.persist(step);
         }
@@ -303,7 +307,11 @@ impl Hub {
             reached!(PastIncarnationRejected);
             return self.reject_past(step, &from, &body);
         }
-        self.note_progress(step.now, &from.node, &body);
+        if self.view.is_progress(&body)
+            && let Some(peer) = self.peers.get_mut(&from.node)
+        {
+            peer.advanced_at = step.now;
+        }
         match body {
             HubMessage::Hello(_) if self.is_restoring() => (),
             HubMessage::Hello(hello) => {
@@ -328,7 +336,11 @@ impl Hub {
                 step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }
             _ if !self.peers.get(&from.node).is_some_and(Peer::is_accepted) => (),
-            _ if body.is_about_quorum() && !self.peers.get(&from.node).is_some_and(|peer| self.has_my_rule(peer)) => (),
+            _ if body.is_about_quorum()
+                && !self.peers.get(&from.node).is_some_and(|peer| self.settings.has_my_rule(peer)) =>
+            {
+                ()
+            }
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
             HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),

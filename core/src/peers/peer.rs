@@ -59,8 +59,6 @@ pub(crate) struct Peer {
     pub(super) lone: u64,
     /// The peer's settings, according to its last hello.
     pub(crate) terms: Option<Terms>,
-    /// The peer has yet to acknowledge this node's settings, so hellos are repeated.
-    pub(crate) needs_settings: bool,
     /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
     /// the quorum allows.
     refused: bool,
@@ -99,7 +97,6 @@ impl Peer {
             attributes: Attributes::default(),
             lone: 0,
             terms: None,
-            needs_settings: false,
             refused: false,
             missed: false,
             released: None,
@@ -231,7 +228,7 @@ impl Peer {
 
     /// When to repeat the hello.
     pub(crate) fn hello_deadline(&self) -> Option<Time> {
-        (!self.is_accepted() || self.needs_settings).then_some(self.hello_at)
+        (!self.is_accepted() || self.terms.as_ref().is_some_and(Terms::is_behind)).then_some(self.hello_at)
     }
 
     /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.

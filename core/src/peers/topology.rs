@@ -1,5 +1,7 @@
 //! This node among its peers, as the hub lends it to a part.
 
+use alloc::collections::BTreeMap;
+
 use super::Peers;
 use super::peer::Peer;
 use crate::hub::Step;
@@ -63,5 +65,16 @@ impl<'a> Topology<'a> {
     /// The highest protocol version that all members of the view speak.
     pub(crate) fn protocol(&self) -> u16 {
         self.view.members().keys().map(|node| self.protocol_of(node)).fold(self.max_protocol, u16::min)
+    }
+
+    /// Whether this node is limited to protocol version 2, in which settings never change.
+    pub(crate) fn has_fixed_settings(&self) -> bool {
+        self.max_protocol <= 2
+    }
+
+    /// See [`Hub::protocols`](crate::Hub::protocols).
+    pub(crate) fn protocols(&self) -> BTreeMap<NodeId, u16> {
+        let nodes = self.view.members().keys().chain([&self.me.node]);
+        nodes.map(|node| (node.clone(), self.protocol_of(node))).collect()
     }
 }

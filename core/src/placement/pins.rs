@@ -50,16 +50,12 @@ impl Hub {
         nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
     }
 
-    pub(crate) fn becomes_guided(&self, next: &HubConfig) -> bool {
-        next.distribution == Distribution::Guided && self.config.distribution != Distribution::Guided
-    }
-
     /// Prepares a switch to the guided distribution, under which no other node stands in for an absent assigned
     /// (pinned) node. Each child for which this node stands in is pinned to its current nodes. The pins must be sent
     /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
     /// not spread over several steps.
     pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        if !self.becomes_guided(next) || self.quorum.is_locked() || !self.registry.has_exceptions() {
+        if !self.config.becomes_guided(next) || self.quorum.is_locked() || !self.registry.has_exceptions() {
             return;
         }
         let fallback = |(key, record): (&Key, &Record)| {

@@ -33,7 +33,7 @@ impl Hub {
         let mut act = if is_home { self.direct(step, key) } else { self.granted(key, winner, mine.as_ref()) };
         if self.acts_alone() {
             act = self.unasked(key).or(act);
-        } else if !is_home && self.is_redistributing() {
+        } else if !is_home && self.view.is_redistributing() {
             // Track whether this node still expects an order for the child, so that the hooks for the end of a
             // redistribution fire after the hooks for the moved children.
             let is_expected = mine.is_some() && act.is_none() && self.decision(key).act_of(&self.me.node).is_some();

@@ -62,8 +62,14 @@ impl Hub {
             Steer::Weight(weight) => self.set_weight(step, weight),
             Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered().clone()),
             Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
-            Steer::Set { name, value } => self.order_setting(step, &name, &value),
-            Steer::Unset { name } => self.withdraw_order(step, &name),
+            Steer::Set { name, value } => self
+                .settings
+                .order_setting(&self.config, topology!(self), &self.quorum, &name, &value)
+                .map(|switch| self.switch(step, switch, None)),
+            Steer::Unset { name } => self
+                .settings
+                .withdraw_order(&self.config, topology!(self), &self.quorum, &name)
+                .map(|switch| self.switch(step, switch, None)),
             Steer::Forget { node } => {
                 let forgotten = self.presence.forget_name(topology!(self), &node);
                 if forgotten.is_ok() {

@@ -6,10 +6,12 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use super::Settings;
+use super::agree::peers_with;
+use super::{Settings, Switch};
 use crate::config::{ConfigError, HubConfig, Shared};
-use crate::hub::{Hub, Step};
 use crate::id::NodeId;
+use crate::peers::{Peers, Topology};
+use crate::quorum::Quorum;
 use crate::steering::{Hindrance, SteerError};
 
 /// The shortest lease that an operator may set. A lease that expires within one round trip locks the hub, and a locked
@@ -18,91 +20,124 @@ const SHORTEST_LEASE: Duration = Duration::from_millis(500);
 /// The first protocol version in which nodes forward operators' orders (overrides of settings) to each other.
 pub(super) const ORDERS_SINCE: u16 = 4;
 
-impl Hub {
+impl Settings {
     /// Applies an operator's order to change one setting on all members, regardless of their configuration.
-    pub(crate) fn order_setting(&mut self, step: &mut Step<'_>, name: &str, value: &str) -> Result<(), SteerError> {
-        let config = self.config.with_shared(name, value).map_err(SteerError::BadSetting)?;
+    pub(crate) fn order_setting(
+        &self,
+        current: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+        name: &str,
+        value: &str,
+    ) -> Result<Option<Switch>, SteerError> {
+        let config = current.with_shared(name, value).map_err(SteerError::BadSetting)?;
         if name == "lease" && config.lease < SHORTEST_LEASE {
             let problem = "a lease that runs out within a round trip locks the hub for good: name 500ms or more";
             return Err(SteerError::BadSetting(ConfigError::new("lease", value, problem)));
         }
-        if let Some(hindrance) = self.switch_hindrance(&config) {
+        if let Some(hindrance) = self.switch_hindrance(topology, quorum, &config) {
             return Err(SteerError::Hindered(hindrance));
         }
         // Skip an order that changes nothing: it would raise the generation, and so make this node's settings outrank
         // those of others.
         let wanted = Shared::of(&config);
         let differs = |shared: &Shared| shared.get(name) != wanted.get(name);
-        let Settings { agreed, wished, .. } = &self.settings;
-        if differs(&agreed.shared) || differs(wished) || !self.peers_with(|terms| differs(&terms.wished)).is_empty() {
-            let mut next = self.next_generation(&config);
+        let Settings { agreed, wished, .. } = self;
+        if differs(&agreed.shared)
+            || differs(wished)
+            || !peers_with(topology.peers, |terms| differs(&terms.wished)).is_empty()
+        {
+            let mut next = self.next_generation(quorum, &config);
             next.ordered = Some(name.into());
-            self.configured_values(name).iter().for_each(|configured| next.replace(name, configured));
-            self.write_generation(step, next, config);
+            self.configured_values(topology.peers, name).iter().for_each(|configured| next.replace(name, configured));
+            return Ok(self.write_generation(next, config));
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Withdraws the operator's order for a setting, so that the members ask for their configured values again.
-    pub(crate) fn withdraw_order(&mut self, step: &mut Step<'_>, name: &str) -> Result<(), SteerError> {
+    pub(crate) fn withdraw_order(
+        &self,
+        current: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+        name: &str,
+    ) -> Result<Option<Switch>, SteerError> {
         let field = HubConfig::SETTINGS.iter().find(|known| **known == name).unwrap_or(&"hub");
         let refuse = |problem| Err(SteerError::BadSetting(ConfigError::new(field, name, problem)));
-        if self.settings.agreed.shared.get(name).is_none() {
+        if self.agreed.shared.get(name).is_none() {
             return refuse("this is not a shared setting of the hub: name one of the effective settings");
         }
-        let mut next = self.next_generation(&self.config);
+        let mut next = self.next_generation(quorum, current);
         if !next.orders.remove(name) {
-            return Ok(());
+            return Ok(None);
         }
-        if next.wish_of(&self.settings.configured).is_none() {
+        if next.wish_of(&self.configured).is_none() {
             return refuse("its configured value conflicts with another ordered setting: withdraw that order first");
         }
-        if let Some(hindrance) = self.withdrawal_hindrance() {
+        if let Some(hindrance) = self.withdrawal_hindrance(current, topology, quorum) {
             return Err(SteerError::Hindered(hindrance));
         }
-        self.write_generation(step, next, self.config.clone());
-        Ok(())
+        Ok(self.write_generation(next, current.clone()))
     }
 
     /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
     /// cannot forward their withdrawal either.
-    fn withdrawal_hindrance(&self) -> Option<Hindrance> {
-        let older = self.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
+    pub(crate) fn withdrawal_hindrance(
+        &self,
+        current: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+    ) -> Option<Hindrance> {
+        let older = topology.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
-        if older.is_empty() { self.switch_hindrance(&self.config) } else { Some(Hindrance::OlderRelease(older)) }
+        if older.is_empty() {
+            self.switch_hindrance(topology, quorum, current)
+        } else {
+            Some(Hindrance::OlderRelease(older))
+        }
     }
 
     /// Writes a new generation of the settings with unchanged values, in two cases. One is an operator's order that is
     /// no longer needed, and would override a later return to the old configuration. The other is a later generation on
     /// this node's disk: a node with such an outdated disk would outrank the hub.
-    pub(super) fn renew_generation(&mut self, step: &mut Step<'_>) {
-        let Settings { agreed, overridden, .. } = &self.settings;
-        let is_outdated = agreed.generation < self.settings.restored_generation();
+    pub(crate) fn renew_generation(
+        &self,
+        current: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+    ) -> Option<Switch> {
+        let Settings { agreed, overridden, .. } = self;
+        let is_outdated = agreed.generation < self.restored_generation();
         let is_needless = |name: &&SmolStr| {
             overridden.iter().all(|(other, _)| other != *name)
-                && self.configured_values(name).iter().all(|value| Some(value) == agreed.shared.get(name))
-                && self.withdrawal_hindrance().is_none()
+                && self
+                    .configured_values(topology.peers, name)
+                    .iter()
+                    .all(|value| Some(value) == agreed.shared.get(name))
+                && self.withdrawal_hindrance(current, topology, quorum).is_none()
         };
         let needless: Vec<SmolStr> = agreed.orders.names().filter(is_needless).cloned().collect();
-        if (is_outdated || !needless.is_empty()) && self.hindrance().is_none() {
-            let mut next = self.next_generation(&self.config);
+        if (is_outdated || !needless.is_empty()) && self.hindrance(current, topology, quorum).is_none() {
+            let mut next = self.next_generation(quorum, current);
             if needless.is_empty() {
                 // Use the disk's generation, not the one after it: this node may be cut off, and must then yield to the
                 // members that have that generation.
-                next.generation = self.settings.restored_generation();
+                next.generation = self.restored_generation();
             }
             for name in &needless {
                 next.orders.remove(name);
             }
-            self.write_generation(step, next, self.config.clone());
+            return self.write_generation(next, current.clone());
         }
+        None
     }
 
     /// The values of a setting with which this node and its peers are configured.
-    fn configured_values(&self, name: &str) -> Vec<SmolStr> {
-        let peers = self.peers.accepted();
+    pub(crate) fn configured_values(&self, peers: &Peers, name: &str) -> Vec<SmolStr> {
+        let peers = peers.accepted();
         let theirs = peers.filter_map(|peer| peer.terms.as_ref()?.configured(name));
-        let Settings { overridden, wished, configured, .. } = &self.settings;
+        let Settings { overridden, wished, configured, .. } = self;
         let mine = super::configured_value(overridden, wished, name).cloned().or_else(|| configured.value_of(name));
         theirs.cloned().chain(mine).collect()
     }

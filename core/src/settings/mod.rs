@@ -12,7 +12,7 @@
 //! | `agree` | when a node adopts or writes a generation |
 //! | `orders` | how operators' orders override the configuration, and their form on the disk |
 //! | `command` | when an order begins and ends |
-//! | `switch` | how the hub applies new effective settings |
+//! | `switch` | a change of the effective settings, which `hub/settings.rs` carries to the other parts |
 //! | `report` | the report for operators |
 
 mod agree;
@@ -29,6 +29,7 @@ use smol_str::SmolStr;
 
 use self::orders::Orders;
 pub(crate) use self::orders::SavedSettings;
+pub(crate) use self::switch::{Switch, Switched};
 use crate::config::{HubConfig, Shared};
 use crate::id::NodeId;
 

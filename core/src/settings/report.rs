@@ -3,36 +3,37 @@
 use alloc::collections::BTreeMap;
 
 use crate::config::{HubConfig, Shared};
-use crate::hub::Hub;
+use crate::peers::Topology;
+use crate::quorum::Quorum;
+use crate::settings::Settings;
 use crate::steering::SharedSettings;
 
-impl Hub {
-    /// The configuration that this node asks for: the one that it opened the hub with, after applying operators'
-    /// overrides. [`Hub::config`] is the effective configuration.
-    #[must_use]
-    pub fn wish(&self) -> &HubConfig {
-        &self.settings.wish
-    }
-
-    /// The effective values of the settings that members must agree on, and the values that members ask for but that
-    /// are not in effect yet.
-    #[must_use]
-    pub fn settings(&self) -> SharedSettings {
-        let effective = &self.settings.agreed.shared;
-        let peers = || self.peers.accepted();
+impl Settings {
+    /// See [`Hub::settings`](crate::Hub::settings).
+    pub(crate) fn report(
+        &self,
+        current: &HubConfig,
+        topology: &Topology<'_>,
+        quorum: &Quorum,
+        is_saved: bool,
+    ) -> SharedSettings {
+        let effective = &self.agreed.shared;
+        let peers = || topology.peers.accepted();
         let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.wished)));
-        let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(&self.config));
-        let wishes = theirs.chain([(&self.me.node, &self.settings.wished)]);
+        let waiting = |wished: &Shared| (wished != effective).then(|| wished.changes_since(current));
+        let wishes = theirs.chain([(&topology.me.node, &self.wished)]);
         let waiting: BTreeMap<_, _> = wishes.filter_map(|(node, wish)| Some((node.clone(), waiting(wish)?))).collect();
         let theirs = peers().filter_map(|peer| Some((&peer.member.node, &peer.terms.as_ref()?.overridden)));
-        let overridden =
-            theirs.chain([(&self.me.node, &self.settings.overridden)]).filter(|(_, list)| !list.is_empty());
+        let overridden = theirs.chain([(&topology.me.node, &self.overridden)]).filter(|(_, list)| !list.is_empty());
         SharedSettings {
-            ordered: self.settings.agreed.orders.names().cloned().collect(),
+            ordered: self.agreed.orders.names().cloned().collect(),
             overridden: overridden.map(|(node, list)| (node.clone(), list.clone())).collect(),
-            is_saved: self.has_disk(),
+            is_saved,
             effective: effective.fields().to_vec(),
-            hindrance: waiting.contains_key(&self.me.node).then(|| self.hindrance()).flatten(),
+            hindrance: waiting
+                .contains_key(&topology.me.node)
+                .then(|| self.hindrance(current, topology, quorum))
+                .flatten(),
             waiting,
             behind: peers().filter(|peer| !self.has_my_settings(peer)).map(|peer| peer.member.node.clone()).collect(),
         }

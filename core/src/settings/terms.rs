@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use super::{Agreement, Settings};
-use crate::config::Shared;
+use crate::config::{HubConfig, Shared};
+use crate::peers::Topology;
 use crate::protocol::{Hello, WireTerms};
 
 /// A peer's settings, as this node knows them.
@@ -21,16 +22,16 @@ pub(crate) struct Terms {
     /// seen.
     pub(super) version: u64,
     pub(super) seen: u64,
+    pub(super) is_behind: bool,
 }
 
 impl Settings {
-    /// The configuration digest and the settings to put in a hello to a peer. With `is_fixed`, this node acts like an
-    /// older release that cannot adopt other settings.
-    pub(crate) fn for_hello(&self, peer: Option<&Terms>, is_fixed: bool) -> (u64, WireTerms) {
+    /// The configuration digest and the settings to put in a hello to a peer.
+    pub(crate) fn for_hello(&self, topology: &Topology<'_>, peer: Option<&Terms>) -> (u64, WireTerms) {
         let (all, digest) = self.all.clone();
         let Agreement { generation, reach, votes, ordered, shared, orders } = &self.agreed;
         let fixed = WireTerms { all, shared: shared.fields().to_vec(), ..WireTerms::default() };
-        if is_fixed {
+        if topology.has_fixed_settings() {
             return (digest, fixed);
         }
         let wished = if self.wished == *shared { &[] } else { self.wished.fields() };
@@ -50,11 +51,11 @@ impl Settings {
     }
 
     /// Reads a hello. Returns the agreement that its sender follows, and the sender's settings as `Terms`.
-    pub(super) fn read(&self, hello: &Hello) -> (Agreement, Terms) {
+    pub(crate) fn read(&self, hello: &Hello, config: &HubConfig) -> (Agreement, Terms) {
         let shared = |fields: &[(SmolStr, SmolStr)]| Shared::from_fields(fields.iter().cloned());
         let terms = &hello.terms;
         let effective = match shared(&terms.shared) {
-            _ if hello.config == self.all.1 => self.agreed.shared.clone(),
+            _ if hello.config == self.all.1 || sabotaged!(config, LetIn) => self.agreed.shared.clone(),
             Some(shared) => shared,
             // The hello lists no shared settings, so its sender requires all fields to be equal. The digests differ, so
             // compare by the full list of fields.
@@ -70,7 +71,18 @@ impl Settings {
         let wished = shared(&terms.wished).unwrap_or_else(|| effective.clone());
         let overridden = terms.overridden.iter().take(wished.fields().len()).cloned().collect();
         let is_fixed = terms.generation.is_none();
-        (agreed, Terms { effective, wished, overridden, is_fixed, version: terms.version, seen: terms.seen })
+        (
+            agreed,
+            Terms {
+                effective,
+                wished,
+                overridden,
+                is_fixed,
+                version: terms.version,
+                seen: terms.seen,
+                is_behind: false,
+            },
+        )
     }
 }
 
@@ -87,5 +99,14 @@ impl Terms {
             [self.effective.get(name), self.wished.get(name), self.configured(name)].contains(&Some(value))
         };
         !self.is_fixed && shared.custom().all(has)
+    }
+
+    /// Whether the peer has yet to acknowledge this node's settings, so that hellos are repeated.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.is_behind
+    }
+
+    pub(crate) fn is_newer_than(&self, other: &Self) -> bool {
+        self.version > other.version
     }
 }

@@ -15,7 +15,7 @@ impl Hub {
         if step.moving.is_empty() {
             // Read the topology change now, not when the hooks are emitted: the redistribution may end later in this
             // step.
-            step.moving_at = (step.fx.len(), self.topology_change());
+            step.moving_at = (step.fx.len(), self.view.topology_change());
         }
         step.moving.push((owner, key.id.clone()));
     }

@@ -284,8 +284,8 @@ impl Hub {
         (epoch, number): (u32, u64),
         told: (u32, u64),
     ) {
-        let is_progress = self.is_probe_ahead_of(from);
         let Some(peer) = self.peers.get_mut(from) else { return };
+        let is_progress = self.view.is_probe_ahead_of(peer);
         let Some(out) = peer.out.as_mut() else { return };
         if out.ack(epoch, number, told, step.now) {
             if is_progress {
@@ -306,7 +306,7 @@ impl Hub {
         if peer.settle_acks() {
             let acked = peer.acked_op();
             self.requests.acked(before, acked);
-            self.check_probe(from, acked);
+            self.view.check_probe(from, acked);
             let freed = self.placement.grants.acknowledged(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }

@@ -9,12 +9,16 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use crate::hub::{Hub, Step};
+use crate::config::HubConfig;
 use crate::id::NodeId;
 use crate::links::body_weight;
+use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::protocol::{HubMessage, Phase};
+use crate::settings::Settings;
+use crate::sync::outbox::Outbox;
 use crate::time::{Time, earlier};
+use crate::view::View;
 
 /// The longest time that a member which keeps making progress can delay agreement on a view, as a multiple of
 /// `barrier_timeout`.
@@ -50,75 +54,77 @@ impl Barrier {
     }
 }
 
-impl Hub {
-    /// Handles the timeout for marking the view. Members that have not marked it (announced that they installed it) are
-    /// dropped from it until their next hello, unless their marks may still be in transit.
-    pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
-        if self.phase == Phase::Joining || self.view.deadline().is_none_or(|deadline| deadline > step.now) {
-            return;
-        }
-        self.presence.end_founding();
-        let next_round = Barrier::until(step.now + self.barrier());
-        let probe = core::mem::replace(&mut self.view.barrier, next_round).probe;
+/// The members whose marks are overdue, but may be in transit.
+pub(crate) struct Spared {
+    awaited: BTreeSet<NodeId>,
+    deadline: Time,
+    probe: Option<Probe>,
+}
+
+/// The time until which a member that has not announced the view stays in it without further progress; `None` if
+/// the member is already late.
+pub(crate) fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+    let until = peer.advanced_at + config.barrier_timeout;
+    let Some(probe) = probe else { return Some(until) };
+    (peer.acked_op() < probe.op).then_some(until.min(probe.until))
+}
+
+impl View {
+    /// Divides the members that have not marked the view in time into those to drop and those to wait for.
+    pub(crate) fn find_late(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        peers: &Peers,
+        settings: &Settings,
+        next_round: Time,
+    ) -> (Vec<NodeId>, Option<Spared>) {
+        let probe = core::mem::replace(&mut self.barrier, Barrier::until(next_round)).probe;
         let is_due = |node: &&NodeId| probe.as_ref().is_none_or(|probe| probe.awaited.contains(*node));
-        let silent: Vec<NodeId> = self.silent().filter(is_due).cloned().collect();
-        let (mut awaited, mut next) = (BTreeSet::new(), None);
-        for node in silent {
-            let until = self.peers.get(&node).and_then(|peer| self.spared_until(peer, probe.as_ref()));
-            if until.is_some_and(|until| until > step.now) {
+        let (mut late, mut awaited, mut next) = (Vec::new(), BTreeSet::new(), None);
+        for node in self.silent(peers, settings).filter(is_due).cloned() {
+            let until = peers.get(&node).and_then(|peer| spared_until(config, peer, probe.as_ref()));
+            if until.is_some_and(|until| until > now) {
                 next = earlier(next, until);
                 awaited.insert(node);
             } else {
-                reached!(SilentMemberDropped);
-                self.reset_peer(step.now, &node);
-                self.send_hello(step, &node, true);
+                late.push(node);
             }
         }
-        if let Some(deadline) = next {
-            let (op, until) = probe.map_or_else(|| self.send_probe(step.now), |probe| (probe.op, probe.until));
-            self.view.barrier = Barrier { deadline, probe: Some(Probe { op, awaited, until }) };
-        }
-        self.refresh_view(step);
+        (late, next.map(|deadline| Spared { awaited, deadline, probe }))
     }
 
-    /// The time until which a member that has not announced the view stays in it without further progress; `None` if
-    /// the member is already late.
-    fn spared_until(&self, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
-        let until = peer.advanced_at + self.config.barrier_timeout;
-        let Some(probe) = probe else { return Some(until) };
-        (peer.acked_op() < probe.op).then_some(until.min(probe.until))
+    /// Waits longer for these members. The first time, broadcasts the probe.
+    pub(crate) fn spare(
+        &mut self,
+        now: Time,
+        config: &HubConfig,
+        phase: Phase,
+        outbox: &mut Outbox,
+        Spared { awaited, deadline, probe }: Spared,
+    ) {
+        let send = || (outbox.probe(phase), now + config.barrier_timeout * MOST_TIMEOUTS);
+        let (op, until) = probe.map_or_else(send, |probe| (probe.op, probe.until));
+        self.barrier = Barrier { deadline, probe: Some(Probe { op, awaited, until }) };
     }
 
-    /// Broadcasts the probe: an update that changes nothing, but that members acknowledge. Returns its operation number
-    /// and its deadline.
-    fn send_probe(&mut self, now: Time) -> (u64, Time) {
-        self.outbox.count_op();
-        self.outbox.phase(self.phase);
-        (self.outbox.op(), now + self.config.barrier_timeout * MOST_TIMEOUTS)
-    }
-
-    /// Counts a large message or a handover message as progress by its sender. Such a message is not part of the
+    /// Whether a message counts as progress by its sender. A large message or a handover message is not part of the
     /// sender's stream of updates, but shares the link with that stream and can delay it.
-    pub(crate) fn note_progress(&mut self, now: Time, from: &NodeId, body: &HubMessage) {
+    pub(crate) fn is_progress(&self, body: &HubMessage) -> bool {
         // Even a small handover message counts as progress: it may acknowledge chunks of state that are queued on the
         // link ahead of this node's updates.
-        let is_progress = || matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY;
-        if !self.view.is_complete()
-            && let Some(peer) = self.peers.get_mut(from).filter(|_| is_progress())
-        {
-            peer.advanced_at = now;
-        }
+        !self.complete && (matches!(body, HubMessage::Handover { .. }) || body_weight(body) >= BULKY)
     }
 
     /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.
-    pub(crate) fn is_probe_ahead_of(&self, node: &NodeId) -> bool {
-        let Some(probe) = &self.view.barrier.probe else { return true };
-        self.peers.get(node).and_then(|peer| peer.out.as_ref()).is_some_and(|out| out.received_op() < probe.op)
+    pub(crate) fn is_probe_ahead_of(&self, peer: &Peer) -> bool {
+        let Some(probe) = &self.barrier.probe else { return true };
+        peer.out.as_ref().is_some_and(|out| out.received_op() < probe.op)
     }
 
     /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.
     pub(crate) fn check_probe(&mut self, node: &NodeId, acked_op: u64) {
-        let Barrier { deadline, probe } = &mut self.view.barrier;
+        let Barrier { deadline, probe } = &mut self.barrier;
         if probe.as_ref().is_some_and(|probe| probe.op <= acked_op && probe.awaited.contains(node)) {
             *deadline = Time::ZERO;
         }

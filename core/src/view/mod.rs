@@ -12,6 +12,7 @@ use core::fmt::Write as _;
 use smallvec::SmallVec;
 
 use self::barrier::Barrier;
+pub(crate) use self::install::seats;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};

@@ -1,0 +1,201 @@
+//! Leads all parts through a change of view: this node installs it, publishes its claims, marks it, and completes it
+//! once all members have marked it.
+
+use alloc::vec::Vec;
+
+use crate::driver::Effect;
+use crate::hub::work::Job;
+use crate::hub::{Hub, Step};
+use crate::id::NodeId;
+use crate::peers::peer::Peer;
+use crate::registry::Key;
+use crate::view::seats;
+
+impl Hub {
+    /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
+    /// as long as the new view locks or unlocks the hub.
+    pub(crate) fn refresh_view(&mut self, step: &mut Step<'_>) {
+        while self.install_view(step) && self.apply_verdict(step) {}
+    }
+
+    /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
+    /// whenever anything that the quorum depends on has changed.
+    pub(crate) fn review(&mut self, step: &mut Step<'_>) {
+        if self.apply_verdict(step) {
+            self.refresh_view(step);
+        }
+    }
+
+    /// Installs a new view if the members have changed, or if rebalancing was paused or resumed. Returns whether it
+    /// installed one.
+    pub(crate) fn install_view(&mut self, step: &mut Step<'_>) -> bool {
+        let members = seats(topology!(self), &self.quorum);
+        if self.view.is_of(&members, self.placement.pause()) {
+            self.follow_epoch(step);
+            self.greet_admitted(step);
+            return false;
+        }
+        self.view.announce_change(step, &members);
+        let lost = self.view.lost_without(&members);
+        let is_unseated =
+            |node: &&NodeId| !members.contains_key(*node) && self.peers.get(*node).is_some_and(Peer::takes_part);
+        let unseated: Vec<NodeId> = self.view.members().keys().filter(is_unseated).cloned().collect();
+        // Call `doubt_stops` before the view changes, while the view still shows which of these members may own
+        // children.
+        unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
+        let ring = self.view.ring().clone();
+        self.view.replace(&self.peers, members, self.placement.pause(), step.now + self.barrier());
+        if self.acts_alone() {
+            // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
+            let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
+            self.work.add_ranges(ranges, Job::Reconcile);
+        }
+        step.installed = true;
+        self.note_members(step, &lost);
+        // The quorum has given these members' places to other nodes. Their updates are now dropped, so without a reset
+        // their rows (records of instances) would stay in the registry for ever.
+        unseated.iter().for_each(|node| self.reset_peer(step.now, node));
+        step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
+        self.begin_to_mark(step);
+        self.requests.recount();
+        self.greet_admitted(step);
+        true
+    }
+
+    /// Adopts a higher epoch (view number) if another member has announced the same set of members under that epoch.
+    pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
+        if let Some(epoch) = self.view.epoch_to_follow(&self.peers) {
+            reached!(EpochFollowed);
+            self.renew_view(step, epoch);
+        }
+    }
+
+    /// Installs the same members under a higher epoch.
+    pub(crate) fn renew_view(&mut self, step: &mut Step<'_>, epoch: u64) {
+        self.view.follow(epoch, step.now + self.barrier());
+        self.begin_to_mark(step);
+    }
+
+    /// Makes the view incomplete again, so that this node waits for all members to announce that they have installed
+    /// it. The timeout for that wait restarts, unless the view was incomplete already.
+    pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
+        self.view.reopen(step.now + self.barrier());
+    }
+
+    /// Handles a member that has dropped this node or restarted its stream of updates, and so may have acted in views
+    /// that this node never saw. Until the member announces the view again, this node loses its right to start children
+    /// in an incomplete view ("continuity", rule H4 in `docs/placement.md`).
+    pub(crate) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
+        if self.view.members().contains_key(member) {
+            self.view.doubt(step.now + self.barrier());
+        }
+    }
+
+    /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
+    /// wait for a lost node's lease to expire), which may have to pass first.
+    pub(crate) fn barrier(&self) -> core::time::Duration {
+        self.config.barrier_timeout + self.quorum.fence()
+    }
+
+    /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
+    /// batches again.
+    pub(crate) fn greet_admitted(&mut self, step: &mut Step<'_>) {
+        let admitted = |peer: &Peer| peer.missed && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
+        self.peers.names(admitted).iter().for_each(|node| self.send_hello(step, node, false));
+    }
+
+    /// Cancels the grants (placement orders) of the previous view. Then begins to publish this node's claims on
+    /// children, which must all precede its announcement of the new view.
+    pub(crate) fn begin_to_mark(&mut self, step: &mut Step<'_>) {
+        for (key, may_have_started) in self.placement.grants.end() {
+            self.work.wait(&key);
+            if may_have_started {
+                reached!(ViewEndsGrantToRun);
+                self.view.leave_behind(&key);
+            }
+        }
+        self.quorum.unmark();
+        self.view.set_claiming(Some(0));
+        self.placement.unreadable.announce_again();
+        self.claim_starting(step);
+    }
+
+    /// Publishes the claims (registry entries) of starting instances, a slice at a time, and then marks the view. The
+    /// mark announces that this node has installed the view, and has published all its claims.
+    pub(crate) fn claim_starting(&mut self, step: &mut Step<'_>) {
+        let Some(from) = self.view.claiming() else { return };
+        if self.announce_unreadable_slice() {
+            return;
+        }
+        let starting = self.supervisor.starting_after(from).take(self.config.slice());
+        let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
+        self.view
+            .set_claiming(starting.last().filter(|_| starting.len() == self.config.slice()).map(|(last, _)| *last));
+        reached!(ClaimsInSlices, if self.view.claiming().is_some());
+        for (_, key) in starting {
+            self.publish_once(&key);
+        }
+        if self.view.claiming().is_none() {
+            self.mark_view(step);
+        }
+    }
+
+    /// Whether claims (registry entries) of starting instances remain to be published, and the outbox has room for
+    /// them.
+    pub(crate) fn has_claims_to_publish(&self) -> bool {
+        self.view.claiming().is_some() && !self.outbox.is_full()
+    }
+
+    pub(crate) fn continue_claiming(&mut self, step: &mut Step<'_>) {
+        if !step.installed && self.has_claims_to_publish() {
+            self.claim_starting(step);
+        }
+    }
+
+    /// Completes the view once every member has announced that it installed it, and queues the children that the view
+    /// may move.
+    pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
+        let all_have =
+            || self.view.claiming().is_none() && self.view.silent(&self.peers, &self.settings).next().is_none();
+        if !self.view.is_complete()
+            && all_have()
+            && !self.presence.may_have_cofounder(&self.peers)
+            && self.confirms_view(step)
+        {
+            self.presence.end_founding();
+            let ranges = self.view.completed(&self.registry.children(self.config.few()));
+            self.note_complete_view();
+            let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
+            self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
+            if self.config.redundancy.is_several() && self.requests.awaits_starts() {
+                // Check every child again: a start request that waits for all copies may need fewer of them in this
+                // view.
+                self.work.reconcile_all();
+            }
+        }
+        if self.view.is_complete()
+            && self.work.is_empty()
+            && self.view.is_redistributing()
+            && !self.placement.grants.are_expected()
+        {
+            self.view.announce_redistributed(step);
+        }
+    }
+
+    /// Handles the timeout for marking the view. Members that have not marked it (announced that they installed it) are
+    /// dropped from it until their next hello, unless their marks may still be in transit.
+    pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
+        self.presence.end_founding();
+        let next_round = step.now + self.barrier();
+        let (late, spared) = self.view.find_late(step.now, &self.config, &self.peers, &self.settings, next_round);
+        for node in late {
+            reached!(SilentMemberDropped);
+            self.reset_peer(step.now, &node);
+            self.send_hello(step, &node, true);
+        }
+        if let Some(spared) = spared {
+            self.view.spare(step.now, &self.config, self.phase, &mut self.outbox, spared);
+        }
+        self.refresh_view(step);
+    }
+}
