@@ -135,7 +135,7 @@ impl Calls {
             return self.fail(step, number, CallError::NotFound);
         };
         let (to, sequence) = (&registry.host(row.host).member, row.sequence);
-        if topology.peers.get(&to.node).is_some_and(|peer| peer.congested) {
+        if topology.peers.get(&to.node).is_some_and(|peer| peer.channel.is_congested()) {
             // Fail at once, since the congested link would drop the message.
             return self.fail(step, number, CallError::Overloaded);
         }

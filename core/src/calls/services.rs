@@ -30,7 +30,7 @@ impl Calls {
         }
         let to = match topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SINCE) {
             None => return self.fail(step, number, CallError::NotFound),
-            Some(peer) if peer.congested => return self.fail(step, number, CallError::Overloaded),
+            Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,
         };
         let (sequence, reply) = (Pid::SERVICES, true);

@@ -44,3 +44,19 @@ macro_rules! cluster {
         }
     };
 }
+
+/// Lends the state that this node's streams describe: [`Own`](crate::sync::Own).
+macro_rules! own {
+    ($hub:ident) => {
+        &crate::sync::Own {
+            config: &$hub.config,
+            me: &$hub.me,
+            phase: $hub.phase,
+            view: &$hub.view,
+            quorum: &$hub.quorum,
+            registry: &$hub.registry,
+            supervisor: &$hub.supervisor,
+            requests: &$hub.requests,
+        }
+    };
+}

@@ -4,15 +4,18 @@
 #[macro_use]
 mod lend;
 
+mod changes;
 mod explain;
 mod peers;
 mod presence;
 mod quorum;
+mod repair;
 mod requests;
 mod sabotage;
 mod settings;
 mod status;
 mod step;
+mod streams;
 mod timers;
 mod view;
 pub(crate) mod work;
@@ -43,6 +46,7 @@ use crate::settings::Settings;
 use crate::supervision::Supervisor;
 use crate::sync::Synchronizer;
 use crate::sync::outbox::Outbox;
+use crate::sync::stream::Outbound;
 use crate::time::Time;
 use crate::view::View;
 use crate::wire::version::{OLDEST, PROTOCOL};
@@ -436,8 +440,7 @@ impl Hub {
     /// [`limits::WAITING_MESSAGES`](crate::config::limits::WAITING_MESSAGES).
     #[must_use]
     pub fn waiting(&self) -> (usize, usize) {
-        let unacknowledged =
-            self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::bytes);
+        let unacknowledged = self.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::bytes);
         (unacknowledged.max().unwrap_or(0), self.calls.most_waiting())
     }
 
@@ -453,13 +456,13 @@ impl Hub {
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn held_changes(&self) -> usize {
-        self.peers.values().map(|peer| peer.inb.held_changes()).sum()
+        self.peers.values().map(|peer| peer.channel.inbound().held_changes()).sum()
     }
 
     /// The number of batches of changes that were sent to other members and are not acknowledged yet.
     #[must_use]
     pub fn in_flight(&self) -> usize {
-        self.peers.values().filter_map(|peer| peer.out.as_ref()).map(crate::sync::stream::Outbound::in_flight).sum()
+        self.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::in_flight).sum()
     }
 
     /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to

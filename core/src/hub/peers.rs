@@ -66,9 +66,9 @@ impl Hub {
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.presence.peer_dropped(self.phase, &mut self.peers, &peer);
         if sabotaged!(self, RetractInsteadOfFilter) {
-            self.defects.retracted.insert(member.clone(), peer.inb.clone());
+            self.defects.retracted.insert(member.clone(), peer.channel.inbound().clone());
         }
-        self.forget_rows(&peer.inb, member);
+        self.forget_rows(peer.channel.inbound(), member);
         if sabotaged!(self, CountBrokenOff) {
             self.count_broken_off(&member.node);
         }
@@ -115,7 +115,9 @@ impl Hub {
             if greets {
                 self.send_hello(step, &node, true);
             }
-            self.expire_stream(step, &node);
+            if self.peers.channel_mut(&node).is_some_and(|channel| channel.expire(step.now)) {
+                self.retry(step, &node);
+            }
         }
     }
 
@@ -126,10 +128,10 @@ impl Hub {
         if greets {
             self.send_hello(step, &member.node, true);
         }
-        if is_accepted {
-            self.release(&member.node);
-            self.resend(step, &member.node);
-            self.sync.pulls.again(&member.node);
+        if is_accepted && let Some(channel) = self.peers.channel_mut(&member.node) {
+            channel.set_congested(false);
+            channel.resend(step);
+            self.sync.restart_comparison(&member.node);
             self.migrations.repeat_to(member, step.now);
             if self.quorum.needed().is_some() {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
@@ -144,24 +146,17 @@ impl Hub {
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
     pub(crate) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member) {
-            peer.congested = true;
+            peer.channel.set_congested(true);
         }
     }
 
     /// Resumes the stream to a member after congestion.
     pub(crate) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
-        let congested = self.peers.get(&member.node).is_some_and(|peer| peer.member == *member && peer.congested);
-        if congested {
-            self.release(&member.node);
+        if let Some(peer) = self.peers.of_mut(member).filter(|peer| peer.channel.is_congested()) {
+            peer.channel.set_congested(false);
             self.retry(step, &member.node);
         }
         self.calls.inquire(step, topology!(self), member);
-    }
-
-    pub(crate) fn release(&mut self, node: &NodeId) {
-        if let Some(peer) = self.peers.get_mut(node) {
-            peer.congested = false;
-        }
     }
 
     /// Handles the report that a relay could not forward a message to `to`. The message may have been a hello, so the
@@ -178,11 +173,7 @@ impl Hub {
         self.outbox.close();
         let Some(peer) = self.peers.get_mut(to) else { return };
         peer.hello_sent(step.now);
-        peer.missed = false;
-        // The hello acknowledges the peer's changes, and this node's reactions to them may still be in the outbox. So
-        // the stream position that the hello announces (`told`) includes the unsent batches.
-        let (member, position, told) =
-            (peer.member.clone(), peer.inb.position(), peer.position_after(self.outbox.batches()));
+        let (member, (position, told)) = (peer.member.clone(), peer.channel.greet(self.outbox.batches()));
         let (config, terms) =
             self.settings.for_hello(topology!(self), self.peers.get(to).and_then(|peer| peer.terms.as_ref()));
         // The hellos of version 2 carry no version.
@@ -220,29 +211,25 @@ impl Hub {
         }
         let Some(peer) = self.peers.get_mut(from) else { return };
         self.presence.accept(&self.supervisor, peer, &hello, delivery);
-        if hello.position.is_none() && peer.inb.installed.take().is_some() {
+        if hello.position.is_none() && peer.channel.replace_mark(None).is_some() {
             // The peer had accepted this node, and has dropped it since.
             self.doubt_view(step, from);
             self.presence.forget_lone_instances(&mut self.peers);
         }
-        let Some(peer) = self.peers.get_mut(from) else { return };
-        let resumed = match (&mut peer.out, hello.position) {
-            (Some(out), Some((epoch, expected))) => out.resume(epoch, expected, hello.told, step.now),
-            _ => false,
-        };
+        let resumed = self.peers.channel_mut(from).is_some_and(|channel| channel.resume(step.now, &hello));
         if hello.answer {
             self.send_hello(step, from, false);
         }
         if resumed {
             self.settle_acks(from);
-            self.resend(step, from);
+            self.peers.channel_mut(from).into_iter().for_each(|channel| channel.resend(step));
         } else {
             self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
         }
         // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
         // so ask again.
-        self.sync.pulls.again(from);
-        self.sync.pulls.want(from);
+        self.sync.restart_comparison(from);
+        self.sync.compare_with(from);
         if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
             self.remember(step, from, &hello.memory);
         }

@@ -24,7 +24,7 @@ impl Hub {
     /// Ends the joining phase, if this node may become ready.
     pub(crate) fn join(&mut self, step: &mut Step<'_>) {
         if self.phase != Phase::Joining
-            || self.is_restoring()
+            || self.sync.is_restoring()
             || !self.presence.try_join(step.now, &self.config, topology!(self), &self.quorum, &mut self.outbox)
         {
             return;
@@ -123,7 +123,7 @@ impl Hub {
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.sync.hurry();
-        self.flush(step);
+        self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
         self.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
     }
 
@@ -170,7 +170,7 @@ impl Hub {
         // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
         // tracks more than `MANY` incarnations.
         let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
-        if (idle || self.registry.lives() > MANY) && !self.sync.pulls.keeps_context() {
+        if (idle || self.registry.lives() > MANY) && !self.sync.pulls().keeps_context() {
             let named: BTreeSet<u16> = self
                 .requests
                 .dots()
@@ -178,7 +178,7 @@ impl Hub {
                 .chain(self.placement.grants.starts())
                 .map(Dot::origin)
                 .collect();
-            self.sync.tombstones.retain(|dot| !self.registry.is_closed(dot));
+            self.sync.drop_closed_tombstones(&self.registry);
             // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
             // reused.
             self.outbox.close();

@@ -58,10 +58,7 @@ impl Hub {
         let spec = Arc::new(spec);
         let by = self.me.node.clone();
         let assignment = nodes.map(|nodes| Assignment { version: 0, by, nodes, is_preference: false });
-        let removed = self.sync.tombstones.recently_removed(&self.registry, &key);
-        if !removed.is_empty() {
-            self.outbox.stop(&self.registry, &key.id, &removed);
-        }
+        self.sync.repeat_stops(&self.registry, &mut self.outbox, &key);
         if let Some(assignment) = assignment {
             // Queue the pin (the child's assignment to nodes) before the start, so that the start never arrives without
             // it: a batch may end between the two, and this node may crash before it sends the next batch.
@@ -156,7 +153,7 @@ impl Hub {
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.registry.theirs(&key).next().is_some();
-        let compared = self.sync.pulls.deadline().is_none() || topology!(self).partners().all(Peer::was_compared);
+        let compared = self.sync.pulls().deadline().is_none() || topology!(self).partners().all(Peer::was_compared);
         if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }

@@ -10,7 +10,7 @@ use crate::driver::{Effect, StopReason};
 use crate::hub::{Hub, Step};
 use crate::id::{Member, NodeId};
 use crate::node::Node;
-use crate::protocol::{HubMessage, WireContext};
+use crate::protocol::HubMessage;
 use crate::registry::{Dot, Key};
 use crate::sabotage::Sabotage;
 
@@ -65,7 +65,7 @@ impl Hub {
             self.apply(step, &from.node, batch);
             return true;
         }
-        let known = peer.inb.rows.is_some();
+        let known = peer.channel.inbound().rows.is_some();
         if let Some((_, late)) =
             self.defects.late.get(&from.node).filter(|(boot, _)| known && *boot != from.boot).cloned()
         {
@@ -82,9 +82,7 @@ impl Hub {
     pub(crate) fn resume_retracted(&mut self, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(inbound) = self.defects.retracted.remove(&peer.member) else { return };
-        peer.inb = inbound;
-        peer.inb.rows = Some(self.registry.add_host(peer.member.clone(), peer.member.boot));
-        peer.inb.staged = None;
+        peer.channel.skip_listing(inbound, self.registry.add_host(peer.member.clone(), peer.member.boot));
     }
 
     /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
@@ -97,21 +95,11 @@ impl Hub {
         }
     }
 
-    /// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
-    /// context), instead of those that it had seen when the save began.
-    pub(crate) fn claim_later(&self, context: WireContext) -> WireContext {
-        match self.whole_context().pop_back() {
-            Some(now) => WireContext { seen: now.seen, ..context },
-            None => context,
-        }
-    }
-
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
     pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
-        let round = self.sync.pulls.of(node);
-        if let Some(seen) = round.and_then(|round| round.context.clone()) {
-            self.registry.join_context(&seen);
+        if let Some(seen) = self.sync.pulls().of(node).and_then(|round| round.context.as_ref()) {
+            self.registry.join_context(seen);
         }
     }
 

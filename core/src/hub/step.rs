@@ -17,6 +17,8 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
+use crate::sync::compare::{Listing, answer_pull};
+use crate::sync::receive_rumor;
 use crate::time::Time;
 
 /// How a message reached this node.
@@ -262,13 +264,13 @@ impl Hub {
         self.announce_starts(step);
         self.announce_moves(step);
         if tick {
-            self.flush(step);
+            self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
             self.announce_forgotten(step);
         }
         // Check whether the goodbye is due only after `flush` has sent the changes: a node without peers gets no
         // acknowledgement that would trigger another step.
         self.send_goodbye();
-        self.begin_pull(step);
+        self.sync.begin_pull(step, own!(self), &self.peers, &self.presence);
         self.migrations.count();
     }
 
@@ -284,12 +286,6 @@ impl Hub {
             || self.has_claims_to_publish()
             || self.placement.moves.on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
-    }
-
-    /// Whether anything waits to be sent to other members: changes, or the rest of a full listing of this node's
-    /// instances.
-    pub(crate) fn has_changes_to_send(&self) -> bool {
-        !self.outbox.is_empty() || self.has_rows_to_list()
     }
 
     pub(crate) fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
@@ -310,10 +306,10 @@ impl Hub {
         if self.view.is_progress(&body)
             && let Some(peer) = self.peers.get_mut(&from.node)
         {
-            peer.advanced_at = step.now;
+            peer.channel.note_progress(step.now);
         }
         match body {
-            HubMessage::Hello(_) if self.is_restoring() => (),
+            HubMessage::Hello(_) if self.sync.is_restoring() => (),
             HubMessage::Hello(hello) => {
                 self.hello(step, &from.node, *hello, delivery);
                 // Ask the member about unanswered calls: it may have considered this node down, and dropped them
@@ -344,7 +340,9 @@ impl Hub {
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
             HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),
-            HubMessage::Pull { round, root, lives } => self.pull_asked(step, &from, round, (root, lives)),
+            HubMessage::Pull { round, root, lives } => {
+                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives))
+            }
             HubMessage::Same { round, context } => self.pull_same(step, &from, round, &context),
             HubMessage::Digests { round, context, buckets } => {
                 self.pull_digests(step, &from, round, &context, &buckets);
@@ -353,12 +351,17 @@ impl Hub {
                 self.pull_range_asked(step, &from, round, (first, to), &context);
             }
             HubMessage::Listing { round, from: first, to, context, origins, dots, entries, assigns } => {
-                let listing =
-                    crate::sync::compare::Listing { range: (first, to), context, origins, dots, entries, assigns };
+                let listing = Listing { range: (first, to), context, origins, dots, entries, assigns };
                 self.pull_listing(step, &from, round, listing);
             }
             HubMessage::Rumor { origin, view, told, batch } => {
-                self.rumor(step, &from, &origin, (view, &told), &batch);
+                // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time and circulate for ever.
+                if self.quorum.has_room_for(topology!(self), &origin.node, 0)
+                    && let Some((epoch, number)) =
+                        receive_rumor(step, own!(self), &self.peers, &from, &origin, (view, &told), &batch)
+                {
+                    self.batch(step, &origin.node, epoch, number, &batch);
+                }
             }
             HubMessage::LeaseAsk { round, ballot, known } => {
                 self.lease_asked(step, &from, round, ballot, known);
@@ -404,6 +407,12 @@ impl Hub {
         if self.getters.wait_for(id) {
             step.awaited.push(id.clone());
         }
+    }
+
+    /// Whether anything waits to be sent to other members: changes, or the rest of a full listing of this node's
+    /// instances.
+    pub(crate) fn has_changes_to_send(&self) -> bool {
+        !self.outbox.is_empty() || self.sync.has_rows_to_list(&self.peers)
     }
 }
 

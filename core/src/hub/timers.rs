@@ -115,7 +115,7 @@ impl Hub {
             Timer::Barrier => self.view.deadline().filter(|_| takes_part),
             Timer::Sync => Some(self.sync.sync_at()),
             Timer::Load => self.placement.load_at(),
-            Timer::Comparison => self.sync.pulls.deadline(),
+            Timer::Comparison => self.sync.pulls().deadline(),
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alters.deadline(),
             Timer::Handover => self.migrations.deadline(),
@@ -127,11 +127,11 @@ impl Hub {
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals.deadline(),
             Timer::Departure => self.presence.wish_deadline(),
-            Timer::Restore => self.sync.restoring_until,
-            Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.is_restoring()),
+            Timer::Restore => self.sync.restore_deadline(),
+            Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
             Timer::Steering => self.placement.moves.deadline(),
             Timer::Disk => self.disk.deadline(),
-            Timer::Broadcast => self.broadcast_at(),
+            Timer::Broadcast => self.has_changes_to_send().then(|| self.sync.broadcast_at()),
         }
     }
 
@@ -141,7 +141,7 @@ impl Hub {
             Timer::Barrier => self.expire_view(step),
             Timer::Sync => self.anti_entropy(step),
             Timer::Load => self.ask_for_load(step),
-            Timer::Comparison => self.sync.pulls.repeat(step.now).iter().for_each(|peer| self.ask(step, peer)),
+            Timer::Comparison => self.sync.repeat_pulls(step, own!(self), &self.peers, &self.presence),
             Timer::Retransmit => self.expire_peers(step),
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {

@@ -100,7 +100,8 @@ impl Hub {
     /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
     /// batches again.
     pub(crate) fn greet_admitted(&mut self, step: &mut Step<'_>) {
-        let admitted = |peer: &Peer| peer.missed && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
+        let admitted =
+            |peer: &Peer| peer.channel.has_missed() && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
         self.peers.names(admitted).iter().for_each(|node| self.send_hello(step, node, false));
     }
 

@@ -15,7 +15,7 @@ impl Peer {
         self.protocol = hello.terms.protocol.map_or(OLDEST, |version| version.max(OLDEST));
         // Batches that are gossiped or relayed can overtake a direct hello. Such a hello may be stale, so treat it like
         // a relayed hello.
-        let is_overtaken = self.inb.position().is_some_and(|position| position > hello.told);
+        let is_overtaken = self.channel.inbound().position().is_some_and(|position| position > hello.told);
         if is_overtaken { Delivery::Relayed } else { delivery }
     }
 }

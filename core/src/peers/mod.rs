@@ -22,6 +22,7 @@ use core::time::Duration;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
+use crate::saved::SavedPart;
 use crate::time::Time;
 use incarnations::{Incarnation, Incarnations};
 pub(crate) use table::Peers;
@@ -116,11 +117,6 @@ impl Presence {
         &self.incarnations
     }
 
-    /// Records that the node must raise its own boot (incarnation number) above `boot`.
-    pub(crate) fn outlive(&mut self, boot: Option<Boot>) {
-        self.outlived = self.outlived.max(boot);
-    }
-
     pub(crate) fn take_outlived(&mut self) -> Option<Boot> {
         self.outlived.take()
     }
@@ -147,5 +143,15 @@ impl Presence {
         if peer.takes_part() {
             self.forget_lone_instances(peers);
         }
+    }
+
+    /// Makes this node raise its boot above those that a saved part has for its name.
+    pub(crate) fn outlive_saved(&mut self, me: &Member, part: &SavedPart) {
+        // If a saved boot (incarnation number) of this node is not below the current boot, the clock was set back.
+        // Check the saved list of incarnations too: the boot may have been raised above the one in `part.by`.
+        let went_by = part.context.names.iter().map(|life| &life.member).chain([&part.by]);
+        let earlier = went_by.filter(|by| by.node == me.node && by.boot <= Boot::MAX).map(|by| by.boot).max();
+        reached!(DiskFromLaterBoot, if earlier >= Some(me.boot));
+        self.outlived = self.outlived.max(earlier.filter(|boot| *boot >= me.boot));
     }
 }

@@ -9,6 +9,7 @@ use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
 use crate::settings::Difference;
 use crate::settings::terms::Terms;
+use crate::sync::Channel;
 use crate::sync::stream::{Inbound, Outbound};
 use crate::time::{Time, earlier};
 use crate::view::View;
@@ -17,9 +18,6 @@ use crate::view::View;
 const HELLO_MIN: Duration = Duration::from_millis(500);
 /// The longest wait between hellos. A node that does not run the hub gets one at this interval.
 const HELLO_MAX: Duration = Duration::from_secs(15);
-
-/// How long new work waits for a peer whose send window stays half full.
-const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// How far a peer is in the hub.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -41,7 +39,7 @@ pub(super) enum Compared {
     InThisPhase,
 }
 
-/// Another member, in one incarnation.
+/// Another member, in one incarnation. Its `terms` belong to the settings, and its `channel` to the synchronizer.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Peer {
     pub(crate) member: Member,
@@ -62,23 +60,13 @@ pub(crate) struct Peer {
     /// Whether a `JoinerRefused` event has already reported that the peer would exceed the number of node names that
     /// the quorum allows.
     refused: bool,
-    /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
-    pub(crate) missed: bool,
+
     /// The number of the last round of lease requests for which the peer has released its lease.
     released: Option<u64>,
     /// When a child last came up on the peer.
     busy_at: Time,
-    pub(crate) out: Option<Outbound>,
-    pub(crate) inb: Inbound,
-    /// The stream position to acknowledge at the end of this step.
-    pub(crate) ack: Option<(u32, u64)>,
-    /// The link to the peer drops messages, so the stream to it is paused.
-    pub(crate) congested: bool,
-    /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
-    /// `barrier_timeout`, after which the peer is removed from the view, counts from this time.
-    pub(crate) advanced_at: Time,
-    /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
-    pub(crate) slow: bool,
+    pub(crate) channel: Channel,
+
     /// The highest protocol version that the peer speaks, according to its hello.
     pub(super) protocol: u16,
     hello_at: Time,
@@ -89,6 +77,7 @@ impl Peer {
     pub(crate) fn new(member: Member, now: Time) -> Self {
         Self {
             minted: member.boot,
+            channel: Channel::new(member.clone()),
             member,
             since: now,
             status: Status::Unknown,
@@ -98,15 +87,8 @@ impl Peer {
             lone: 0,
             terms: None,
             refused: false,
-            missed: false,
             released: None,
             busy_at: Time(0),
-            out: None,
-            inb: Inbound::default(),
-            ack: None,
-            congested: false,
-            slow: false,
-            advanced_at: Time(0),
             protocol: crate::wire::version::OLDEST,
             hello_at: now + HELLO_MIN,
             hello_wait: HELLO_MIN,
@@ -177,7 +159,7 @@ impl Peer {
     /// The peer's mark for `view`: its announcement that it has switched to this view and reported all its instances.
     /// `None` until the mark and all instance records before it have arrived.
     pub(crate) fn mark_of(&self, view: &View) -> Option<Mark> {
-        self.inb.mark().filter(|mark| view.is_marked_by(*mark))
+        self.channel.inbound().mark().filter(|mark| view.is_marked_by(*mark))
     }
 
     /// Whether the peer belongs in the view: it has finished joining.
@@ -192,7 +174,7 @@ impl Peer {
 
     /// The number of the last change of this node that the peer has acknowledged. Acknowledgements are cumulative.
     pub(crate) fn acked_op(&self) -> u64 {
-        self.out.as_ref().map_or(0, Outbound::acked_op)
+        self.channel.outbound().map_or(0, Outbound::acked_op)
     }
 
     /// Ignores the peer until its next hello. Returns its inbound stream, so that the caller can remove the instance
@@ -202,28 +184,9 @@ impl Peer {
             self.status = Status::Unknown;
         }
         self.since = now;
-        // The peer misses all changes from here on, so the stream cannot be resumed.
-        self.out = None;
-        self.ack = None;
         self.hello_at = now + HELLO_MIN;
         self.hello_wait = HELLO_MIN;
-        core::mem::take(&mut self.inb)
-    }
-
-    /// The position of the outbound stream to the peer.
-    pub(crate) fn position(&self) -> (u32, u64) {
-        self.out.as_ref().map(Outbound::position).unwrap_or_default()
-    }
-
-    /// The position that the outbound stream will have after `batches` more batches.
-    pub(crate) fn position_after(&self, batches: u64) -> (u32, u64) {
-        self.out.as_ref().map(|out| out.position_after(batches)).unwrap_or_default()
-    }
-
-    /// Applies the peer's acknowledgements that were waiting for its inbound stream to catch up. Returns whether
-    /// `acked_op` grew.
-    pub(crate) fn settle_acks(&mut self) -> bool {
-        self.out.as_mut().is_some_and(|out| out.settle_acks(&self.inb))
+        self.channel.reset()
     }
 
     /// When to repeat the hello.
@@ -250,19 +213,7 @@ impl Peer {
     }
 
     pub(crate) fn deadline(&self) -> Option<Time> {
-        earlier(earlier(self.resend_deadline(), self.backlog_deadline()), self.hello_deadline())
-    }
-
-    /// When to retransmit the batches that the peer has not acknowledged.
-    pub(crate) fn resend_deadline(&self) -> Option<Time> {
-        let speaking = self.is_accepted() && !self.congested;
-        self.out.as_ref().filter(|_| speaking).and_then(Outbound::deadline)
-    }
-
-    /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.
-    pub(crate) fn backlog_deadline(&self) -> Option<Time> {
-        let out = self.out.as_ref().filter(|_| self.is_accepted() && !self.slow)?;
-        out.full_since().map(|since| since + BACKLOG_TIMEOUT)
+        earlier(self.channel.deadline(), self.hello_deadline())
     }
 
     pub(crate) fn attributes(&self) -> &Attributes {
@@ -310,5 +261,10 @@ impl Peer {
                 names: u32::try_from(taken).unwrap_or(u32::MAX),
             });
         }
+    }
+
+    #[cfg(test)]
+    pub(crate) fn speaking(self, protocol: u16) -> Self {
+        Self { protocol, ..self }
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 
 use crate::id::{Member, NodeId};
 use crate::peers::peer::Peer;
+use crate::sync::Channel;
 use crate::time::Time;
 
 /// The peers by name, one incarnation of each. Readers see a map.
@@ -59,5 +60,9 @@ impl Peers {
     /// Makes a hello to each peer due at once.
     pub(crate) fn greet_all(&mut self, now: Time) {
         self.values_mut().for_each(|peer| peer.greet_at(now));
+    }
+
+    pub(crate) fn channel_mut(&mut self, node: &NodeId) -> Option<&mut Channel> {
+        self.get_mut(node).map(|peer| &mut peer.channel)
     }
 }

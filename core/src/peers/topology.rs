@@ -34,7 +34,7 @@ impl<'a> Topology<'a> {
 
     /// Whether this member is up, and its link has room.
     pub(crate) fn can_call(&self, to: &Member) -> bool {
-        self.peers.of(to).is_some_and(|peer| !peer.congested)
+        self.peers.of(to).is_some_and(|peer| !peer.channel.is_congested())
     }
 
     /// Sends a message to every peer whose hello was accepted, through the link's priority queue.

@@ -46,7 +46,7 @@ impl Hub {
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
             reached!(StartUnseenByHome);
-            self.sync.pulls.want(node);
+            self.sync.compare_with(node);
         }
         if decision.is_provisional && self.view.is_complete() {
             if self.pin(step, key) {

@@ -12,21 +12,9 @@ use crate::hashing::Subject;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::protocol::{Assignment, RowState};
-use crate::registry::{Assigned, Dot, Key, RangeStart, Record};
+use crate::registry::{Key, RangeStart, Record};
 
 impl Hub {
-    /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
-    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
-        let taken = self.registry.assign(key, dot, assignment);
-        if taken == Assigned::Taken {
-            step.look_at(key);
-            // Recheck a waiting start request: the report of a running copy may have arrived before the assignment that
-            // makes its node an owner.
-            self.recheck_start(step, key);
-        }
-        taken
-    }
-
     /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
     pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.registry.winner(key)?;

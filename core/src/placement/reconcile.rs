@@ -7,7 +7,7 @@ use crate::config::limits;
 use crate::handover::Room;
 use crate::hub::work::{Job, Pass};
 use crate::hub::{Hub, Step};
-use crate::registry::{HostIx, Key, Record, Row};
+use crate::registry::{HostIx, Key, Record};
 
 impl Hub {
     /// Reconciles all children that this step has queued so far.
@@ -124,20 +124,5 @@ impl Hub {
         }
         rows.iter().for_each(|(key, row)| self.row_swept(step, key, row));
         looked
-    }
-
-    /// Handles the removal of a hidden instance record (row) from the registry.
-    pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
-        // If the member is still in the view, the record was removed because the member's newer list of instances
-        // omitted it. That confirms that the instance has ended.
-        let member = &self.registry.host(row.host).member;
-        let confirmed = self.view.has(member);
-        let has_ended = confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.inb.has_listed());
-        self.claim_gone(step, key, row, confirmed);
-        if !has_ended && self.quorum.is_leased() {
-            self.view.leave_behind(key);
-            self.note_lost_claim(key, row);
-        }
-        step.look_at(key);
     }
 }

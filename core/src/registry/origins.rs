@@ -237,6 +237,11 @@ impl Registry {
         let place = record.starts.iter().filter(|other| rank(other.dot) < rank(dot)).count();
         record.starts.insert(place, start);
     }
+
+    /// Translates the incarnations that a message lists, and that its start ids refer to, into indices.
+    pub(crate) fn origins_of(&mut self, members: &[Member]) -> Vec<Option<u16>> {
+        members.iter().map(|member| self.origin(member)).collect()
+    }
 }
 
 #[cfg(test)]

@@ -244,6 +244,40 @@ impl Registry {
     pub(super) fn placement(&self, row: &Row) -> Placement {
         Placement { pid: self.pid(row), role: row.role, token: self.token(row) }
     }
+
+    /// Stores a row that its member has sent. Returns the row that it replaces, and whether that one was hidden.
+    pub(crate) fn merge_row(&mut self, key: &Key, row: &mut Row) -> (Option<Row>, bool) {
+        let host = row.host;
+        let older = self.older_row(key, host);
+        let hidden = older.is_some_and(|older| !self.is_visible(older));
+        let replaced = older.and_then(|older| self.take_row(key, older, None));
+        let replaced = replaced.filter(|_| !sabotaged!(self.defect, OlderRowsWin));
+        if let Some(newer) = replaced.as_ref().filter(|before| before.is_newer_than(row)) {
+            // The initial listing of a stream may be older than a row received by gossip. Keep the newer row until the
+            // stream catches up.
+            *row = newer.clone();
+            row.host = host;
+        }
+        (self.put_row(key, row.clone()).or(replaced), hidden)
+    }
+
+    /// Another index under which the member of `host` has a row for this child. That row came from the listing that is
+    /// being replaced, or from an interrupted one.
+    pub(crate) fn older_row(&self, key: &Key, host: HostIx) -> Option<HostIx> {
+        let mut others =
+            self.record(key)?.rows().iter().map(|row| row.host).filter(|other| ![host, ME].contains(other));
+        others.find(|other| self.host(*other).member == self.host(host).member)
+    }
+
+    /// Moves the row that is already known for this child to `host`, the index of the member's new stream. Used when a
+    /// batch is outdated, so that the row in the batch must not be applied.
+    pub(crate) fn keep_row(&mut self, host: HostIx, key: &Key) {
+        let older = self.older_row(key, host);
+        if let Some(mut row) = older.and_then(|older| self.take_row(key, older, None)) {
+            row.host = host;
+            self.put_row(key, row);
+        }
+    }
 }
 
 impl Record {

@@ -6,8 +6,7 @@ use crate::driver::Effect;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
 use crate::id::{ChildId, NodeId, Pid};
-use crate::protocol::RowState;
-use crate::registry::{Key, Row};
+use crate::registry::Key;
 
 impl Hub {
     pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
@@ -18,17 +17,6 @@ impl Hub {
             step.moving_at = (step.fx.len(), self.view.topology_change());
         }
         step.moving.push((owner, key.id.clone()));
-    }
-
-    /// Reports the removal of a row (the record of a local or remote instance) to hooks and to waiting stop requests.
-    pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
-        if row.state == RowState::Running {
-            let pid = self.registry.pid(row);
-            self.changed(step, &key.id);
-            step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
-        }
-        self.finishing.forget(&self.registry, row);
-        self.requests.note_stopped(cluster!(self), key, row, confirmed);
     }
 
     /// Reports that a local instance no longer serves, although it may not have ended yet.

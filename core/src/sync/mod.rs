@@ -1,16 +1,17 @@
 //! Synchronization of the registry: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
 //! declared children, and gossip.
 
-pub(crate) mod apply;
 mod broadcast;
+mod channel;
 pub(crate) mod compare;
+mod context;
 pub(crate) mod outbox;
 pub(crate) mod pulls;
-pub(crate) mod recipients;
+mod recipients;
 mod restore;
 mod spread;
 pub(crate) mod stream;
-pub(crate) mod tombstones;
+mod tombstones;
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -19,13 +20,19 @@ use crate::config::HubConfig;
 use crate::hashing::stable_hash;
 use crate::id::NodeId;
 use crate::protocol::WireSeen;
+use crate::registry::{Dot, Key, Registry};
 use crate::time::Time;
+pub(crate) use broadcast::Own;
+pub(crate) use channel::Channel;
+pub(crate) use context::whole_context;
+pub(crate) use restore::save_part;
+pub(crate) use spread::receive_rumor;
 
 /// This node's progress in sending its changes to other members, and in repairing the changes that it has missed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Synchronizer {
-    pub(crate) pulls: pulls::Pulls,
-    pub(crate) tombstones: tombstones::Tombstones,
+    pulls: pulls::Pulls,
+    tombstones: tombstones::Tombstones,
     /// The counter of the last start that this node created.
     counter: u64,
     /// The highest epoch of any outgoing stream.
@@ -44,7 +51,7 @@ pub(crate) struct Synchronizer {
     restored_to: u64,
     restored_context: Vec<WireSeen>,
     /// While a joining hub restores its saved children: the time at which it stops waiting for the next saved part.
-    pub(crate) restoring_until: Option<Time>,
+    restoring_until: Option<Time>,
 }
 
 impl Synchronizer {
@@ -85,5 +92,31 @@ impl Synchronizer {
     pub(crate) fn forget(&mut self, node: &NodeId) {
         self.pulls.forget(node);
         self.listing.remove(node);
+    }
+
+    pub(crate) fn pulls(&self) -> &pulls::Pulls {
+        &self.pulls
+    }
+
+    /// Queues a comparison of the declared children with a peer.
+    pub(crate) fn compare_with(&mut self, peer: &NodeId) {
+        self.pulls.want(peer);
+    }
+
+    /// Restarts the comparison with a peer, if one is under way.
+    pub(crate) fn restart_comparison(&mut self, peer: &NodeId) {
+        self.pulls.again(peer);
+    }
+
+    pub(crate) fn add_tombstone(&mut self, key: &Key, dot: Dot, now: Time) {
+        self.tombstones.add(key, dot, now);
+    }
+
+    pub(crate) fn drop_closed_tombstones(&mut self, registry: &Registry) {
+        self.tombstones.retain(|dot| !registry.is_closed(dot));
+    }
+
+    pub(crate) fn prune(&mut self, now: Time) {
+        self.tombstones.expire(now);
     }
 }

@@ -65,6 +65,15 @@ impl Table {
     }
 }
 
+/// Translates a start id from a message into a `Dot` that uses the registry's indices. `None` if its incarnation index
+/// or counter is invalid.
+pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
+    // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::END`.
+    let plausible = dot.counter > 0 && dot.counter < Dot::END;
+    let origin = *origins.get(usize::from(dot.origin))?;
+    plausible.then_some(Dot::new(origin?, dot.counter))
+}
+
 /// Batches under construction.
 ///
 /// Within a batch, assignments are applied before starts, starts before stops, and instance updates before instance

@@ -64,7 +64,7 @@ pub(crate) struct Spared {
 /// The time until which a member that has not announced the view stays in it without further progress; `None` if
 /// the member is already late.
 pub(crate) fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
-    let until = peer.advanced_at + config.barrier_timeout;
+    let until = peer.channel.advanced_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
     (peer.acked_op() < probe.op).then_some(until.min(probe.until))
 }
@@ -119,7 +119,7 @@ impl View {
     /// Whether a member's next acknowledgement counts as progress. It does until the member has received the probe.
     pub(crate) fn is_probe_ahead_of(&self, peer: &Peer) -> bool {
         let Some(probe) = &self.barrier.probe else { return true };
-        peer.out.as_ref().is_some_and(|out| out.received_op() < probe.op)
+        peer.channel.outbound().is_some_and(|out| out.received_op() < probe.op)
     }
 
     /// Moves the next check for late members to now, if `node` is awaited and has acknowledged the probe.

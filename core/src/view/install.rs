@@ -59,7 +59,7 @@ impl View {
     /// The highest epochs (view numbers) that other members have announced, for this set of members and for any set.
     pub(crate) fn marked(&self, peers: &Peers) -> Marked {
         let (mut marked, view) = (Marked { this: 0, any: 0 }, self.hash());
-        for mark in peers.values().filter_map(|peer| peer.inb.installed) {
+        for mark in peers.values().filter_map(|peer| peer.channel.inbound().installed) {
             marked.any = marked.any.max(mark.number);
             marked.this = marked.this.max(if mark.view == view { mark.number } else { 0 });
         }

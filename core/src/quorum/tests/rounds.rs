@@ -5,9 +5,9 @@ use alloc::collections::BTreeMap;
 use super::*;
 use crate::driver::{Effect, Effects, Packet};
 use crate::hub::Step;
-use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;
 use crate::peers::peer::Peer;
+use crate::peers::{Peers, Topology};
 use crate::protocol::{Attributes, HubMessage, Message, Phase};
 use crate::registry::ME;
 use crate::view::{Children, Seat, View};
@@ -42,7 +42,8 @@ impl Node {
 
     fn with<T>(&mut self, act: impl FnOnce(&mut Quorum, &mut Step<'_>, &Topology<'_>) -> T) -> T {
         let (me, peers, view) = (&member("a"), &self.peers, &self.view);
-        let topology = Topology { me, phase: self.phase, seniority: 0, max_protocol: PROTOCOL, peers, view };
+        let topology =
+            Topology { me, phase: self.phase, attributes: &Attributes::default(), max_protocol: PROTOCOL, peers, view };
         act(&mut self.quorum, &mut Step::new(HubId::new("h").unwrap(), self.now, &mut self.effects), &topology)
     }
 
@@ -60,13 +61,13 @@ impl Node {
         let seat = |node: &str, phase| (name(node), Seat { boot: Boot(1), phase, attributes: Attributes::default() });
         let seats = others.iter().map(|node| seat(node, Phase::Ready)).chain([seat("a", self.phase)]);
         self.view.install(seats.collect(), self.now);
-        self.peers.clear();
+        self.peers = Peers::default();
         for node in others {
-            let mut peer = Peer::new(member(node), self.now);
+            let mut peer = Peer::new(member(node), self.now).speaking(PROTOCOL);
             peer.advance_phase(Phase::Ready, false);
-            (peer.protocol, peer.inb.rows) = (PROTOCOL, Some(ME));
-            peer.inb.installed = Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 });
-            self.peers.insert(name(node), peer);
+            peer.channel.skip_listing(Default::default(), ME);
+            peer.channel.replace_mark(Some(Mark { view: self.view.hash(), number: self.view.epoch(), ballot: 4 }));
+            self.peers.insert(peer);
         }
         self.quorum.unmark();
         self.with(|quorum, step, topology| quorum.note_members(step, topology, &Incarnations::default(), &[]));

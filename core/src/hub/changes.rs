@@ -1,25 +1,25 @@
-//! Applies the batches of changes that other members send.
+//! Applies changes to the registry, and reports each to the parts that it concerns.
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
-use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step};
-use crate::id::{ChildId, Member, NodeId};
-use crate::protocol::{Batch, Phase, RowState, Snapshot, WireAssign, WireDot, WireEntry, WireFailure, WireRow};
+use crate::id::{ChildId, NodeId};
+use crate::protocol::{Assignment, Batch, Phase, RowState, Snapshot, WireAssign, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Restart, Role};
+use crate::sync::outbox::resolve;
 use crate::time::Time;
 
 impl Hub {
     pub(crate) fn apply(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         let (starts, rows) = (batch.starts.iter().map(|it| &it.spec.id), batch.rows.iter().map(|it| &it.id));
         self.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
-        let origins = self.origins(&batch.origins);
+        let origins = self.registry.origins_of(&batch.origins);
         let stops = batch.stops.iter().filter(|_| !batch.starts.is_empty()).flat_map(|stop| &stop.dots);
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // Skip starts that the same batch stops, so that they cannot supersede another start.
@@ -33,13 +33,13 @@ impl Hub {
         // A member that is still joining runs nothing, so any rows (records of instances) that it sends are ignored.
         let runs = |phase: Option<Phase>| matches!(phase, Some(Phase::Ready | Phase::Leaving));
         let peer = self.peers.get(from).filter(|peer| runs(peer.phase().max(batch.phase)));
-        let is_behind = peer.is_some_and(|peer| peer.inb.is_behind(batch));
-        if let Some(host) = peer.and_then(|peer| peer.inb.host()) {
+        let is_behind = peer.is_some_and(|peer| peer.channel.inbound().is_behind(batch));
+        if let Some(host) = peer.and_then(|peer| peer.channel.inbound().host()) {
             let restarted: BTreeSet<u64> = batch.restarted.iter().copied().collect();
             for row in &batch.rows {
                 if is_behind {
                     reached!(RowBehindRumor);
-                    self.keep_row(from, host, &Key::new(&row.id));
+                    self.registry.keep_row(host, &Key::new(&row.id));
                     continue;
                 }
                 let dot = resolve(&origins, row.dot);
@@ -93,7 +93,12 @@ impl Hub {
     }
 
     /// Applies assignments. Returns whether any arrived before its start.
-    fn apply_assigns(&mut self, step: &mut Step<'_>, origins: &[Option<u16>], assigns: &[WireAssign]) -> bool {
+    pub(crate) fn apply_assigns(
+        &mut self,
+        step: &mut Step<'_>,
+        origins: &[Option<u16>],
+        assigns: &[WireAssign],
+    ) -> bool {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
             if let Some(dot) = resolve(origins, assign.dot) {
@@ -103,15 +108,27 @@ impl Hub {
         early
     }
 
-    fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+    /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
+    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
+        let taken = self.registry.assign(key, dot, assignment);
+        if taken == Assigned::Taken {
+            step.look_at(key);
+            // Recheck a waiting start request: the report of a running copy may have arrived before the assignment that
+            // makes its node an owner.
+            self.recheck_start(step, key);
+        }
+        taken
+    }
+
+    pub(crate) fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         self.record_token(batch.token);
         let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(step, pause.clone()));
         let Some(peer) = self.peers.get_mut(from) else { return };
-        let (older, member) = (peer.inb.listed(batch), peer.member.clone());
+        let (older, member) = (peer.channel.end_listing(batch), peer.member.clone());
         older.into_iter().for_each(|replaced| self.retire(replaced, &member));
         let Some(peer) = self.peers.get_mut(from) else { return };
         if batch.installed.is_some() {
-            peer.inb.installed = batch.installed;
+            peer.channel.replace_mark(batch.installed);
         }
         let described = batch.attributes.as_ref().is_some_and(|attributes| peer.update_attributes(attributes.clone()));
         // A peer's phase only advances, since the initial listing of its stream may be older than a batch received by
@@ -119,19 +136,14 @@ impl Hub {
         let knew = batch.snapshot == Snapshot::Not && self.presence.is_known_to(peer);
         let advanced = batch.phase.is_some_and(|phase| peer.advance_phase(phase, !knew));
         if advanced && self.phase == Phase::Joining {
-            self.sync.pulls.again(from);
-            self.sync.pulls.want(from);
+            self.sync.restart_comparison(from);
+            self.sync.compare_with(from);
         }
         if described || advanced || paused {
             self.refresh_view(step);
         } else if batch.installed.is_some() {
             self.follow_epoch(step);
         }
-    }
-
-    /// Translates the incarnations that a message lists, and that its start ids refer to, into the registry's indices.
-    pub(crate) fn origins(&mut self, members: &[Member]) -> Vec<Option<u16>> {
-        members.iter().map(|member| self.registry.origin(member)).collect()
     }
 
     /// Applies a start from a local caller or from another member.
@@ -142,7 +154,7 @@ impl Hub {
         if cluster!(self).is_mine(dot) {
             // The start bears this node's id, but the node may have forgotten it by restarting without a disk under the
             // same boot number. Raise the counter, so that the start's id is never reused.
-            self.sync.counter = self.sync.counter.max(dot.counter());
+            self.sync.skip_to(dot.counter());
         }
         self.requests.supersede(cluster!(self), key);
         self.changed(step, &key.id);
@@ -172,7 +184,7 @@ impl Hub {
     }
 
     /// Removes one start. Returns whether it was declared here.
-    fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
+    pub(crate) fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
         if sabotaged!(self, StopUnseen) {
             self.remove_unseen(key, dot);
         }
@@ -181,7 +193,7 @@ impl Hub {
         let removed = self.registry.remove(key, dot);
         let is_new = removed.is_some() || is_unseen;
         if is_new && removed.as_ref().is_none_or(|start| start.spec.restart != Restart::Permanent) {
-            self.sync.tombstones.add(key, dot, now);
+            self.sync.add_tombstone(key, dot, now);
         }
         if let Some(start) = &removed {
             if self.requests.start_removed(cluster!(self), key, dot, start.spec.restart != Restart::Permanent) {
@@ -195,14 +207,14 @@ impl Hub {
     }
 
     /// Records a token, so that this node issues only higher ones.
-    fn record_token(&mut self, token: u64) {
+    pub(crate) fn record_token(&mut self, token: u64) {
         if sabotaged!(self, IgnoreTokens) {
             return;
         }
         self.quorum.saw_token(token.min(1 << 62));
     }
 
-    fn apply_row(
+    pub(crate) fn apply_row(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
@@ -223,17 +235,7 @@ impl Hub {
         while let Some(former) = self.registry.take_row_from_before_raise(&key, host) {
             self.row_swept(step, &key, &former);
         }
-        let older = self.older_row(from, &key, host);
-        let hidden = older.is_some_and(|older| !self.registry.is_visible(older));
-        let replaced = older.and_then(|older| self.registry.take_row(&key, older, None));
-        let replaced = replaced.filter(|_| !sabotaged!(self, OlderRowsWin));
-        if let Some(newer) = replaced.as_ref().filter(|before| before.is_newer_than(&row)) {
-            // The initial listing of a stream may be older than a row received by gossip. Keep the newer row until the
-            // stream catches up.
-            row = newer.clone();
-            row.host = host;
-        }
-        let before = self.registry.put_row(&key, row.clone()).or(replaced);
+        let (before, hidden) = self.registry.merge_row(&key, &mut row);
         self.requests.await_late_row(cluster!(self), from, &key, row.dot());
         self.placement.grants.claimed(&key, from, row.stamp());
         step.look_at(&key);
@@ -286,27 +288,8 @@ impl Hub {
         }
     }
 
-    /// Finds the host index under which the member `from` has an older row for this child. That row came from the full
-    /// listing of its instances that is being replaced, or from an interrupted listing.
-    fn older_row(&self, from: &NodeId, key: &Key, host: HostIx) -> Option<HostIx> {
-        let member = &self.peers.get(from)?.member;
-        let rows = self.registry.record(key)?.rows().iter();
-        let mut older = rows.filter(|row| row.host != host && row.host != ME);
-        older.find(|row| self.registry.host(row.host).member == *member).map(|row| row.host)
-    }
-
-    /// Moves the row that is already known for this child to `host`, the index of the member's new stream. Used when a
-    /// batch is outdated, so that the row in the batch must not be applied.
-    fn keep_row(&mut self, from: &NodeId, host: HostIx, key: &Key) {
-        let older = self.older_row(from, key, host);
-        if let Some(mut row) = older.and_then(|older| self.registry.take_row(key, older, None)) {
-            row.host = host;
-            self.registry.put_row(key, row);
-        }
-    }
-
     /// Handles the role change of a remote copy.
-    fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    pub(crate) fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
             self.calls.retry_waiting(step, routes!(self), key);
@@ -327,14 +310,31 @@ impl Hub {
         self.calls.retry_waiting(step, routes!(self), key);
     }
 
-    fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
+    pub(crate) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
         let Some(peer) = self.peers.get(from) else { return };
-        let (hosts, member): (SmallVec<[HostIx; 2]>, _) = (peer.inb.all_rows().collect(), peer.member.clone());
+        let (hosts, member): (SmallVec<[HostIx; 2]>, _) =
+            (peer.channel.inbound().all_rows().collect(), peer.member.clone());
         for host in hosts {
             if let Some(row) = self.registry.take_row(key, host, sequence) {
                 self.receiver_gone(key, &member, &row);
                 self.claim_gone(step, key, &row, true);
             }
+        }
+        step.look_at(key);
+    }
+
+    /// Handles the removal of a hidden instance record (row) from the registry.
+    pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+        // If the member is still in the view, the record was removed because the member's newer list of instances
+        // omitted it. That confirms that the instance has ended.
+        let member = &self.registry.host(row.host).member;
+        let confirmed = self.view.has(member);
+        let has_ended =
+            confirmed && self.peers.get(&member.node).is_some_and(|peer| peer.channel.inbound().has_listed());
+        self.claim_gone(step, key, row, confirmed);
+        if !has_ended && self.quorum.is_leased() {
+            self.view.leave_behind(key);
+            self.note_lost_claim(key, row);
         }
         step.look_at(key);
     }
@@ -350,8 +350,19 @@ impl Hub {
         }
     }
 
+    /// Reports the removal of a row (the record of a local or remote instance) to hooks and to waiting stop requests.
+    pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
+        if row.state == RowState::Running {
+            let pid = self.registry.pid(row);
+            self.changed(step, &key.id);
+            step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
+        }
+        self.finishing.forget(&self.registry, row);
+        self.requests.note_stopped(cluster!(self), key, row, confirmed);
+    }
+
     /// Another member failed to start a copy: records the reason, and passes it to the waiting request, if any.
-    fn start_failed_there(
+    pub(crate) fn start_failed_there(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
@@ -365,13 +376,4 @@ impl Hub {
         }
         self.copy_failed(step, &key, dot, from.clone(), ChildFailure::StartFailed(reason));
     }
-}
-
-/// Translates a start id from a message into a `Dot` that uses the registry's indices. `None` if its incarnation index
-/// or counter is invalid.
-pub(crate) fn resolve(origins: &[Option<u16>], dot: WireDot) -> Option<Dot> {
-    // Reject impossible counters: they begin at 1, and no correct node reaches `Dot::END`.
-    let plausible = dot.counter > 0 && dot.counter < Dot::END;
-    let origin = *origins.get(usize::from(dot.origin))?;
-    plausible.then_some(Dot::new(origin?, dot.counter))
 }

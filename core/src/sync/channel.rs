@@ -1,0 +1,223 @@
+//! The two streams of changes between this node and one peer, with their flow control.
+
+use alloc::sync::Arc;
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::hub::Step;
+use crate::id::Member;
+use crate::protocol::{Batch, Hello, HubMessage, Mark};
+use crate::registry::{HostIx, Registry};
+use crate::sync::stream::{Arrival, Inbound, Outbound};
+use crate::time::{Time, earlier};
+
+/// How long new work waits for a peer whose send window stays half full.
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Both directions to one peer. The outbound stream exists only while the peer's hello is accepted.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Channel {
+    to: Member,
+    pub(super) out: Option<Outbound>,
+    pub(super) inb: Inbound,
+    /// The stream position to acknowledge at the end of this step.
+    pub(super) ack: Option<(u32, u64)>,
+    /// The link to the peer drops messages, so the stream to it is paused.
+    congested: bool,
+    /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
+    /// `barrier_timeout`, after which the peer is removed from the view, counts from this time.
+    advanced_at: Time,
+    /// The peer has lagged for too long, so new work does not wait for it until it has caught up.
+    slow: bool,
+    /// Whether this node has dropped batches of changes from the peer because the quorum had no room for the peer yet.
+    missed: bool,
+}
+
+impl Channel {
+    pub(crate) fn new(to: Member) -> Self {
+        let inb = Inbound::default();
+        Self { to, out: None, inb, ack: None, congested: false, advanced_at: Time::ZERO, slow: false, missed: false }
+    }
+
+    pub(crate) fn inbound(&self) -> &Inbound {
+        &self.inb
+    }
+
+    pub(crate) fn outbound(&self) -> Option<&Outbound> {
+        self.out.as_ref()
+    }
+
+    /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be resumed.
+    pub(crate) fn reset(&mut self) -> Inbound {
+        (self.out, self.ack) = (None, None);
+        core::mem::take(&mut self.inb)
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.congested
+    }
+
+    pub(crate) fn set_congested(&mut self, congested: bool) {
+        self.congested = congested;
+    }
+
+    /// Whether new work should wait for the peer.
+    pub(crate) fn is_full(&self) -> bool {
+        !self.slow && self.outbound().is_some_and(Outbound::is_full)
+    }
+
+    pub(crate) fn advanced_at(&self) -> Time {
+        self.advanced_at
+    }
+
+    pub(crate) fn note_progress(&mut self, now: Time) {
+        self.advanced_at = now;
+    }
+
+    pub(crate) fn has_missed(&self) -> bool {
+        self.missed
+    }
+
+    pub(crate) fn miss(&mut self) {
+        self.missed = true;
+    }
+
+    /// The positions of the inbound and the outbound stream, for a hello. A hello acknowledges the peer's changes, and this
+    /// node's reactions to them may still be in the outbox, so the outbound position includes the `unsent` batches.
+    pub(crate) fn greet(&mut self, unsent: u64) -> (Option<(u32, u64)>, (u32, u64)) {
+        self.missed = false;
+        (self.inb.position(), self.outbound().map(|out| out.position_after(unsent)).unwrap_or_default())
+    }
+
+    /// Resumes the outbound stream at the position in the peer's hello. Returns false if a new stream must begin.
+    pub(crate) fn resume(&mut self, now: Time, hello: &Hello) -> bool {
+        self.out
+            .as_mut()
+            .zip(hello.position)
+            .is_some_and(|(out, (epoch, expected))| out.resume(epoch, expected, hello.told, now))
+    }
+
+    /// Replaces the peer's last mark of a view, and returns the former one.
+    pub(crate) fn replace_mark(&mut self, mark: Option<Mark>) -> Option<Mark> {
+        core::mem::replace(&mut self.inb.installed, mark)
+    }
+
+    /// Sends the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of
+    /// batches only the last may carry `op`, since the later batches may be lost after the first is acknowledged.
+    pub(crate) fn push(&mut self, step: &mut Step<'_>, batch: &Arc<Batch>, bytes: usize, op: u64) {
+        let number = self.out.as_mut().and_then(|out| out.push(batch, bytes, op, step.now));
+        self.send(step, number.map(|number| (number, batch.clone())));
+    }
+
+    pub(crate) fn send(&self, step: &mut Step<'_>, batches: impl IntoIterator<Item = (u64, Arc<Batch>)>) {
+        let Some(epoch) = self.outbound().filter(|_| !self.congested).map(Outbound::epoch) else { return };
+        for (number, batch) in batches {
+            step.send(&self.to, HubMessage::Batch { epoch, number, batch });
+        }
+    }
+
+    /// Retransmits all batches that the peer has not acknowledged.
+    pub(crate) fn resend(&mut self, step: &mut Step<'_>) {
+        let Some(batches) = self.out.as_mut().map(|out| out.resend(step.now)) else { return };
+        self.send(step, batches);
+    }
+
+    /// Retransmits the oldest unacknowledged batches. Returns false if the stream is stuck, so that a new one must begin.
+    pub(crate) fn retry(&mut self, step: &mut Step<'_>) -> bool {
+        let Some(out) = &mut self.out else { return true };
+        if out.is_stuck() {
+            return false;
+        }
+        let batches = out.retry(step.now);
+        self.send(step, batches);
+        true
+    }
+
+    /// Handles an acknowledgement, which the peer sent with its own stream at `told`. Returns whether it is new.
+    pub(crate) fn acknowledged(&mut self, step: &mut Step<'_>, (epoch, number): (u32, u64), told: (u32, u64)) -> bool {
+        let Some(out) = &mut self.out else { return false };
+        if !out.ack(epoch, number, told, step.now) {
+            return false;
+        }
+        let batches = out.go_on(number);
+        self.slow &= !out.has_caught_up();
+        self.send(step, batches);
+        true
+    }
+
+    /// Applies the acknowledgements that waited for the inbound stream to catch up. If the last acknowledged operation has
+    /// changed, returns the former and the new one.
+    pub(crate) fn settle_acks(&mut self) -> Option<(u64, u64)> {
+        let out = self.out.as_mut()?;
+        let before = out.acked_op();
+        out.settle_acks(&self.inb).then(|| (before, out.acked_op()))
+    }
+
+    /// Classifies an arriving batch. Buffers an early one, and asks for a new stream if the beginning is lost.
+    pub(crate) fn receive(&mut self, step: &mut Step<'_>, epoch: u32, number: u64, batch: &Arc<Batch>) -> Arrival {
+        let arrival = self.inb.arrival(epoch, number);
+        match arrival {
+            Arrival::Gap => self.inb.hold(epoch, number, batch),
+            Arrival::Lost if self.inb.may_ask(step.now) => {
+                step.send(&self.to, HubMessage::Resync { epoch: self.inb.epoch() })
+            }
+            _ => {}
+        }
+        arrival
+    }
+
+    /// Begins a new inbound stream, whose rows go under `staged`. Returns the interrupted listings to discard.
+    pub(crate) fn begin_listing(&mut self, registry: &Registry, epoch: u32, staged: HostIx) -> Vec<HostIx> {
+        self.inb.begin(epoch, staged, |host| registry.rows_of(host) == 0)
+    }
+
+    /// Returns the listings that are outdated once `batch` is applied.
+    pub(crate) fn end_listing(&mut self, batch: &Batch) -> Vec<HostIx> {
+        self.inb.listed(batch)
+    }
+
+    /// Advances the inbound stream past the batch at `position`, which the caller applies next.
+    pub(crate) fn advance(&mut self, now: Time, position: (u32, u64), batch: &Batch) {
+        invariant!(self.inb.position() == Some(position), "a stream's batches are applied out of order");
+        self.inb.applied(batch);
+        self.advanced_at = now;
+    }
+
+    pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
+        self.inb.next_held()
+    }
+
+    pub(crate) fn send_ack(&mut self, step: &mut Step<'_>) {
+        if let Some((epoch, number)) = self.ack.take() {
+            let told = self.outbound().map(Outbound::position).unwrap_or_default();
+            step.send(&self.to, HubMessage::BatchAck { epoch, number, told });
+        }
+    }
+
+    /// Continues `inbound` with the rows under `rows`, and no listing. Only for tests and deliberate defects.
+    pub(crate) fn skip_listing(&mut self, inbound: Inbound, rows: HostIx) {
+        self.inb = inbound;
+        (self.inb.rows, self.inb.staged) = (Some(rows), None);
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        earlier(self.resend_deadline(), self.backlog_deadline())
+    }
+
+    /// Stops waiting for a backlog that has lasted too long. Returns whether a retransmission is due.
+    pub(crate) fn expire(&mut self, now: Time) -> bool {
+        self.slow |= self.backlog_deadline().is_some_and(|deadline| deadline <= now);
+        self.resend_deadline().is_some_and(|deadline| deadline <= now)
+    }
+
+    /// When to retransmit the batches that the peer has not acknowledged.
+    pub(crate) fn resend_deadline(&self) -> Option<Time> {
+        self.out.as_ref().filter(|_| !self.congested).and_then(Outbound::deadline)
+    }
+
+    /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.
+    pub(crate) fn backlog_deadline(&self) -> Option<Time> {
+        let out = self.out.as_ref().filter(|_| !self.slow)?;
+        out.full_since().map(|since| since + BACKLOG_TIMEOUT)
+    }
+}
