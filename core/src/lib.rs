@@ -89,6 +89,7 @@ pub mod registry;
 mod requests;
 mod sabotage;
 mod settings;
+mod site;
 mod supervision;
 mod swim;
 mod sync;

@@ -2,106 +2,123 @@
 
 use smol_str::SmolStr;
 
+use crate::config::HubConfig;
 use crate::driver::StopReason;
-use crate::handover::{Room, Source, Stage, Target, Transfer, TransferStage};
+use crate::handover::{Migrations, Next, Room, Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
-use crate::hub::{Hub, Step};
-use crate::protocol::{Act, RowState, StateUse};
-use crate::registry::Key;
+use crate::hub::Step;
+use crate::protocol::{RowState, StateUse};
+use crate::registry::{Key, Row};
+use crate::site::Site;
 use crate::time::Time;
 
-impl Hub {
+impl Migrations {
+    pub(crate) fn lost_states(&self) -> u64 {
+        self.lost
+    }
+
+    pub(crate) fn is_frozen(&self, sequence: u64) -> bool {
+        self.source(sequence).is_some_and(|source| source.stage == Stage::Frozen)
+    }
+
+    /// Handles the exit of a copy. Returns true if it was frozen, and its successor has yet to get the snapshot.
+    pub(crate) fn frozen_copy_exited(&mut self, sequence: u64) -> bool {
+        let source = self.source_mut(sequence).filter(|source| source.stage == Stage::Frozen && !source.is_committed());
+        source.map(|source| (source.stage, source.until) = (Stage::Ending, None)).is_some()
+    }
+
+    /// Whether a standby takes over a state that this node has kept.
+    pub(crate) fn inherits(&self, sequence: u64) -> bool {
+        self.taker(sequence).is_some_and(|taker| taker.inherited.is_some())
+    }
+
     /// Whether this node keeps the state of a copy that has just ended.
-    pub(crate) fn keeps(&self, key: &Key, sequence: u64) -> bool {
-        let ending = self.migrations.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
-            && !sabotaged!(self, ForgetState);
-        let Some(record) = self.registry.record(key).filter(|_| ending) else { return false };
+    pub(crate) fn keeps(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+        let ending = self.source(sequence).is_some_and(|source| source.stage == Stage::Ending)
+            && !sabotaged!(site.config, ForgetState);
+        let Some(record) = site.registry.record(key).filter(|_| ending) else { return false };
         record.winner().zip(record.mine()).is_some_and(|(winner, mine)| winner.dot == mine.dot())
     }
 
-    /// Handles the exit of a copy that is frozen for a handover. Its successor still continues from the snapshot.
-    /// Returns false if the copy was not frozen.
-    pub(crate) fn frozen_copy_exited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
-        let Some(source) = self.migrations.source_mut(sequence) else { return false };
-        if source.stage != Stage::Frozen {
-            return false;
-        }
-        if !source.is_committed() {
-            (source.stage, source.until) = (Stage::Ending, None);
-            self.leave_source(step, key, sequence);
-            self.registry.edit_mine(key, |row| row.state = RowState::Stopping);
-            self.child_is_hidden(step, key, sequence);
-        }
-        true
-    }
-
-    /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
-    pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let span = self.way(key).kept_for;
-        let token = self.registry.mine(key).map(|row| self.registry.token(row));
-        if let Some(source) = self.migrations.source_mut(sequence) {
+    /// Begins to keep the state of an ended copy.
+    pub(crate) fn keep_state(&mut self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) {
+        let span = site.way(key).kept_for;
+        let token = site.registry.mine(key).map(|row| site.registry.token(row));
+        if let Some(source) = self.source_mut(sequence) {
             source.stage = Stage::Kept;
             // A state that was already kept once expires at its original deadline, and retains its original token.
-            source.until.get_or_insert(step.now + span);
+            source.until.get_or_insert(now + span);
             source.token = source.token.take().or(token);
         }
-        self.supervisor.keep(sequence);
-        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
-        self.publish(key);
-        step.look_at(key);
     }
 
     /// Drops a state that no copy has taken over, and reports the loss with a `MigrationFailed` event.
-    pub(super) fn lose_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, reason: &str) {
-        self.report_lost(step, key, reason);
-        self.drop_state(step, key, sequence);
+    pub(crate) fn lose_state(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+        reason: &str,
+    ) -> Option<Next> {
+        self.report_lost(step, site, key, reason);
+        self.drop_state(step, site.config, key, sequence)
     }
 
-    pub(super) fn report_lost(&mut self, step: &mut Step<'_>, key: &Key, reason: &str) {
-        self.migrations.lost += 1;
-        let node = self.successor(key).unwrap_or_else(|| self.me.node.clone());
+    pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
+        self.lost += 1;
+        let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
         let reason = crate::hub::bounded(SmolStr::new(reason));
         step.hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
     /// only after the hub has lost its quorum.
-    pub(super) fn drop_state(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        self.abort_sending(step, sequence);
-        self.end_saving(step, key, sequence);
-        self.migrations.proof.forget(sequence);
-        if let Some(taker) = self.migrations.taker_mut(sequence) {
+    pub(crate) fn drop_state(
+        &mut self,
+        step: &mut Step<'_>,
+        config: &HubConfig,
+        key: &Key,
+        sequence: u64,
+    ) -> Option<Next> {
+        self.abort_sending(step, config, sequence);
+        self.end_saving(step, config, key, sequence);
+        self.proof.forget(sequence);
+        if let Some(taker) = self.taker_mut(sequence) {
             taker.inherited = None;
         }
-        self.stop_instance(step, key, sequence, StopReason::Locked);
-        self.migrations.end_source(sequence);
+        Some(Next::Discard)
     }
 
-    /// Starts a copy with the state that this node has kept.
-    pub(super) fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        if self.quorum.is_locked() || self.supervisor.is_held(key) {
-            return;
+    /// Ends a standby, or drops a kept state, if its child no longer uses handover, since no node would ever order the
+    /// handover's next step.
+    pub(crate) fn drop_handover(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        mine: &Row,
+    ) -> Option<Next> {
+        let is_kept = mine.state == RowState::Kept;
+        if !(is_kept || self.stands_by(mine.sequence)) || site.way(key).hands_over {
+            return None;
         }
-        if !self.has_room_to(Room::Inherit) {
-            return self.migrations.wait(Room::Inherit, key);
+        if is_kept {
+            self.lose_state(step, site, key, mine.sequence, "the hub no longer hands states over")
+        } else {
+            Some(Next::Stop(StopReason::NotNeeded))
         }
-        if self.quorum.next_token().is_none() {
-            // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
-            // the copy would not start, and the state would be lost.
-            self.reopen_view(step);
-            return self.work.wait(key);
-        }
-        let left = self.migrations.end_source(sequence);
-        self.remove_instance(step, sequence);
-        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
-            self.inherit(step.now, begun, (self.me.clone(), sequence), left);
-        }
-        self.publish(key);
+    }
+
+    /// Decides whether a copy may start now with the state that this node has kept.
+    pub(crate) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<Next> {
+        let may_start = !site.quorum.is_locked() && !site.supervisor.is_held(key);
+        (may_start && self.admit(site.config, Room::Inherit, key)).then_some(Next::Reclaim)
     }
 
     /// Passes the kept state of an ended local copy to a new local copy, as a transfer that has already arrived.
-    fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
-        let Some((taker, state)) = self.migrations.taker_mut(sequence).zip(left.state()) else { return };
+    pub(crate) fn inherit(&mut self, now: Time, sequence: u64, from: Target, left: Source) {
+        let Some((taker, state)) = self.taker_mut(sequence).zip(left.state()) else { return };
         let mut transfer = Transfer::new(from, 0, StateUse::Handover, state.len(), left.checksum, now);
         transfer.state = left.identity.clone();
         transfer.part(0, state, now);
@@ -110,33 +127,39 @@ impl Hub {
 
     /// Handles a copy that was started with a state kept on this node, but ended before serving: the node keeps the
     /// state again if it can. Returns whether the state is kept.
-    pub(crate) fn leaves_inherited(&mut self, key: &Key, sequence: u64) -> bool {
-        let inherited = self.migrations.taker_mut(sequence).and_then(|taker| taker.inherited.take());
+    pub(crate) fn leaves_inherited(&mut self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+        let inherited = self.taker_mut(sequence).and_then(|taker| taker.inherited.take());
         let Some(mut left) = inherited else { return false };
         left.stage = Stage::Ending;
-        self.migrations.add_source(sequence, left);
-        let kept = self.keeps(key, sequence);
+        self.add_source(sequence, left);
+        let kept = self.keeps(site, key, sequence);
         if kept {
-            self.migrations.end_taker(sequence);
+            self.end_taker(sequence);
         } else {
-            self.migrations.end_source(sequence);
+            self.end_source(sequence);
         }
         kept
     }
 
     /// Gives a started copy the state that this node had kept, then lets it serve. If a partition has left another
     /// serving copy, which may have merged the state, the new copy is aborted and the state is kept again.
-    pub(crate) fn serve_inherited(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
-        let taker = self.migrations.taker(sequence).filter(|taker| taker.inherited.is_some());
-        let Some(transfer) = taker.and_then(|taker| taker.transfer.as_ref()) else { return };
-        if self.supervisor.is_starting(sequence) || !self.view.is_complete() || self.quorum.is_locked() {
-            return;
+    pub(crate) fn serve_inherited(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+    ) -> Option<Next> {
+        let taker = self.taker(sequence).filter(|taker| taker.inherited.is_some());
+        let transfer = taker.and_then(|taker| taker.transfer.as_ref())?;
+        if site.supervisor.is_starting(sequence) || !site.view.is_complete() || site.quorum.is_locked() {
+            return None;
         }
         match transfer.stage {
-            TransferStage::Giving(_) | TransferStage::Taken(Err(_)) => {}
-            _ if self.serves_elsewhere(key) => self.abort_standby(step, key, sequence),
-            TransferStage::Receiving => self.give_if_complete(step, key, sequence),
-            TransferStage::Taken(Ok(())) => self.serve(step, key, sequence),
+            TransferStage::Giving(_) | TransferStage::Taken(Err(_)) => None,
+            _ if site.serves_elsewhere(key) => Some(Next::Abort),
+            TransferStage::Receiving => self.give_if_complete(step, site, key, sequence),
+            TransferStage::Taken(Ok(())) => Some(Next::Serve),
         }
     }
 }

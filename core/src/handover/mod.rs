@@ -1,6 +1,7 @@
 //! The moves of children that are under way on this node: copies that migrate away (`source`), and copies that take
 //! over a state (`taker`). The correctness argument is in `docs/ALGORITHM.md`, "Handover".
 
+mod budget;
 mod give;
 mod history;
 mod kept;
@@ -8,32 +9,35 @@ mod line;
 mod locked;
 mod outage;
 mod proof;
+mod send;
 mod source;
 mod sources;
 mod take;
 mod taker;
 #[cfg(test)]
 mod tests;
-mod way;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::driver::QueuedMessage;
+use crate::driver::{QueuedMessage, StopReason};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member, Token};
+use crate::protocol::HubMessage;
 use crate::registry::Key;
 use crate::request::CallError;
 use crate::time::{Time, earlier};
-
 use line::Line;
 use outage::Outage;
 use proof::Proof;
 pub(crate) use source::{Sending, Source, Stage};
-use sources::{Sources, Tally};
+use sources::Sources;
+pub(crate) use take::Header;
+pub(crate) use take::emit_serve;
 pub(crate) use taker::{Offer, Taker, Transfer, TransferStage};
 
 /// The back-off after a failed move.
@@ -123,6 +127,37 @@ pub(crate) enum Room {
 
 impl Room {
     pub(crate) const ALL: [Room; 6] = [Room::Take, Room::Yield, Room::StandBy, Room::Inherit, Room::Start, Room::Leave];
+}
+
+/// The change that a handover needs next from its local instance. `hub/handover.rs` makes it.
+pub(crate) enum Next {
+    /// Do nothing with the instance for now, not even by a grant.
+    Wait,
+    Stop(StopReason),
+    /// Hide the instance, but do not stop it yet. If an attempt and its deadline are given, ask for the last snapshot.
+    Save(Option<(u32, Duration)>),
+    /// Stop the instance if it is still there, and drop its state.
+    Discard,
+    /// Give up the claim of an instance that has ended.
+    Release,
+    /// Delay the next attempt to move.
+    BackOff,
+    /// Let the frozen copy serve again.
+    Thaw,
+    /// Let the frozen copy serve again, and delay its next move for this long.
+    Retry(Duration),
+    /// Let the frozen copy serve under a new token, since this successor was lost after `Commit`.
+    Resume(Target),
+    /// Route these buffered messages again.
+    Bounce(VecDeque<QueuedMessage>),
+    /// Start a copy with the kept state.
+    Reclaim,
+    /// Let the standby serve.
+    Serve,
+    /// Stop the standby, and delay its replacement.
+    Abort,
+    /// Abort the standby, and then send this answer to an offer.
+    Reject(Box<(Member, HubMessage)>),
 }
 
 /// Moves under way at this node.
@@ -377,108 +412,6 @@ impl Migrations {
             self.offers.remove(&sequence);
         }
         next
-    }
-
-    // ---- the budget
-
-    /// Queues a child until this budget has room for its move.
-    pub(crate) fn wait(&mut self, room: Room, key: &Key) {
-        self.waiting[room as usize].push(key);
-    }
-
-    /// Takes the child that has waited longest for this budget.
-    pub(crate) fn next_waiting(&mut self, room: Room) -> Option<Key> {
-        self.waiting[room as usize].pop()
-    }
-
-    pub(crate) fn waits(&self, key: &Key) -> bool {
-        self.waiting.iter().any(|waiting| waiting.has(key))
-    }
-
-    pub(crate) fn has_waiting_for(&self, room: Room) -> bool {
-        self.waiting[room as usize].len() > 0
-    }
-
-    fn waiting_len(&self) -> usize {
-        self.waiting.iter().map(Line::len).sum()
-    }
-
-    /// Whether the budget allows one more snapshot.
-    ///
-    /// A copy that `yields` (has lost a conflict with a duplicate) waits only for copies that are taking a snapshot or
-    /// ending. Waiting for other moves could deadlock, because they may themselves be waiting for this copy. For the
-    /// same reason its kept state counts against no budget.
-    pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
-        let Tally { len, asked, bytes_held } = self.sources.tally(yields);
-        let blind = match self.usual {
-            Some(usual) => (ROOM / usual.max(1)).max(1),
-            None => BLIND,
-        };
-        len == 0 || asked < blind && bytes_held < ROOM && len < most
-    }
-
-    /// Whether one more copy may be ended so that another can start elsewhere.
-    pub(crate) fn may_leave(&self, most: usize) -> bool {
-        self.left.len() < most
-    }
-
-    /// Counts a child against the budget [`Room::Leave`] until it serves elsewhere or the time `until` has passed.
-    pub(crate) fn leaves(&mut self, key: &Key, until: Time) {
-        self.left.insert(key.clone(), until);
-    }
-
-    /// Whether a child counts against [`Room::Leave`].
-    pub(crate) fn has_left(&self, key: &Key) -> bool {
-        self.left.contains_key(key)
-    }
-
-    /// Frees a child's slot in [`Room::Leave`]: it serves somewhere, or is no longer meant to run.
-    pub(crate) fn arrived(&mut self, key: &Key) {
-        if !self.left.is_empty() {
-            self.left.remove(key);
-        }
-    }
-
-    /// Whether one more copy may be started to take the place of another.
-    pub(crate) fn may_start_replacement(&self, most: usize) -> bool {
-        self.coming.len() < most
-    }
-
-    /// Counts a replacement against the budget [`Room::Start`] until it has started or the time `until` has passed.
-    pub(crate) fn comes(&mut self, sequence: u64, until: Time) {
-        self.coming.insert(sequence, until);
-    }
-
-    /// Frees a replacement's slot in [`Room::Start`]: it is up, or never will be.
-    pub(crate) fn came(&mut self, sequence: u64) {
-        if !self.coming.is_empty() {
-            self.coming.remove(&sequence);
-        }
-    }
-
-    /// Frees the budget slots of moves that are stuck, so that they do not block the queues.
-    pub(crate) fn expire_slots(&mut self, now: Time) {
-        self.left.retain(|_, until| *until > now);
-        self.coming.retain(|_, until| *until > now);
-        self.takers.values_mut().for_each(|taker| taker.counts_until = taker.counts_until.filter(|until| *until > now));
-    }
-
-    /// Updates the usual snapshot size with a new sample.
-    pub(crate) fn note_size(&mut self, len: usize) {
-        self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
-    }
-
-    /// Whether the budget allows one more standby. Standbys that take over the kept state of an ended copy (`inherits`)
-    /// have a separate budget, since moves of serving copies may be waiting for them.
-    pub(crate) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
-        let alike = |taker: &&Taker| taker.inherits == inherits && taker.is_under_way();
-        self.takers.values().filter(alike).count() < most
-    }
-
-    /// Whether there is room to receive a state of this size.
-    pub(crate) fn may_receive(&self, len: usize) -> bool {
-        let coming: usize = self.takers.values().map(Taker::coming).sum();
-        coming == 0 || coming.saturating_add(len) <= ROOM
     }
 }
 

@@ -4,10 +4,12 @@
 
 use alloc::collections::BTreeMap;
 
+use super::Migrations;
 use super::history::Basis;
-use crate::hub::Hub;
+use crate::hub::work::Work;
 use crate::id::{Member, NodeId};
 use crate::registry::{Dot, Key, Record, Row};
+use crate::site::Site;
 use crate::time::Time;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -46,59 +48,59 @@ impl Outage {
     }
 }
 
-impl Hub {
+impl Migrations {
     /// Records that a lost member had an instance of a child, and so may still have the child's state.
-    pub(crate) fn note_lost_claim(&mut self, key: &Key, row: &Row) {
-        if (!self.view.is_complete() || self.migrations.outage.lasts()) && self.way(key).hands_over {
-            self.migrations.outage.children.insert(key.clone(), (self.registry.node_of(row).clone(), row.dot()));
+    pub(crate) fn note_lost_claim(&mut self, site: &Site<'_>, key: &Key, row: &Row) {
+        if (!site.view.is_complete() || self.outage.lasts()) && site.way(key).hands_over {
+            self.outage.children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
         }
     }
 
     /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
-    pub(crate) fn awaits_return(&mut self, key: &Key) -> bool {
-        let outage = &mut self.migrations.outage;
+    pub(crate) fn awaits_return(&mut self, site: &Site<'_>, work: &mut Work, key: &Key) -> bool {
+        let outage = &mut self.outage;
         let Some((node, dot)) = outage.children.get(key).filter(|_| outage.lasts()) else { return false };
         let is_unclaimed = |record: &Record| {
             record.winner().is_some_and(|start| start.dot == *dot)
-                && record.rows().iter().all(|row| !self.registry.is_visible(row.host))
+                && record.rows().iter().all(|row| !site.registry.is_visible(row.host))
         };
-        let waits = !self.view.members().contains_key(node) && self.registry.record(key).is_some_and(is_unclaimed);
+        let waits = !site.view.members().contains_key(node) && site.registry.record(key).is_some_and(is_unclaimed);
         outage.delays |= waits;
         if waits {
             // Recheck the child after the next membership change. Nothing else might trigger that, since the member may
             // return without the child, and the child's owner may stay the same.
-            self.work.stay(key);
+            work.stay(key);
         }
         waits
     }
 
     /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
     /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
-    pub(super) fn review_outage(&mut self) {
-        let (seats, members) = (self.view.members(), &self.migrations.outage.members);
+    pub(crate) fn review_outage(&mut self, site: &Site<'_>, work: &mut Work) {
+        let (seats, members) = (site.view.members(), &self.outage.members);
         let never_locked = |(member, term): (&Member, &u32)| {
             seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
-                && self.process_of(&member.node) == *member
+                && site.process_of(&member.node) == *member
         };
         if members.keys().all(|member| seats.contains_key(&member.node)) || members.iter().any(never_locked) {
-            self.end_outage();
+            self.end_outage(work);
         }
     }
 
     /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
     /// members when that period is over.
-    pub(super) fn follow_outage(&mut self, now: Time) {
-        let outage = &mut self.migrations.outage;
-        if self.quorum.is_locked() {
+    pub(crate) fn follow_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
+        let outage = &mut self.outage;
+        if site.quorum.is_locked() {
             outage.until = None;
-        } else if outage.lasts() && *outage.until.get_or_insert(now + self.config.recovery_grace) <= now {
-            self.end_outage();
+        } else if outage.lasts() && *outage.until.get_or_insert(now + site.config.recovery_grace) <= now {
+            self.end_outage(work);
         }
     }
 
-    fn end_outage(&mut self) {
-        if core::mem::take(&mut self.migrations.outage).lasts() {
-            self.work.reconcile_all();
+    pub(crate) fn end_outage(&mut self, work: &mut Work) {
+        if core::mem::take(&mut self.outage).lasts() {
+            work.reconcile_all();
         }
     }
 }

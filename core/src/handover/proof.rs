@@ -7,14 +7,15 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::history::{Basis, Finding, History, Judgement, Rule};
-use super::{REPEAT, Target};
+use super::{Migrations, Next, REPEAT, Target};
 use crate::config::Migration;
-use crate::driver::StopReason;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
+use crate::hub::work::Work;
 use crate::id::{Member, NodeId};
 use crate::protocol::{HubMessage, WireHistory};
-use crate::quorum::Verdict;
+use crate::quorum::{Quorum, Verdict};
 use crate::registry::Key;
+use crate::site::Site;
 use crate::time::Time;
 
 /// The first protocol version in which members report their history.
@@ -29,6 +30,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Proof {
     pub(super) history: History,
+    /// Whether `history` was given the ballot from the disk. It is not given it again after it has been cleared.
+    is_restored: bool,
     /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
     recorded: ((u64, u64), u64),
     /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
@@ -95,212 +98,191 @@ impl Proof {
     }
 }
 
-impl Hub {
-    // ---- as a witness
+pub(crate) fn leased_rule(quorum: &Quorum) -> Option<Rule> {
+    let needed = quorum.needed().filter(|_| quorum.must_confirm())?;
+    Some(Rule { epoch: quorum.known().epoch, needed })
+}
 
+/// The members of the view that can report their history, this node included.
+pub(crate) fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
+    let speaks = |node: &&NodeId| site.protocol_with(node) >= SINCE_VERSION;
+    site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
+}
+
+impl Migrations {
     /// Adds the current view to the history after this node has answered a lease request that asks to confirm a view
     /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
     /// acknowledge it.
-    pub(crate) fn note_confirming(&mut self, now: Time, asker: &Member, ballot: u64) {
-        let agrees = ballot > 0 && self.view.has(asker) && self.quorum.marked().is_some();
-        if agrees && self.quorum.verdict(now) == Verdict::Held {
+    pub(crate) fn note_confirming(&mut self, now: Time, site: &Site<'_>, asker: &Member, ballot: u64) {
+        let agrees = ballot > 0 && site.view.has(asker) && site.quorum.marked().is_some();
+        if agrees && site.quorum.verdict(now) == Verdict::Held {
             // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
             // would appear to have witnessed the later views.
-            self.record_view(ballot.max(self.quorum.known().ballot));
+            self.record_view(site, ballot.max(site.quorum.known().ballot));
         }
     }
 
     /// Records the current view once this node has seen all members acknowledge it.
-    pub(crate) fn note_complete_view(&mut self) {
-        self.migrations.proof.last = None;
+    pub(crate) fn note_complete_view(&mut self, site: &Site<'_>, work: &mut Work) {
+        self.proof.last = None;
         // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
         // and starts no children.
-        if !self.quorum.has_released() && self.record_view(self.quorum.ballot()) {
-            let others = self.view.members().iter().filter(|(node, _)| **node != self.me.node);
-            let others = others.map(|(node, seat)| (self.process_of(node), seat.attributes.term)).collect();
-            self.migrations.proof.last =
-                self.leased_rule().map(|rule| Basis { ballot: self.quorum.ballot(), rule, others });
-            self.migrations.proof.history.complete();
+        if !site.quorum.has_released() && self.record_view(site, site.quorum.ballot()) {
+            let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
+            let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
+            self.proof.last = leased_rule(site.quorum).map(|rule| Basis { ballot: site.quorum.ballot(), rule, others });
+            self.proof.history.complete();
         }
-        self.review_outage();
+        self.review_outage(site, work);
     }
 
     /// Adds the current view to the history. If the settings do not keep states through a loss of quorum, clears the
     /// history instead and returns false: the history would have a gap if the settings were changed back.
-    fn record_view(&mut self, ballot: u64) -> bool {
-        if let Some(restored) = self.quorum.take_restored_ballot() {
-            self.migrations.proof.history.begin_after(restored);
+    pub(crate) fn record_view(&mut self, site: &Site<'_>, ballot: u64) -> bool {
+        if let Some(restored) = site.quorum.restored_ballot()
+            && !core::mem::replace(&mut self.proof.is_restored, true)
+        {
+            self.proof.history.begin_after(restored);
         }
-        let hands_over = self.config.migration.hands_over() || matches!(self.config.migration, Migration::Custom(_));
-        if !hands_over || self.leased_rule().is_none() {
-            (self.migrations.proof.history, self.migrations.proof.recorded) = Default::default();
+        let hands_over = site.config.migration.hands_over() || matches!(site.config.migration, Migration::Custom(_));
+        if !hands_over || leased_rule(site.quorum).is_none() {
+            (self.proof.history, self.proof.recorded) = Default::default();
             return false;
         }
-        let view = (self.view.name(), ballot);
-        if core::mem::replace(&mut self.migrations.proof.recorded, view) != view {
-            let members = self.view.members();
-            let lacks_names = self.quorum.names().iter().any(|name| !members.contains_key(name));
-            let members = members.keys().map(|node| self.process_of(node)).collect();
-            self.migrations.proof.history.confirm(ballot, members, lacks_names);
+        let view = (site.view.name(), ballot);
+        if core::mem::replace(&mut self.proof.recorded, view) != view {
+            let members = site.view.members();
+            let lacks_names = site.quorum.names().iter().any(|name| !members.contains_key(name));
+            let members = members.keys().map(|node| site.process_of(node)).collect();
+            self.proof.history.confirm(ballot, members, lacks_names);
         }
         true
     }
 
     /// Records that an instance of a child may serve on this node, so that states kept elsewhere are stale.
     pub(crate) fn note_serving(&mut self, key: &Key, sequence: u64) {
-        self.migrations.proof.history.start(key.hash, sequence);
+        self.proof.history.start(key.hash, sequence);
     }
 
     /// Records that an instance ended before it was up, and therefore has not made any kept state stale.
     pub(crate) fn note_unstarted(&mut self, key: &Key, sequence: u64) {
-        self.migrations.proof.history.cancel(key.hash, sequence);
-    }
-
-    fn leased_rule(&self) -> Option<Rule> {
-        let needed = self.quorum.needed().filter(|_| self.quorum.must_confirm())?;
-        Some(Rule { epoch: self.quorum.known().epoch, needed })
-    }
-
-    /// Returns the member `node` with the boot (incarnation number) that the ids of its instances carry. Unlike its
-    /// current boot, this number never changes while the process runs.
-    pub(super) fn process_of(&self, node: &NodeId) -> Member {
-        Member { node: node.clone(), boot: self.peers.get(node).map_or(self.presence.pid_boot(), |peer| peer.minted()) }
-    }
-
-    /// The members of the view that can report their history, this node included.
-    fn witnesses(&self) -> BTreeSet<Member> {
-        let speaks = |node: &&NodeId| topology!(self).protocol_with(node) >= SINCE_VERSION;
-        self.view.members().keys().filter(speaks).map(|node| self.process_of(node)).collect()
+        self.proof.history.cancel(key.hash, sequence);
     }
 
     pub(crate) fn history_asked(&mut self, from: &NodeId, view: (u64, u64), since: u64) {
-        self.migrations.proof.asked.insert(from.clone(), (view, since));
+        self.proof.asked.insert(from.clone(), (view, since));
     }
 
-    /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
-    /// then on, this node knows which instances and states those members have before it starts any child.
-    fn report_history(&mut self, step: &mut Step<'_>) {
-        if self.migrations.proof.asked.is_empty() || !self.view.is_complete() {
-            return;
+    /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to report.
+    pub(crate) fn take_questions(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
+        if self.proof.asked.is_empty() || !site.view.is_complete() {
+            return Vec::new();
         }
-        let witnesses = self.witnesses();
-        for (node, (view, since)) in core::mem::take(&mut self.migrations.proof.asked) {
-            let Some(peer) = self.peers.get(&node).filter(|_| view == self.view.name()) else { continue };
-            let (to, asker) = (peer.member.clone(), self.process_of(&node));
-            if self.stop_takeovers(step, &asker, since) {
-                self.history_asked(&node, view, since);
-                continue;
-            }
-            let history = self.migrations.proof.history.report(&asker, since, |member| witnesses.contains(member));
-            // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
-            // its way cannot make them serve.
-            for standby in history.unserved.iter().copied() {
-                if let Some(key) = self.migrations.taker(standby).map(|taker| taker.key.clone()) {
-                    self.stop_instance(step, &key, standby, StopReason::NotNeeded);
-                }
-            }
-            step.send(&to, HubMessage::History { view, history });
-        }
+        let asked =
+            core::mem::take(&mut self.proof.asked).into_iter().filter(|(_, (view, _))| *view == site.view.name());
+        asked.filter_map(|(node, (_, since))| Some((site.peers.get(&node)?.member.clone(), since))).collect()
     }
 
-    /// Stops the instances that are still starting here for children whose states `asker` holds. Returns whether there
-    /// are any: the report then waits until each has ended, or has come up after all.
-    fn stop_takeovers(&mut self, step: &mut Step<'_>, asker: &Member, since: u64) -> bool {
+    /// The instances that are still starting here for children whose states `asker` holds. They must be stopped, and
+    /// the report waits until each has ended, or has come up after all.
+    pub(crate) fn takeovers(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> Vec<u64> {
         let is_claimed = |key: &Key| {
-            let mut rows = self.registry.theirs(key);
-            rows.any(|row| *self.registry.node_of(row) == asker.node) && self.way(key).hands_over
+            let mut rows = site.registry.theirs(key);
+            rows.any(|row| *site.registry.node_of(row) == *asker) && site.way(key).hands_over
         };
-        let starting =
-            self.migrations.proof.history.instances(asker, since).filter(|at| self.supervisor.is_starting(*at));
-        let starting = starting.filter_map(|sequence| Some((sequence, self.supervisor.get(sequence)?.key.clone())));
-        let rivals: Vec<(u64, Key)> = starting.filter(|(_, key)| is_claimed(key)).collect();
-        rivals.iter().for_each(|(sequence, key)| self.stop_instance(step, key, *sequence, StopReason::NotNeeded));
-        !rivals.is_empty()
+        let is_rival = |at: &u64| {
+            site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
+        };
+        self.proof.history.instances(&site.process_of(asker), since).filter(is_rival).collect()
     }
 
-    // ---- as the keeper of states
+    pub(crate) fn history_for(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> WireHistory {
+        let witnesses = witnesses(site);
+        self.proof.history.report(&site.process_of(asker), since, |member| witnesses.contains(member))
+    }
 
-    /// Advances the recovery from a loss of quorum: reports to other members, the wait for missing members, and the
+    /// Advances the recovery from a loss of quorum: the wait for missing members, and the
     /// proof of kept states. Called in each step, after the point at which the view may have become complete (confirmed
     /// by all members).
-    pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>) {
-        self.report_history(step);
-        self.follow_outage(step.now);
-        if self.migrations.proof.unproven.is_empty() || !self.view.is_complete() || self.quorum.is_locked() {
-            self.migrations.proof.inquiry = None;
+    pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
+        self.follow_outage(step.now, site, work);
+        if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum.is_locked() {
+            self.proof.inquiry = None;
             return;
         }
-        let (view, now) = (self.view.name(), step.now);
-        let begun = self.migrations.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
-        let until = now + self.config.stop_timeout + REPORT_TIMEOUT;
+        let (view, now) = (site.view.name(), step.now);
+        let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
+        let until = now + site.config.stop_timeout + REPORT_TIMEOUT;
         let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
         let mut inquiry = begun.unwrap_or_else(new);
         if inquiry.finding.is_none() {
-            inquiry.finding = self.collect_reports(step, &mut inquiry);
+            inquiry.finding = self.collect_reports(step, site, &mut inquiry);
             if inquiry.finding.is_some() {
-                self.work.reconcile_all();
+                work.reconcile_all();
             }
         }
-        self.migrations.proof.inquiry = Some(inquiry);
+        self.proof.inquiry = Some(inquiry);
     }
 
     /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if
     /// the time is up or no proof is possible.
-    fn collect_reports(&self, step: &mut Step<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
-        let basis = self.migrations.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
-        let Some((basis, rule)) = basis.zip(self.leased_rule()) else { return Some(Finding::default()) };
-        let is_due = |member: &Member| member.node != self.me.node && !inquiry.reports.contains_key(member);
-        let silent: Vec<Member> = self.witnesses().into_iter().filter(is_due).collect();
+    pub(crate) fn collect_reports(
+        &self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        inquiry: &mut Inquiry,
+    ) -> Option<Finding> {
+        let basis = self.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
+        let Some((basis, rule)) = basis.zip(leased_rule(site.quorum)) else { return Some(Finding::default()) };
+        let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
+        let silent: Vec<Member> = witnesses(site).into_iter().filter(is_due).collect();
         if silent.is_empty() {
             return Some(Finding::of(basis, rule, &core::mem::take(&mut inquiry.reports)));
         }
         if inquiry.ask_at <= step.now {
             inquiry.ask_at = step.now + REPEAT;
-            for peer in silent.iter().filter_map(|member| self.peers.get(&member.node)) {
+            for peer in silent.iter().filter_map(|member| site.peers.get(&member.node)) {
                 step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
             }
         }
         None
     }
 
-    pub(crate) fn history_reported(&mut self, from: &NodeId, view: (u64, u64), history: WireHistory) {
-        let member = self.view.members().contains_key(from).then(|| self.process_of(from));
-        let inquiry = self.migrations.proof.inquiry.as_mut();
+    pub(crate) fn history_reported(&mut self, site: &Site<'_>, from: &NodeId, view: (u64, u64), history: WireHistory) {
+        let member = site.view.members().contains_key(from).then(|| site.process_of(from));
+        let inquiry = self.proof.inquiry.as_mut();
         if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.finding.is_none()).zip(member) {
             inquiry.reports.insert(member, history);
         }
     }
 
-    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. Returns true
-    /// if that is still undecided or the state was just dropped, and false if the caller may proceed.
-    pub(crate) fn awaits_proof(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> bool {
-        let proof = &self.migrations.proof;
-        let Some(committed) = proof.unproven.get(&sequence).cloned() else { return false };
-        let is_ending = self.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.kept);
+    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. `None` if the caller may use it.
+    pub(crate) fn prove(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
+        let proof = &self.proof;
+        let committed = proof.unproven.get(&sequence)?.clone();
+        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.kept);
         let finding = proof.inquiry.as_ref().and_then(|inquiry| inquiry.finding.as_ref());
-        let Some(finding) = finding.filter(|_| !is_ending) else { return true };
+        let Some(finding) = finding.filter(|_| !is_ending) else { return Some(Next::Wait) };
         let reason = match finding.judge(key.hash, committed.as_ref()) {
             Judgement::Newest => {
                 reached!(LockedStateProven);
-                self.migrations.proof.forget(sequence);
-                let until = step.now + self.way(key).kept_for;
-                if let Some(source) = self.migrations.source_mut(sequence) {
+                self.proof.forget(sequence);
+                let until = step.now + site.way(key).kept_for;
+                if let Some(source) = self.source_mut(sequence) {
                     (source.until, source.tried, source.proven) = (Some(until), false, true);
                 }
-                return false;
+                return None;
             }
             Judgement::Delivered => {
                 step.delivered.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
-                self.drop_state(step, key, sequence);
-                return true;
+                return self.drop_state(step, site.config, key, sequence);
             }
-            Judgement::InDoubt if self.migrations.outage.lasts() => return true,
+            Judgement::InDoubt if self.outage.lasts() => return Some(Next::Wait),
             Judgement::InDoubt => "its successor may have served, and that node is away",
             Judgement::Stale => "another node has taken the child over while the hub was locked here",
             Judgement::Unknown => "the members cannot rule out that another node has run the child since the lock",
         };
         reached!(LockedStateDropped);
-        self.lose_state(step, key, sequence, reason);
-        true
+        self.lose_state(step, site, key, sequence, reason)
     }
 }

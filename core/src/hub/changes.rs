@@ -273,7 +273,7 @@ impl Hub {
             peer.started_child(step.now);
         }
         if row.state == RowState::Running {
-            self.receiver_serves(&key, &row);
+            self.migrations.receiver_serves(site!(self), &key, &row);
             self.child_is_up(step, &key, &row);
             if restarted || replaced {
                 let pid = self.registry.pid(&row);
@@ -316,7 +316,7 @@ impl Hub {
             (peer.channel.inbound().all_rows().collect(), peer.member.clone());
         for host in hosts {
             if let Some(row) = self.registry.take_row(key, host, sequence) {
-                self.receiver_gone(key, &member, &row);
+                self.migrations.receiver_gone(&self.registry, key, &member, &row);
                 self.claim_gone(step, key, &row, true);
             }
         }
@@ -334,7 +334,7 @@ impl Hub {
         self.claim_gone(step, key, row, confirmed);
         if !has_ended && self.quorum.is_leased() {
             self.view.leave_behind(key);
-            self.note_lost_claim(key, row);
+            self.migrations.note_lost_claim(site!(self), key, row);
         }
         step.look_at(key);
     }
@@ -346,7 +346,7 @@ impl Hub {
         if confirmed {
             let member = self.registry.host(row.host).member.clone();
             self.placement.grants.unclaimed(key, &member.node, row.sequence);
-            self.source_gone(step, key, &member, row);
+            self.migrations.source_gone(step, site!(self), key, &member, row);
         }
     }
 

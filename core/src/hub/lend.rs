@@ -60,3 +60,17 @@ macro_rules! own {
         }
     };
 }
+
+/// Lends the [`Site`](crate::site::Site) that placement and handover decide from.
+macro_rules! site {
+    ($hub:ident) => {
+        &crate::site::Site {
+            config: &$hub.config,
+            topology: *topology!($hub),
+            quorum: &$hub.quorum,
+            presence: &$hub.presence,
+            registry: &$hub.registry,
+            supervisor: &$hub.supervisor,
+        }
+    };
+}

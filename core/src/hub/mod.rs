@@ -6,6 +6,7 @@ mod lend;
 
 mod changes;
 mod explain;
+mod handover;
 mod peers;
 mod presence;
 mod quorum;
@@ -389,12 +390,6 @@ impl Hub {
     #[must_use]
     pub fn copies(&self) -> usize {
         self.view.copies()
-    }
-
-    /// Whether the child exists in the registry and should run on this node.
-    pub(crate) fn owns(&self, key: &Key) -> bool {
-        let subject = self.registry.record(key).and_then(|record| record.subject(key));
-        subject.is_some_and(|subject| self.view.is_owner(&subject))
     }
 
     /// The instances on this node that are starting, running or stopping, oldest first, each as its child's id and its

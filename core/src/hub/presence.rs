@@ -119,7 +119,7 @@ impl Hub {
         self.getters.abandon(step);
         self.abandon_moves(step);
         self.disk.answer_due(step, END_OF_TIME);
-        self.report_unproven(step);
+        self.migrations.report_unproven(step, site!(self));
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.sync.hurry();

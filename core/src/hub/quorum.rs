@@ -48,7 +48,7 @@ impl Hub {
     /// part of a view's hash, so that all members install and announce a new view. That is needed because this node's
     /// record of their instances may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
-        self.suspend_handovers();
+        self.migrations.suspend(site!(self));
         self.abandon_starts(step);
         step.hook(HookEvent::QuorumLost { members: self.quorum.connected(), needed: self.quorum.needed() });
         step.fx.push(Effect::ViewChanged { hub: Some(self.config.id.clone()) });
@@ -78,7 +78,7 @@ impl Hub {
         for effect in core::mem::take(&mut step.starting) {
             if let Effect::Start { spec, pid, .. } = effect {
                 let key = Key::new(&spec.id);
-                if self.leaves_inherited(&key, pid.sequence) {
+                if self.migrations.leaves_inherited(site!(self), &key, pid.sequence) {
                     self.keep(step, &key, pid.sequence);
                 } else {
                     self.end_instance(step, pid.sequence);
@@ -99,7 +99,8 @@ impl Hub {
         self.work.locking = some.last().filter(|_| some.len() == self.config.slice()).map(|(sequence, _)| *sequence);
         reached!(LockInSlices, if self.work.locking.is_some());
         for (sequence, key) in some {
-            self.lock_instance(step, &key, sequence);
+            let next = self.migrations.lock_instance(step, site!(self), &key, sequence);
+            self.carry_out(step, sequence, next);
         }
     }
 

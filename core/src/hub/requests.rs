@@ -234,7 +234,7 @@ impl Hub {
     }
 
     pub(crate) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
-        let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
+        let Some(key) = self.supervisor.key_of(sequence) else { return };
         let mine = self.registry.mine(&key);
         let finishes = |row: &&Row| row.state == RowState::Running && self.is_over(&key, row.dot(), reason);
         let Some(pid) = mine.filter(finishes).map(|row| self.registry.pid(row)) else { return };

@@ -84,7 +84,7 @@ impl Hub {
         if self.config.synchronization.passes_on() && !before.synchronization.passes_on() {
             self.begin_gossip(step);
         }
-        if self.acts_alone() {
+        if site!(self).acts_alone() {
             self.work.reconcile_all();
         }
         let fields = self.settings.effective().changes_since(&before);

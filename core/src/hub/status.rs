@@ -60,8 +60,8 @@ impl Hub {
     /// How many children run on this node and have no running copy on any node that is not leaving.
     pub(crate) fn last_copies(&self) -> u64 {
         let elsewhere = |key: &Key| {
-            let others = self.registry.theirs(key);
-            others
+            self.registry
+                .theirs(key)
                 .filter(|row| row.state == RowState::Running)
                 .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
         };

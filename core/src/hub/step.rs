@@ -10,6 +10,7 @@ use smol_str::SmolStr;
 
 use crate::disk::Sections;
 use crate::driver::{CallKey, Effect, Effects, Lane, Packet, Reply, Request};
+use crate::handover::Header;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::{Hub, HubInput};
 use crate::id::{ChildId, HubId, Member, NodeId, RequestId};
@@ -239,7 +240,8 @@ impl Hub {
         self.work_slice(step);
         self.reconcile_named(step);
         self.complete_view(step);
-        self.follow_lock(step);
+        self.report_history(step);
+        self.migrations.follow_lock(step, site!(self), &mut self.work);
         self.presence.note_acting(step.now, &self.config, topology!(self));
         self.presence.note_readiness(topology!(self), &self.quorum);
         if self.view.is_complete() {
@@ -279,7 +281,9 @@ impl Hub {
         if sabotaged!(self, NeverRest) {
             return true;
         }
-        let waiting = !self.work.is_empty() || self.requests.can_proceed(cluster!(self)) || self.has_moves_to_begin();
+        let waiting = !self.work.is_empty()
+            || self.requests.can_proceed(cluster!(self))
+            || self.migrations.has_moves_to_begin(&self.config);
         (self.sync.owes_acks() && self.outbox.is_empty())
             || self.work.locking.is_some()
             || self.presence.incarnations().has_news()
@@ -365,7 +369,7 @@ impl Hub {
             }
             HubMessage::LeaseAsk { round, ballot, known } => {
                 self.lease_asked(step, &from, round, ballot, known);
-                self.note_confirming(step.now, &from, ballot);
+                self.migrations.note_confirming(step.now, site!(self), &from, ballot);
             }
             HubMessage::LeaseGrant { round, granted, mark, standing, known } => {
                 let answer = crate::quorum::Answer { round, granted, mark, standing, known };
@@ -381,11 +385,16 @@ impl Hub {
                 self.presence.receive_departure(step, topology!(self), &from, (ticket, clock), answer);
             }
             HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
-            HubMessage::HistoryAsk { view, since } => self.history_asked(&from.node, view, since),
-            HubMessage::History { view, history } => self.history_reported(&from.node, view, history),
+            HubMessage::HistoryAsk { view, since } => self.migrations.history_asked(&from.node, view, since),
+            HubMessage::History { view, history } => {
+                self.migrations.history_reported(site!(self), &from.node, view, history)
+            }
             HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
-                self.receive_handover(step, &from, &id, source, to, attempt, handover);
+                let header = Header { from: &from, source, to, attempt };
+                let sequence = header.local(&handover);
+                let next = self.migrations.receive(step, site!(self), &id, header, handover);
+                self.carry_out(step, sequence, next);
             }
         }
     }

@@ -146,8 +146,14 @@ impl Hub {
             Timer::Alter => self.expire_alters(step),
             Timer::Handover => {
                 let (sources, takers) = self.migrations.due(step.now, self.config.slice());
-                sources.into_iter().for_each(|sequence| self.expire_source(step, sequence));
-                takers.into_iter().for_each(|sequence| self.expire_taker(step, sequence));
+                for sequence in sources {
+                    let next = self.migrations.expire_source(step, site!(self), sequence);
+                    self.carry_out(step, sequence, next);
+                }
+                for sequence in takers {
+                    let next = self.migrations.expire_taker(step, site!(self), sequence);
+                    self.carry_out(step, sequence, next);
+                }
             }
             Timer::Request => self.expire_requests(step),
             Timer::Call => self.calls.expire(step, step.now, self.config.slice()),

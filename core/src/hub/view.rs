@@ -45,7 +45,7 @@ impl Hub {
         unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
         self.view.replace(&self.peers, members, self.placement.pause(), step.now + self.barrier());
-        if self.acts_alone() {
+        if site!(self).acts_alone() {
             // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
             self.work.add_ranges(ranges, Job::Reconcile);
@@ -165,7 +165,7 @@ impl Hub {
         {
             self.presence.end_founding();
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
-            self.note_complete_view();
+            self.migrations.note_complete_view(site!(self), &mut self.work);
             let waiting = self.work.take_waiting().into_iter().chain(self.work.take_staying());
             self.work.add_ranges(ranges.into_iter().chain(waiting), Job::Reconcile);
             if self.config.redundancy.is_several() && self.requests.awaits_starts() {

@@ -81,7 +81,7 @@ impl Hub {
             // An order to end the instance may be deferred only in a plain cold swap, where the new copy waits for the
             // old copy to end. In the other cases another copy already serves.
             Some(Act::End(StopReason::Moved)) => {
-                !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
+                !site!(self).way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
             }
             _ => false,
         };
@@ -98,7 +98,7 @@ impl Hub {
         }
         self.placement.deferrals.set(sequence, Deferral { limit, since: Some(began) });
         self.placement.deferrals.due.insert((began + limit, sequence));
-        if let Some(node) = self.successor(key).filter(|_| since.is_none()) {
+        if let Some(node) = site!(self).successor(key).filter(|_| since.is_none()) {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
             step.hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }

@@ -38,10 +38,10 @@ impl Hub {
     /// their orders, and returns the action for this node itself.
     pub(super) fn direct(&mut self, step: &mut Step<'_>, key: &Key) -> Option<Act> {
         let mut decision = self.decision(key);
-        if self.awaits_return(key) {
+        if self.migrations.awaits_return(site!(self), &mut self.work, key) {
             decision.grants.clear();
         }
-        if self.acts_alone() {
+        if site!(self).acts_alone() {
             // Members start and end their copies without grants, so only role changes are granted.
             decision.grants.retain(|grant| matches!(grant.act, Act::Promote | Act::Demote));
         } else if let Some(node) = decision.unseen_start_on.as_ref().filter(|_| self.view.is_complete()) {
@@ -92,7 +92,7 @@ impl Hub {
     /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
     /// ("continuity", rule H4 in `docs/placement.md`).
     pub(crate) fn has_continuity(&self, key: &Key) -> bool {
-        self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
+        self.view.was_home_all_along(key.hash) && !site!(self).may_run_unseen(key)
     }
 
     /// Whether this node decides the child's placement (is its home), and has decided to make its own copy active now.
@@ -173,7 +173,7 @@ impl Hub {
     }
 
     fn how(&self, record: &Record) -> How {
-        let way = self.way_of(|| Some(record));
+        let way = site!(self).way_of(|| Some(record));
         How {
             hot: way.hot,
             hands_over: way.hands_over,

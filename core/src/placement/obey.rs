@@ -43,15 +43,9 @@ impl Hub {
         (self.view.is_complete() && Some(grant.start) == winner).then(|| grant.act.clone())
     }
 
-    /// Whether this node starts and ends its copies without orders (grants), as under `Autonomous`. Never true with
-    /// leases: fencing tokens are only sure to grow if a single member orders a child's starts.
-    pub(crate) fn acts_alone(&self) -> bool {
-        self.config.migration == Migration::Autonomous && !self.config.partition.is_leased()
-    }
-
     /// The action that this node chooses for a child when it acts without grants.
     pub(super) fn unasked(&mut self, key: &Key) -> Option<Act> {
-        let owns = self.owns(key);
+        let owns = site!(self).owns(key);
         let mine = self.registry.record(key)?.mine().is_some();
         if !mine && key.hash.is_multiple_of(8) && sabotaged!(self, FlipFlop) {
             return Some(Act::Run);
@@ -85,36 +79,31 @@ impl Hub {
             let why = if has_lost { StopReason::Superseded } else { StopReason::Stopped };
             return self.stop_instance(step, key, sequence, why);
         }
-        if self.drop_handover(step, key, mine) || self.awaits_proof(step, key, sequence) {
-            return;
+        let next = self
+            .migrations
+            .drop_handover(step, site!(self), key, mine)
+            .or_else(|| self.migrations.prove(step, site!(self), key, sequence));
+        if next.is_some() {
+            return self.carry_out(step, sequence, next);
         }
-        let act = act.filter(|act| !self.yields_to_ending_copy(key, mine, act));
+        let act = act.filter(|act| !self.migrations.yields_to_ending_copy(site!(self), key, mine, act));
         if self.migrations.source(sequence).is_some() {
-            return self.follow(step, key, sequence, act);
+            let next = self.migrations.follow(step, site!(self), &mut self.work, key, sequence, act);
+            return self.carry_out(step, sequence, next);
         }
         if mine.state == RowState::Running && self.defers(step, key, sequence, act.as_ref()) {
             return;
         }
         match (mine.state, act) {
             (_, Some(Act::End(why))) => self.end(step, key, mine, why),
-            (RowState::Running, Some(Act::Keep { yields })) => self.freeze(step, key, sequence, yields),
-            (RowState::Running, Some(Act::HandOver(node, to))) => self.freeze_for(step, key, sequence, (&node, to)),
             (RowState::Running, Some(Act::Promote)) => self.change_role(step, key, Role::Active),
             (RowState::Running, Some(Act::Demote)) => self.change_role(step, key, Role::Passive),
-            (RowState::Standby, Some(Act::Serve)) => self.succeed(step, key, sequence),
             (RowState::Starting, _) if mine.is_waiting() => self.restart(step, key, sequence),
-            (RowState::Starting, _) => self.serve_inherited(step, key, sequence),
-            _ => {}
+            (_, act) => {
+                let next = self.migrations.advance(step, site!(self), &mut self.work, key, mine, act);
+                self.carry_out(step, sequence, next);
+            }
         }
-    }
-
-    /// Whether an order would end a serving copy in favour of another copy that is itself ending. The deciding member
-    /// (home) withdraws such an order when it sees the other copy end.
-    fn yields_to_ending_copy(&self, key: &Key, mine: &Row, act: &Act) -> bool {
-        matches!(act, Act::Keep { yields: true } | Act::End(StopReason::Superseded))
-            && mine.state == RowState::Running
-            && self.way(key).hands_over
-            && !self.has_rival(key, mine.sequence)
     }
 
     /// Starts a copy as ordered, unless it must wait for a back-off or because too many moves are in progress. The
@@ -130,18 +119,18 @@ impl Hub {
         if self.quorum.is_locked() || self.supervisor.is_held(key) {
             return;
         }
-        if let Some(room) = room.filter(|room| !self.has_room_to(*room)) {
+        if room.is_some_and(|room| !self.migrations.admit(&self.config, room, key)) {
             reached!(GrantAwaitsRoom);
-            return self.migrations.wait(room, key);
+            return;
         }
         self.start_instance(step, key, act);
     }
 
     fn end(&mut self, step: &mut Step<'_>, key: &Key, mine: &Row, why: StopReason) {
-        let is_paced = self.config.migration != Migration::Autonomous && !self.way(key).hot;
+        let is_paced = self.config.migration != Migration::Autonomous && !site!(self).way(key).hot;
         if (mine.state, why) == (RowState::Running, StopReason::Moved) && is_paced && !self.is_doubled(key) {
-            if !self.has_room_to(Room::Leave) {
-                return self.migrations.wait(Room::Leave, key);
+            if !self.migrations.admit(&self.config, Room::Leave, key) {
+                return;
             }
             self.migrations.leaves(key, step.now + 2 * self.config.stop_timeout);
         }

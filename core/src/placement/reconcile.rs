@@ -31,7 +31,7 @@ impl Hub {
 
         let is_home = self.view.is_home(key.hash);
         let mut act = if is_home { self.direct(step, key) } else { self.granted(key, winner, mine.as_ref()) };
-        if self.acts_alone() {
+        if site!(self).acts_alone() {
             act = self.unasked(key).or(act);
         } else if !is_home && self.view.is_redistributing() {
             // Track whether this node still expects an order for the child, so that the hooks for the end of a
@@ -52,7 +52,7 @@ impl Hub {
         record.mine().is_some()
             || self.view.is_or_was_home(key.hash)
             || self.placement.grants.received(key).is_some()
-            || self.acts_alone()
+            || site!(self).acts_alone()
     }
 
     /// Reconciles children that were held back by a limit on concurrent moves, now that the limit allows more.
@@ -63,7 +63,7 @@ impl Hub {
         self.migrations.expire_slots(step.now);
         for room in Room::ALL {
             for _ in 0..16 {
-                if !self.migrations.has_waiting_for(room) || !self.has_room_to(room) {
+                if !self.migrations.has_waiting_for(room) || !self.migrations.has_room_to(&self.config, room) {
                     break;
                 }
                 self.migrations.next_waiting(room).inspect(|key| step.look_at(key));

@@ -65,7 +65,7 @@ pub(super) struct Writes {
     owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
-    /// The ballot (a part of fencing tokens) in the restored promises, until `take_restored_ballot` takes it.
+    /// The ballot (a part of fencing tokens) in the restored promises.
     restored_ballot: Option<u64>,
 }
 
@@ -99,9 +99,9 @@ impl Quorum {
     }
 
     /// Returns the highest ballot (a part of fencing tokens) that an earlier incarnation voted for, if it was restored
-    /// from the disk. Later calls return `None`.
-    pub(crate) fn take_restored_ballot(&mut self) -> Option<u64> {
-        self.writes.restored_ballot.take().filter(|_| self.writes.restored_from.is_some())
+    /// from the disk.
+    pub(crate) fn restored_ballot(&self) -> Option<u64> {
+        self.writes.restored_ballot.filter(|_| self.writes.restored_from.is_some())
     }
 
     /// The promises to write with the node's other state.

@@ -49,11 +49,12 @@ impl Hub {
         if !self.supervisor.alters.is_asked(sequence) {
             return false;
         }
-        let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return false };
-        let room = self.migrations.stands_by(sequence) || self.way(&key).hot || !self.is_crowded(&key);
+        let Some(key) = self.supervisor.key_of(sequence) else { return false };
+        let room = self.migrations.stands_by(sequence) || site!(self).way(&key).hot || !site!(self).is_crowded(&key);
         // An owner that starts children without another member's permission (`acts_alone`) keeps the instance even in
         // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
-        let is_wanted = self.view.is_complete() || self.owns(&key) && (self.acts_alone() || !self.view.is_doubted());
+        let is_wanted =
+            self.view.is_complete() || site!(self).owns(&key) && (site!(self).acts_alone() || !self.view.is_doubted());
         if room && is_wanted && !self.quorum.is_locked() {
             return true;
         }
@@ -61,13 +62,13 @@ impl Hub {
             step,
             &key,
             sequence,
-            if self.owns(&key) { StopReason::Superseded } else { StopReason::Moved },
+            if site!(self).owns(&key) { StopReason::Superseded } else { StopReason::Moved },
         );
         false
     }
 
     fn start_altered(&mut self, step: &mut Step<'_>, sequence: u64, spec: Arc<ChildSpec>) {
-        let Some(key) = self.supervisor.get(sequence).map(|local| local.key.clone()) else { return };
+        let Some(key) = self.supervisor.key_of(sequence) else { return };
         self.supervisor.began(&key, step.now);
         let Some(row) = self.registry.mine(&key) else { return };
         let (pid, token, role) = (self.registry.pid(row), self.registry.token(row), row.role);

@@ -10,7 +10,7 @@ use crate::registry::Key;
 
 impl Hub {
     pub(super) fn note_moving(&mut self, step: &mut Step<'_>, key: &Key) {
-        let Some(owner) = self.successor(key) else { return };
+        let Some(owner) = site!(self).successor(key) else { return };
         if step.moving.is_empty() {
             // Read the topology change now, not when the hooks are emitted: the redistribution may end later in this
             // step.

@@ -45,7 +45,10 @@ impl Hub {
             ChildEvent::TracedState { attempt, state, queued } => {
                 self.child_state(step, sequence, attempt, state, queued)
             }
-            ChildEvent::StateTaken { result } => self.child_state_taken(step, sequence, result),
+            ChildEvent::StateTaken { result } => {
+                let next = self.migrations.child_state_taken(step, site!(self), sequence, result);
+                self.carry_out(step, sequence, next);
+            }
         }
     }
 
@@ -84,8 +87,7 @@ impl Hub {
     }
 
     pub(crate) fn announce_started(&self, step: &mut Step<'_>, key: &Key, dot: Dot, outcome: Result<Pid, SmolStr>) {
-        let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
-        let spec = starts.iter().find(|start| start.dot == dot).map(|start| start.spec.clone());
+        let spec = self.registry.start(key, dot).map(|start| start.spec.clone());
         let children = alloc::vec![StartedChild { id: key.id.clone(), spec, outcome }];
         step.hook(HookEvent::PostChildrenStart { children });
     }
@@ -95,7 +97,7 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
         let Some(dot) = self.registry.mine(&key).map(Row::dot) else { return };
-        let kept = self.leaves_inherited(&key, sequence);
+        let kept = self.migrations.leaves_inherited(site!(self), &key, sequence);
         if kept {
             self.keep(step, &key, sequence);
         } else if stood_by || local.stop.is_some() {
@@ -106,7 +108,7 @@ impl Hub {
         self.announce_started(step, &key, dot, Err(reason.clone()));
         if let Some(why) = local.stop {
             if why == StopReason::Moved
-                && let Some(owner) = self.heir(&key)
+                && let Some(owner) = site!(self).heir(&key)
             {
                 step.forwarded.push((owner.clone(), key.id.clone()));
             }
@@ -149,17 +151,24 @@ impl Hub {
         };
         let ends_child = !stood_by && (!stopped || (in_time && by_itself));
         let is_over = ends_child && dot.is_some_and(|dot| self.is_over(&key, dot, reason));
-        if let Some(node) = self.successor(&key).filter(|_| moved && !stood_by && !is_over) {
+        if let Some(node) = site!(self).successor(&key).filter(|_| moved && !stood_by && !is_over) {
             step.moved.push((node, key.id.clone()));
         }
         if stood_by && !stopped {
             self.plan_restart(step, &key, dot);
         }
         if !is_over {
-            self.saving_copy_exited(step, &key, sequence);
+            self.migrations.saving_copy_exited(step, site!(self), &key, sequence);
         }
-        let given = self.frozen_copy_exited(step, &key, sequence);
-        if self.keeps(&key, sequence) || self.leaves_inherited(&key, sequence) {
+        let given = self.migrations.is_frozen(sequence);
+        if self.migrations.frozen_copy_exited(sequence) {
+            self.leave_source(step, &key, sequence);
+            self.registry.edit_mine(&key, |row| row.state = RowState::Stopping);
+            self.child_is_hidden(step, &key, sequence);
+        }
+        if self.migrations.keeps(site!(self), &key, sequence)
+            || self.migrations.leaves_inherited(site!(self), &key, sequence)
+        {
             self.calls.child_ended(step, topology!(self), sequence, &key);
             return self.keep(step, &key, sequence);
         }
@@ -185,8 +194,7 @@ impl Hub {
 
     /// Whether this exit ends the child for good, according to its restart rule.
     pub(crate) fn is_over(&self, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
-        let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
-        let Some(start) = starts.iter().find(|start| start.dot == dot) else { return false };
+        let Some(start) = self.registry.start(key, dot) else { return false };
         match start.spec.restart {
             Restart::Permanent => false,
             Restart::Transient => matches!(reason, ExitReason::Normal | ExitReason::Shutdown),

@@ -4,7 +4,6 @@ use smol_str::SmolStr;
 
 use crate::config::{Way, limits};
 use crate::driver::{Effect, StopReason};
-use crate::handover::Taker;
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, RowState};
 use crate::registry::{Key, ME, Row};
@@ -27,20 +26,10 @@ impl Hub {
                 self.supervisor.add(key.clone())
             }
         };
-        let until = step.now + 2 * self.config.stop_timeout;
-        match *act {
-            Act::StandBy { inherits } => {
-                self.migrations.add_taker(sequence, Taker::standby(key.clone(), inherits, self.view.epoch(), until));
-            }
-            Act::Replace => self.migrations.comes(sequence, until),
-            _ => {}
-        }
+        self.migrations.instance_starts(step.now, site!(self), key, sequence, act);
         let mut row = Row::new(ME, dot, sequence, self.quorum.lineage(), token);
         let (role, standby) = (self.config.redundancy.first_role(), matches!(act, Act::StandBy { .. }));
         row.role = role;
-        if !standby {
-            self.note_serving(key, sequence);
-        }
         let (pid, token) = (self.registry.pid(&row), self.registry.token(&row));
         self.registry.put_row(key, row);
         if self.registry.rows_of(ME) > limits::ROWS {
@@ -103,7 +92,7 @@ impl Hub {
         // Publish `Stopping`, or a member that later decides the child's placement might keep this copy and end the
         // other one. A stop, or a cold swap without handover, has no other copy, so it can skip the update.
         let is_plain = |way: Way| !way.hot && !way.hands_over;
-        if why == StopReason::Stopped || why == StopReason::Moved && is_plain(self.way(key)) {
+        if why == StopReason::Stopped || why == StopReason::Moved && is_plain(site!(self).way(key)) {
             self.publish_once(key);
         } else {
             self.publish(key);
@@ -145,7 +134,7 @@ impl Hub {
             self.supervisor.release(&key);
         }
         if self.supervisor.is_starting(sequence) {
-            self.note_unstarted(&key, sequence);
+            self.migrations.note_unstarted(&key, sequence);
         }
         self.migrations.forget(sequence);
         self.placement.deferrals.forget(sequence);

@@ -298,6 +298,10 @@ impl Supervisor {
     pub(crate) fn waiting(&self) -> usize {
         self.held.len()
     }
+
+    pub(crate) fn key_of(&self, sequence: u64) -> Option<Key> {
+        self.get(sequence).map(|local| local.key.clone())
+    }
 }
 
 #[cfg(test)]

@@ -31,7 +31,7 @@ impl Hub {
     pub(crate) fn restart(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if !self.may_keep_claim(key) {
             self.stop_instance(step, key, sequence, StopReason::NotNeeded);
-        } else if !self.supervisor.is_held(key) && !self.view.is_doubted() && !self.may_run_unseen(key) {
+        } else if !self.supervisor.is_held(key) && !self.view.is_doubted() && !site!(self).may_run_unseen(key) {
             self.start_instance(step, key, &Act::Run);
         }
     }
@@ -40,8 +40,8 @@ impl Hub {
     /// member that places the child has it started again if any node may take a new copy.
     fn may_keep_claim(&self, key: &Key) -> bool {
         !self.quorum.is_locked()
-            && self.owns(key)
-            && !self.is_crowded(key)
+            && site!(self).owns(key)
+            && !site!(self).is_crowded(key)
             && !self.may_race_for_token(key)
             && !self.is_passed_over(key)
     }
@@ -49,27 +49,12 @@ impl Hub {
     /// Whether a local restart could race with a second serving copy, started by the child's home (the member that
     /// places it). That matters with leases, where the later copy must have the higher fencing token.
     fn may_race_for_token(&self, key: &Key) -> bool {
-        let way = self.way(key);
+        let way = site!(self).way(key);
         let overlaps = way.hot && !way.hands_over || self.config.migration == Migration::Autonomous;
         overlaps
             && self.quorum.is_leased()
             && self.view.copies() == 1
             && !self.may_decide(key)
             && !self.has_continuity(key)
-    }
-
-    /// Whether other members already have as many copies of the child as are wanted, as they may after a partition.
-    pub(super) fn is_crowded(&self, key: &Key) -> bool {
-        let others = self.registry.record(key).map_or(0, |record| record.theirs(&self.registry).count());
-        others >= self.view.copies() && self.config.migration != Migration::Autonomous
-    }
-
-    /// Whether a copy may be running that the registry does not show: either its start was granted and still pending
-    /// when the view changed, or it is on a lost member whose lease has not expired. A complete view (one that all
-    /// members have installed) rules out both.
-    pub(crate) fn may_run_unseen(&self, key: &Key) -> bool {
-        let is_hidden = |row: &Row| !self.registry.is_visible(row.host);
-        let has_hidden = || self.registry.record(key).is_some_and(|record| record.rows().iter().any(is_hidden));
-        !self.view.is_complete() && (self.view.is_left_behind(key) || self.quorum.is_leased() && has_hidden())
     }
 }

@@ -113,7 +113,8 @@ pub(crate) fn chosen(
     change: u64,
 ) -> Vec<(NodeId, (usize, Member))> {
     let members = own.view.members();
-    let (Synchronization::Custom(strategy), Some(me)) = (&own.config.synchronization, members.get_key_value(&own.me.node))
+    let (Synchronization::Custom(strategy), Some(me)) =
+        (&own.config.synchronization, members.get_key_value(&own.me.node))
     else {
         let most = own.config.synchronization.recipients().unwrap_or(0);
         return choose(candidates, &own.me.node, change, most);

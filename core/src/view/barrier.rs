@@ -63,7 +63,7 @@ pub(crate) struct Spared {
 
 /// The time until which a member that has not announced the view stays in it without further progress; `None` if
 /// the member is already late.
-pub(crate) fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
+fn spared_until(config: &HubConfig, peer: &Peer, probe: Option<&Probe>) -> Option<Time> {
     let until = peer.channel.advanced_at() + config.barrier_timeout;
     let Some(probe) = probe else { return Some(until) };
     (peer.acked_op() < probe.op).then_some(until.min(probe.until))
