@@ -65,8 +65,6 @@ extern crate alloc;
 mod checks;
 #[macro_use]
 mod rare;
-#[macro_use]
-mod hub;
 
 mod api;
 mod calls;
@@ -76,6 +74,7 @@ mod disk;
 pub mod driver;
 mod handover;
 pub mod hashing;
+mod hub;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod links;

@@ -352,7 +352,7 @@ impl Node {
         let alone = others.is_empty() && !waits;
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
-        hub.options = options;
+        hub.set_options(options);
         self.earlier_boot.into_iter().for_each(|boot| hub.had_incarnation(boot));
         hub.step(self.now, HubInput::Tick, effects);
         for member in others {

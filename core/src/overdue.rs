@@ -47,7 +47,7 @@ impl Stops {
         hubs: &BTreeMap<HubId, Hub>,
     ) {
         let running = |hub: &HubId, sequence| {
-            hubs.get(hub)?.supervisor.get(sequence).filter(|local| !local.is_idle()).map(|local| &local.key.id)
+            hubs.get(hub)?.supervisor().get(sequence).filter(|local| !local.is_idle()).map(|local| &local.key.id)
         };
         let mut budget = SLICE;
         for effect in effects {

@@ -28,7 +28,7 @@ impl Migrations {
         self.waiting[room as usize].len() > 0
     }
 
-    pub(crate) fn waiting_len(&self) -> usize {
+    pub(super) fn waiting_len(&self) -> usize {
         self.waiting.iter().map(Line::len).sum()
     }
 
@@ -37,7 +37,7 @@ impl Migrations {
     /// A copy that `yields` (has lost a conflict with a duplicate) waits only for copies that are taking a snapshot or
     /// ending. Waiting for other moves could deadlock, because they may themselves be waiting for this copy. For the
     /// same reason its kept state counts against no budget.
-    pub(crate) fn may_take_one(&self, most: usize, yields: bool) -> bool {
+    pub(super) fn may_take_one(&self, most: usize, yields: bool) -> bool {
         let Tally { len, asked, bytes_held } = self.sources.tally(yields);
         let blind = match self.usual {
             Some(usual) => (ROOM / usual.max(1)).max(1),
@@ -47,7 +47,7 @@ impl Migrations {
     }
 
     /// Whether one more copy may be ended so that another can start elsewhere.
-    pub(crate) fn may_leave(&self, most: usize) -> bool {
+    pub(super) fn may_leave(&self, most: usize) -> bool {
         self.left.len() < most
     }
 
@@ -69,12 +69,12 @@ impl Migrations {
     }
 
     /// Whether one more copy may be started to take the place of another.
-    pub(crate) fn may_start_replacement(&self, most: usize) -> bool {
+    pub(super) fn may_start_replacement(&self, most: usize) -> bool {
         self.coming.len() < most
     }
 
     /// Counts a replacement against the budget [`Room::Start`] until it has started or the time `until` has passed.
-    pub(crate) fn comes(&mut self, sequence: u64, until: Time) {
+    pub(super) fn comes(&mut self, sequence: u64, until: Time) {
         self.coming.insert(sequence, until);
     }
 
@@ -93,19 +93,19 @@ impl Migrations {
     }
 
     /// Updates the usual snapshot size with a new sample.
-    pub(crate) fn note_size(&mut self, len: usize) {
+    pub(super) fn note_size(&mut self, len: usize) {
         self.usual = Some(len.max(self.usual.map_or(0, |usual| usual - usual / 8)));
     }
 
     /// Whether the budget allows one more standby. Standbys that take over the kept state of an ended copy (`inherits`)
     /// have a separate budget, since moves of serving copies may be waiting for them.
-    pub(crate) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
+    pub(super) fn may_stand_by(&self, most: usize, inherits: bool) -> bool {
         let alike = |taker: &&Taker| taker.inherits == inherits && taker.is_under_way();
         self.takers.values().filter(alike).count() < most
     }
 
     /// Whether there is room to receive a state of this size.
-    pub(crate) fn may_receive(&self, len: usize) -> bool {
+    pub(super) fn may_receive(&self, len: usize) -> bool {
         let coming: usize = self.takers.values().map(Taker::coming).sum();
         coming == 0 || coming.saturating_add(len) <= ROOM
     }

@@ -12,8 +12,8 @@ use crate::driver::{Effect, QueuedMessage, StopReason};
 use crate::handover::send::{merges_by_id, send_step};
 use crate::handover::{Identity, Migrations, Next, RETRY, Room, Sending, Source, Stage, Target, emit_serve};
 use crate::hook::HookEvent;
-use crate::hub::Step;
 use crate::hub::work::Work;
+use crate::hub::{Step, bounded};
 use crate::id::{Member, NodeId};
 use crate::protocol::{Act, HandoverStep, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
@@ -33,7 +33,7 @@ enum Receiver {
     Gone,
 }
 
-pub(crate) fn receiver(site: &Site<'_>, key: &Key, sending: &Sending) -> Receiver {
+fn receiver(site: &Site<'_>, key: &Key, sending: &Sending) -> Receiver {
     let (member, sequence) = &sending.to;
     let Some(record) = site.registry.record(key) else { return Receiver::Gone };
     let its = |row: &&Row| row.sequence == *sequence && site.registry.host(row.host).member == *member;
@@ -65,11 +65,11 @@ pub(crate) fn receiver(site: &Site<'_>, key: &Key, sending: &Sending) -> Receive
 
 /// Whether a member has sent its mark (acknowledgement) of the current view. A member sends the mark after the
 /// records of all its instances, so this node then has them all.
-pub(crate) fn has_marked_view(site: &Site<'_>, node: &NodeId) -> bool {
+fn has_marked_view(site: &Site<'_>, node: &NodeId) -> bool {
     site.peers.get(node).is_some_and(|peer| peer.mark_of(site.view).is_some())
 }
 
-pub(crate) fn report_failed(step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &'static str) {
+fn report_failed(step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &'static str) {
     if let Some(node) = site.successor(key) {
         let (id, reason) = (key.id.clone(), SmolStr::new_static(reason));
         step.hook(HookEvent::MigrationFailed { id, node, reason });
@@ -105,7 +105,7 @@ impl Migrations {
 
     /// Asks a copy for its snapshot, and buffers its messages from now on. `yields` is true if the copy has lost a
     /// conflict with a duplicate, which is to merge its state.
-    pub(crate) fn freeze(
+    fn freeze(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -138,7 +138,8 @@ impl Migrations {
 
     /// Returns the standby `named` in a grant (an order to move the child), if it may receive a state. Aborts it if it
     /// may hold an older state of this copy, or if its fencing token is not newer than this copy's current one.
-    pub(crate) fn standby(
+    /// The error is the change that this copy needs instead.
+    fn standby(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -193,7 +194,7 @@ impl Migrations {
             Ok(state) => self.has_state(step, site, key, sequence, state),
             Err(reason) => {
                 if let Some(node) = site.successor(key) {
-                    let (id, reason) = (key.id.clone(), crate::hub::bounded(reason));
+                    let (id, reason) = (key.id.clone(), bounded(reason));
                     step.hook(HookEvent::MigrationDeferred { id, node, reason });
                 }
                 return self.give_up(step.now, site.view, sequence);
@@ -202,7 +203,7 @@ impl Migrations {
         None
     }
 
-    pub(crate) fn store_snapshot(&mut self, site: &Site<'_>, sequence: u64, state: Bytes) {
+    pub(super) fn store_snapshot(&mut self, site: &Site<'_>, sequence: u64, state: Bytes) {
         self.note_size(state.len());
         let me = site.process_of(&site.me.node);
         let includes = self.includes.get(&sequence).cloned().unwrap_or_default();
@@ -211,7 +212,7 @@ impl Migrations {
         source.identity = Identity::of(&(me, sequence), source.checksum, includes);
     }
 
-    pub(crate) fn has_state(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64, state: Bytes) {
+    fn has_state(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64, state: Bytes) {
         self.store_snapshot(site, sequence, state);
         let until = site.way(key).limit.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
@@ -274,7 +275,7 @@ impl Migrations {
         None
     }
 
-    pub(crate) fn follow_sending(
+    fn follow_sending(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -346,7 +347,7 @@ impl Migrations {
 
     /// Ends a committed move whose outcome this node has missed, and keeps the state. The child's home (deciding node)
     /// then has it offered to the serving copy, whose node checks by the state's id whether it is already included.
-    pub(crate) fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> Option<Next> {
+    fn keep_for_merge(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) -> Option<Next> {
         let source = self.source_mut(sequence)?;
         (source.sending, source.yields) = (None, true);
         step.look_at(key);
@@ -358,7 +359,7 @@ impl Migrations {
     }
 
     /// Aborts the move: the copy serves again, and the next attempt waits for a back-off.
-    pub(crate) fn give_up(&mut self, now: Time, view: &View, sequence: u64) -> Option<Next> {
+    pub(super) fn give_up(&mut self, now: Time, view: &View, sequence: u64) -> Option<Next> {
         let source = self.source(sequence)?;
         invariant!(!source.is_committed(), "a move is given up after `Commit`");
         if source.yields && source.granted_in == view.epoch() {
@@ -445,7 +446,7 @@ impl Migrations {
 
     /// The extended deadline of a kept state that no copy could take yet: its next owner is still busy with other
     /// children, or the view is waiting for old leases to expire (the fence).
-    pub(crate) fn extended_deadline(&self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Time> {
+    fn extended_deadline(&self, now: Time, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Time> {
         if self.waits(key) || site.quorum.is_leased() && !site.view.is_complete() {
             return Some(now + site.way(key).kept_for);
         }

@@ -6,7 +6,7 @@ use crate::config::HubConfig;
 use crate::driver::StopReason;
 use crate::handover::{Migrations, Next, Room, Source, Stage, Target, Transfer, TransferStage};
 use crate::hook::HookEvent;
-use crate::hub::Step;
+use crate::hub::{Step, bounded};
 use crate::protocol::{RowState, StateUse};
 use crate::registry::{Key, Row};
 use crate::site::Site;
@@ -53,7 +53,7 @@ impl Migrations {
     }
 
     /// Drops a state that no copy has taken over, and reports the loss with a `MigrationFailed` event.
-    pub(crate) fn lose_state(
+    pub(super) fn lose_state(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -65,16 +65,16 @@ impl Migrations {
         self.drop_state(step, site.config, key, sequence)
     }
 
-    pub(crate) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
+    pub(super) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
         self.lost += 1;
         let node = site.successor(key).unwrap_or_else(|| site.me.node.clone());
-        let reason = crate::hub::bounded(SmolStr::new(reason));
+        let reason = bounded(SmolStr::new(reason));
         step.hook(HookEvent::MigrationFailed { id: key.id.clone(), node, reason });
     }
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
     /// only after the hub has lost its quorum.
-    pub(crate) fn drop_state(
+    pub(super) fn drop_state(
         &mut self,
         step: &mut Step<'_>,
         config: &HubConfig,
@@ -111,7 +111,7 @@ impl Migrations {
     }
 
     /// Decides whether a copy may start now with the state that this node has kept.
-    pub(crate) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<Next> {
+    pub(super) fn may_reclaim(&mut self, site: &Site<'_>, key: &Key) -> Option<Next> {
         let may_start = !site.quorum.is_locked() && !site.supervisor.is_held(key);
         (may_start && self.admit(site.config, Room::Inherit, key)).then_some(Next::Reclaim)
     }
@@ -143,7 +143,7 @@ impl Migrations {
 
     /// Gives a started copy the state that this node had kept, then lets it serve. If a partition has left another
     /// serving copy, which may have merged the state, the new copy is aborted and the state is kept again.
-    pub(crate) fn serve_inherited(
+    pub(super) fn serve_inherited(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,

@@ -73,13 +73,7 @@ impl Migrations {
 
     /// Removes an instance from lookups, and asks it for its last snapshot. The snapshot may take half of
     /// `stop_timeout`, and stopping the instance may take the remaining time.
-    pub(crate) fn take_last_snapshot(
-        &mut self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        key: &Key,
-        sequence: u64,
-    ) -> Option<Next> {
+    fn take_last_snapshot(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
         let deadline = site.way(key).query_timeout.min(site.config.stop_timeout / 2);
         let is_asked = self.source(sequence).is_some();
         if !is_asked {
@@ -99,7 +93,7 @@ impl Migrations {
     }
 
     /// Handles the last snapshot of an instance, or its failure, and stops the instance.
-    pub(crate) fn save(
+    pub(super) fn save(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -122,7 +116,7 @@ impl Migrations {
 
     /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
     /// because the other members assume that it ends within that time after this node lost its quorum.
-    pub(crate) fn end_saving(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, sequence: u64) {
+    pub(super) fn end_saving(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, sequence: u64) {
         let Some(source) = self.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {
             return;
         };

@@ -193,7 +193,7 @@ pub(crate) struct Migrations {
 
 impl Migrations {
     /// A fresh attempt number.
-    pub(crate) fn next_attempt(&mut self) -> u32 {
+    fn next_attempt(&mut self) -> u32 {
         self.attempt = self.attempt.wrapping_add(1);
         self.attempt
     }
@@ -236,7 +236,7 @@ impl Migrations {
 
     /// The retransmission interval. It grows with the number of states that this node is handing over, so that
     /// receivers can keep up.
-    pub(crate) fn repeat_after(&self) -> Duration {
+    fn repeat_after(&self) -> Duration {
         let times = 1 + self.sources.len() / OFFERED;
         REPEAT * u32::try_from(times).unwrap_or(u32::MAX)
     }
@@ -259,7 +259,7 @@ impl Migrations {
         self.sources.get(sequence)
     }
 
-    pub(crate) fn source_mut(&mut self, sequence: u64) -> Option<&mut Source> {
+    fn source_mut(&mut self, sequence: u64) -> Option<&mut Source> {
         self.sources.get_mut(sequence)
     }
 
@@ -267,7 +267,7 @@ impl Migrations {
         Buffers(self)
     }
 
-    pub(crate) fn add_source(&mut self, sequence: u64, source: Source) {
+    fn add_source(&mut self, sequence: u64, source: Source) {
         self.sources.insert(sequence, source);
     }
 
@@ -279,15 +279,15 @@ impl Migrations {
         if self.takers.is_empty() { None } else { self.takers.get(&sequence) }
     }
 
-    pub(crate) fn taker_mut(&mut self, sequence: u64) -> Option<&mut Taker> {
+    fn taker_mut(&mut self, sequence: u64) -> Option<&mut Taker> {
         if self.takers.is_empty() { None } else { self.takers.get_mut(&sequence) }
     }
 
-    pub(crate) fn add_taker(&mut self, sequence: u64, taker: Taker) {
+    fn add_taker(&mut self, sequence: u64, taker: Taker) {
         self.takers.insert(sequence, taker);
     }
 
-    pub(crate) fn end_taker(&mut self, sequence: u64) -> Option<Taker> {
+    fn end_taker(&mut self, sequence: u64) -> Option<Taker> {
         if self.takers.is_empty() { None } else { self.takers.remove(&sequence) }
     }
 
@@ -314,14 +314,14 @@ impl Migrations {
     }
 
     /// Forgets an abandoned standby once it has been removed from the registry.
-    pub(crate) fn forget_abandoned(&mut self, sequence: u64, target: &Target) {
+    fn forget_abandoned(&mut self, sequence: u64, target: &Target) {
         if let Some(abandoned) = self.abandoned.get_mut(&sequence) {
             abandoned.remove(target);
         }
     }
 
     /// Counts a move that failed after a long freeze. Returns the back-off, which doubles up to 32 s.
-    pub(crate) fn count_long_freeze(&mut self, sequence: u64) -> Duration {
+    fn count_long_freeze(&mut self, sequence: u64) -> Duration {
         let times = self.long_freezes.entry(sequence).or_default();
         let wait = RETRY * (1 << *times);
         *times = (*times + 1).min(5);
@@ -333,12 +333,12 @@ impl Migrations {
         self.long_freezes.contains_key(&sequence)
     }
 
-    pub(crate) fn is_abandoned(&self, sequence: u64, target: &Target) -> bool {
+    fn is_abandoned(&self, sequence: u64, target: &Target) -> bool {
         self.abandoned.get(&sequence).is_some_and(|abandoned| abandoned.contains(target))
     }
 
     /// Records that a local copy was given a state, and the result.
-    pub(crate) fn took(&mut self, sequence: u64, given: Given) {
+    fn took(&mut self, sequence: u64, given: Given) {
         let taken = self.taken.entry(sequence).or_default();
         if taken.len() >= TAKEN {
             drop(taken.remove(0));
@@ -368,7 +368,7 @@ impl Migrations {
     }
 
     /// Records the `Commit` for the state that a standby took last. `token` is the standby's token.
-    pub(crate) fn committed(&mut self, sequence: u64, token: u64) {
+    fn committed(&mut self, sequence: u64, token: u64) {
         if let Some(given) = self.taken.get_mut(&sequence).and_then(|taken| taken.last_mut()) {
             given.frozen_below = token;
         }
@@ -376,20 +376,20 @@ impl Migrations {
 
     /// Whether the local copy `sequence` is the successor of `source`: `source` has sent it `Commit`, and `token`, the
     /// current fencing token of `source`, shows that `source` has not resumed serving since.
-    pub(crate) fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
+    fn has_succeeded(&self, sequence: u64, source: &Target, token: u64) -> bool {
         let its = |given: &Given| given.from == *source && token < given.frozen_below;
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Whether a local copy has successfully merged the state of instance `from`.
-    pub(crate) fn has_merged(&self, sequence: u64, from: &Target) -> bool {
+    fn has_merged(&self, sequence: u64, from: &Target) -> bool {
         let its = |given: &Given| given.merged && given.from == *from && given.result.is_ok();
         self.taken.get(&sequence).is_some_and(|taken| taken.iter().any(its))
     }
 
     /// Queues an offer behind the current merge, replacing any earlier offer of the same source. If the queue is full,
     /// the offer is dropped, and the source retransmits it.
-    pub(crate) fn defer(&mut self, sequence: u64, offer: Offer) {
+    fn defer(&mut self, sequence: u64, offer: Offer) {
         let offers = self.offers.entry(sequence).or_default();
         offers.retain(|other| other.from != offer.from);
         if offers.len() < OFFERS {
@@ -405,7 +405,7 @@ impl Migrations {
     }
 
     /// The next offer to merge: the newest, since the source of an older one may have given up.
-    pub(crate) fn next_offer(&mut self, sequence: u64) -> Option<Offer> {
+    fn next_offer(&mut self, sequence: u64) -> Option<Offer> {
         let offers = self.offers.get_mut(&sequence)?;
         let next = offers.pop();
         if offers.is_empty() {

@@ -76,7 +76,7 @@ impl Migrations {
 
     /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
     /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
-    pub(crate) fn review_outage(&mut self, site: &Site<'_>, work: &mut Work) {
+    pub(super) fn review_outage(&mut self, site: &Site<'_>, work: &mut Work) {
         let (seats, members) = (site.view.members(), &self.outage.members);
         let never_locked = |(member, term): (&Member, &u32)| {
             seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
@@ -89,7 +89,7 @@ impl Migrations {
 
     /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
     /// members when that period is over.
-    pub(crate) fn follow_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
+    pub(super) fn follow_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
         let outage = &mut self.outage;
         if site.quorum.is_locked() {
             outage.until = None;
@@ -98,7 +98,7 @@ impl Migrations {
         }
     }
 
-    pub(crate) fn end_outage(&mut self, work: &mut Work) {
+    fn end_outage(&mut self, work: &mut Work) {
         if core::mem::take(&mut self.outage).lasts() {
             work.reconcile_all();
         }

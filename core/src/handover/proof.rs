@@ -98,13 +98,13 @@ impl Proof {
     }
 }
 
-pub(crate) fn leased_rule(quorum: &Quorum) -> Option<Rule> {
+fn leased_rule(quorum: &Quorum) -> Option<Rule> {
     let needed = quorum.needed().filter(|_| quorum.must_confirm())?;
     Some(Rule { epoch: quorum.known().epoch, needed })
 }
 
 /// The members of the view that can report their history, this node included.
-pub(crate) fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
+fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
     let speaks = |node: &&NodeId| site.protocol_with(node) >= SINCE_VERSION;
     site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
 }
@@ -138,7 +138,7 @@ impl Migrations {
 
     /// Adds the current view to the history. If the settings do not keep states through a loss of quorum, clears the
     /// history instead and returns false: the history would have a gap if the settings were changed back.
-    pub(crate) fn record_view(&mut self, site: &Site<'_>, ballot: u64) -> bool {
+    fn record_view(&mut self, site: &Site<'_>, ballot: u64) -> bool {
         if let Some(restored) = site.quorum.restored_ballot()
             && !core::mem::replace(&mut self.proof.is_restored, true)
         {
@@ -173,7 +173,8 @@ impl Migrations {
         self.proof.asked.insert(from.clone(), (view, since));
     }
 
-    /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to report.
+    /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to
+    /// report.
     pub(crate) fn take_questions(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
         if self.proof.asked.is_empty() || !site.view.is_complete() {
             return Vec::new();
@@ -226,12 +227,7 @@ impl Migrations {
 
     /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if
     /// the time is up or no proof is possible.
-    pub(crate) fn collect_reports(
-        &self,
-        step: &mut Step<'_>,
-        site: &Site<'_>,
-        inquiry: &mut Inquiry,
-    ) -> Option<Finding> {
+    fn collect_reports(&self, step: &mut Step<'_>, site: &Site<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
         let basis = self.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
         let Some((basis, rule)) = basis.zip(leased_rule(site.quorum)) else { return Some(Finding::default()) };
         let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
@@ -256,7 +252,8 @@ impl Migrations {
         }
     }
 
-    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. `None` if the caller may use it.
+    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. `None` if the
+    /// caller may use it.
     pub(crate) fn prove(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
         let proof = &self.proof;
         let committed = proof.unproven.get(&sequence)?.clone();

@@ -5,23 +5,23 @@ use smol_str::SmolStr;
 use crate::config::{HubConfig, Partition};
 use crate::handover::{Header, Migrations, Next, REPEAT, Sending, Stage, Target};
 use crate::hook::HookEvent;
-use crate::hub::Step;
+use crate::hub::{Step, bounded};
 use crate::protocol::{HandoverStep, HubMessage, StateUse};
 use crate::registry::{Key, Record, Row};
 use crate::site::Site;
 
-pub(crate) fn send_step(step: &mut Step<'_>, key: &Key, source: u64, attempt: u32, to: &Target, what: HandoverStep) {
+pub(super) fn send_step(step: &mut Step<'_>, key: &Key, source: u64, attempt: u32, to: &Target, what: HandoverStep) {
     let (member, to) = to;
     step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
 }
 
 /// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
-pub(crate) fn merges_by_id(site: &Site<'_>, version: u16) -> bool {
+pub(super) fn merges_by_id(site: &Site<'_>, version: u16) -> bool {
     site.config.partition == Partition::Divergence && version.min(site.max_protocol) >= 4
 }
 
 impl Migrations {
-    pub(crate) fn send_state(
+    pub(super) fn send_state(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -47,7 +47,7 @@ impl Migrations {
         self.send_parts(step, site, sequence, false);
     }
 
-    pub(crate) fn send_parts(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
+    pub(super) fn send_parts(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
         let now = step.now;
         let wait = self.source(sequence).filter(|_| again).map(|source| {
             let kept_for = site.way(&source.key).kept_for;
@@ -69,7 +69,7 @@ impl Migrations {
     }
 
     /// Whether an answer belongs to a transfer that is not committed yet.
-    pub(crate) fn awaits_answer(&self, header: Header<'_>) -> bool {
+    pub(super) fn awaits_answer(&self, header: Header<'_>) -> bool {
         let source = self.source(header.source).filter(|source| source.attempt == header.attempt);
         source
             .and_then(|source| source.sending.as_ref())
@@ -77,7 +77,7 @@ impl Migrations {
     }
 
     /// Handles `Ack`: the receiver has the bytes up to `upto`, and room up to `granted`.
-    pub(crate) fn chunks_acknowledged(
+    pub(super) fn chunks_acknowledged(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -94,7 +94,7 @@ impl Migrations {
         self.send_parts(step, site, sequence, false);
     }
 
-    pub(crate) fn state_was_taken(
+    pub(super) fn state_was_taken(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -121,7 +121,7 @@ impl Migrations {
             }
             Err(reason) => {
                 let (id, node) = (key.id.clone(), to.0.node);
-                step.hook(HookEvent::MigrationFailed { id, node, reason: crate::hub::bounded(reason) });
+                step.hook(HookEvent::MigrationFailed { id, node, reason: bounded(reason) });
                 match self.source_mut(sequence) {
                     Some(source) if source.stage == Stage::Frozen => self.give_up(step.now, site.view, sequence),
                     // Keep the state: the child's new owner starts another copy, which may accept it. If the state
@@ -140,7 +140,7 @@ impl Migrations {
     }
 
     /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
-    pub(crate) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
+    pub(super) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
         let Some(source) = self.source_mut(sequence) else { return };
         let sending = source.sending.take();
         if let Some(sending) = sending.filter(|sending| !sending.committed) {

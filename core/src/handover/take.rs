@@ -9,7 +9,7 @@ use smol_str::SmolStr;
 use crate::config::{Partition, limits};
 use crate::driver::{Effect, StopReason};
 use crate::handover::{Given, Identity, Migrations, Next, Offer, TAKEN, Taker, Target, Transfer, TransferStage};
-use crate::hub::Step;
+use crate::hub::{Step, bounded};
 use crate::id::{ChildId, Member};
 use crate::protocol::{Act, HandoverStep, HubMessage, RowState, StateUse};
 use crate::registry::{Key, Registry, Row};
@@ -106,11 +106,11 @@ impl Migrations {
         None
     }
 
-    pub(crate) fn transfer(&mut self, header: Header<'_>) -> Option<&mut Transfer> {
+    fn transfer(&mut self, header: Header<'_>) -> Option<&mut Transfer> {
         self.taker_mut(header.to)?.transfer_of(&header.target(), header.attempt)
     }
 
-    pub(crate) fn state_offered(
+    fn state_offered(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -183,13 +183,13 @@ impl Migrations {
     }
 
     /// Whether a copy was given a state.
-    pub(crate) fn is_taking(&self, sequence: u64) -> bool {
+    fn is_taking(&self, sequence: u64) -> bool {
         let given = |transfer: &Transfer| transfer.stage != TransferStage::Receiving;
         self.taker(sequence).is_some_and(|taker| taker.transfer.as_ref().is_some_and(given))
     }
 
     /// Whether a copy has an incoming transfer from a node that is still a member of the hub.
-    pub(crate) fn is_receiving(&self, view: &View, sequence: u64) -> bool {
+    fn is_receiving(&self, view: &View, sequence: u64) -> bool {
         let transfer = self.taker(sequence).and_then(|taker| taker.transfer.as_ref());
         transfer.is_some_and(|transfer| view.has(&transfer.from.0))
     }
@@ -245,12 +245,12 @@ impl Migrations {
         let giving = |transfer: &Transfer| matches!(transfer.stage, TransferStage::Giving(_));
         let asked = |taker: &Taker| taker.transfer.as_ref().is_some_and(giving);
         if self.taker(sequence).is_some_and(asked) {
-            return self.state_taken(step, site, sequence, result.map_err(crate::hub::bounded));
+            return self.state_taken(step, site, sequence, result.map_err(bounded));
         }
         None
     }
 
-    pub(crate) fn state_taken(
+    fn state_taken(
         &mut self,
         step: &mut Step<'_>,
         site: &Site<'_>,
@@ -308,7 +308,7 @@ impl Migrations {
     }
 
     /// Handles the source's `Abort` of a merge.
-    pub(crate) fn abort_merge(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, header: Header<'_>) {
+    fn abort_merge(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, header: Header<'_>) {
         self.withdraw(header.to, &header.target());
         let receiving = |transfer: &mut Transfer| transfer.stage == TransferStage::Receiving;
         if self.transfer(header).is_some_and(receiving) {
@@ -317,14 +317,14 @@ impl Migrations {
     }
 
     /// Drops the present merge, and begins the next.
-    pub(crate) fn merge_next(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
+    fn merge_next(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
         self.end_taker(sequence);
         self.take_next(step, site, key, sequence);
         step.look_at(key);
     }
 
     /// Processes queued offers until one of them begins a transfer.
-    pub(crate) fn take_next(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
+    fn take_next(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
         while self.taker(sequence).is_none() {
             let Some(offer) = self.next_offer(sequence) else { return };
             let next = self.state_offered(step, site, key, sequence, offer);
@@ -334,7 +334,7 @@ impl Migrations {
 
     /// Whether this copy has accepted a state from a source that is now gone, or from one with a lower token than the
     /// instance that now offers another state (`by`).
-    pub(crate) fn is_source_superseded(&self, site: &Site<'_>, key: &Key, by: Header<'_>) -> bool {
+    fn is_source_superseded(&self, site: &Site<'_>, key: &Key, by: Header<'_>) -> bool {
         let taken = self.taker(by.to).and_then(|taker| taker.transfer.as_ref());
         let outdone = |taken: &Transfer| site.token_of(key, &by.target()) > site.token_of(key, &taken.from);
         taken.filter(|taken| taken.stage == TransferStage::Taken(Ok(()))).is_some_and(outdone)
@@ -352,7 +352,7 @@ impl Migrations {
     }
 
     /// Handles a standby whose predecessor is gone: it serves if it has the state, and is stopped otherwise.
-    pub(crate) fn succeed(&self, site: &Site<'_>, sequence: u64) -> Option<Next> {
+    pub(super) fn succeed(&self, site: &Site<'_>, sequence: u64) -> Option<Next> {
         let taker = self.taker(sequence).filter(|_| !site.quorum.is_locked())?;
         match taker.transfer.as_ref().map(|transfer| &transfer.stage) {
             Some(TransferStage::Giving(_)) => None,
@@ -366,7 +366,7 @@ impl Migrations {
 
     /// Handles `Commit`, the sender's signal that the standby may serve. The standby does not serve while a third copy
     /// exists, as can happen after a partition; the sender repeats `Commit` until that conflict is resolved.
-    pub(crate) fn commit_arrived(&mut self, site: &Site<'_>, key: &Key, header: Header<'_>) -> Option<Next> {
+    fn commit_arrived(&mut self, site: &Site<'_>, key: &Key, header: Header<'_>) -> Option<Next> {
         // If the sender's node has raised its boot (incarnation number) since the offer, no `Commit` will match the
         // transfer. Abort the standby, so that the sender resumes.
         let from = self.taker(header.to).and_then(|taker| Some(&taker.transfer.as_ref()?.from));
@@ -404,7 +404,7 @@ impl Migrations {
 
     /// Whether another member has a copy or a state that could replace this copy. The frozen predecessor does not
     /// count, although the registry still shows it as `Running`: only this node knows that the `Commit` has arrived.
-    pub(crate) fn has_rival(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
+    fn has_rival(&self, site: &Site<'_>, key: &Key, sequence: u64) -> bool {
         let goes_on = |row: &Row| {
             matches!(row.state, RowState::Running | RowState::Kept)
                 && !self.has_succeeded(sequence, &site.as_minted(&site.target(row)), row.token)

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use smallvec::SmallVec;
 
 use crate::hook::HookEvent;
-use crate::hub::{Hub, Step};
+use crate::hub::{Hub, Step, bounded};
 use crate::id::{ChildId, NodeId};
 use crate::protocol::{Assignment, Batch, Phase, RowState, Snapshot, WireAssign, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
@@ -16,7 +16,7 @@ use crate::sync::outbox::resolve;
 use crate::time::Time;
 
 impl Hub {
-    pub(crate) fn apply(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+    pub(super) fn apply(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         let (starts, rows) = (batch.starts.iter().map(|it| &it.spec.id), batch.rows.iter().map(|it| &it.id));
         self.registry.prefetch(starts.chain(rows).chain(batch.gone.iter().map(|it| &it.id)));
         let origins = self.registry.origins_of(&batch.origins);
@@ -58,7 +58,7 @@ impl Hub {
         }
         for WireFailure { id, dot, reason } in &batch.unreadable {
             if let Some(dot) = resolve(&origins, *dot) {
-                self.unreadable_there(step, from, Key::new(id), dot, reason.clone());
+                self.placement.unreadable_there(step, site!(self), from, Key::new(id), dot, reason.clone());
             }
         }
         self.apply_marks(step, from, batch);
@@ -72,7 +72,7 @@ impl Hub {
 
     /// Applies a batch's starts and their assignments to nodes (pins). The assignments go first, so that a pinned start
     /// is never visible without its pin.
-    pub(crate) fn apply_starts<'a>(
+    pub(super) fn apply_starts<'a>(
         &mut self,
         step: &mut Step<'_>,
         origins: &[Option<u16>],
@@ -93,12 +93,7 @@ impl Hub {
     }
 
     /// Applies assignments. Returns whether any arrived before its start.
-    pub(crate) fn apply_assigns(
-        &mut self,
-        step: &mut Step<'_>,
-        origins: &[Option<u16>],
-        assigns: &[WireAssign],
-    ) -> bool {
+    fn apply_assigns(&mut self, step: &mut Step<'_>, origins: &[Option<u16>], assigns: &[WireAssign]) -> bool {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
             if let Some(dot) = resolve(origins, assign.dot) {
@@ -109,7 +104,7 @@ impl Hub {
     }
 
     /// Applies a child's assignment to nodes (a pin), whether received from a member or written by this node.
-    pub(crate) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
+    pub(super) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
         let taken = self.registry.assign(key, dot, assignment);
         if taken == Assigned::Taken {
             step.look_at(key);
@@ -120,7 +115,7 @@ impl Hub {
         taken
     }
 
-    pub(crate) fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
+    fn apply_marks(&mut self, step: &mut Step<'_>, from: &NodeId, batch: &Batch) {
         self.record_token(batch.token);
         let paused = batch.pause.as_ref().is_some_and(|pause| self.apply_pause(step, pause.clone()));
         let Some(peer) = self.peers.get_mut(from) else { return };
@@ -147,7 +142,7 @@ impl Hub {
     }
 
     /// Applies a start from a local caller or from another member.
-    pub(crate) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
+    pub(super) fn declare(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, spec: Arc<ChildSpec>) {
         if self.registry.declare(key, dot, spec) == Declared::Known {
             return;
         }
@@ -163,7 +158,7 @@ impl Hub {
 
     /// Applies a stop of these starts. All are removed before the child is reconciled, so that none of them briefly
     /// becomes the winning start when the one ahead of it is removed.
-    pub(crate) fn undeclare(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
+    pub(super) fn undeclare(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         let removed = dots.iter().filter(|dot| self.remove_start(step.now, key, **dot)).count();
         if removed == 0 {
             return;
@@ -174,9 +169,8 @@ impl Hub {
         // below may look the child up at once.
         self.changed(step, &key.id);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
-            self.supervisor.forget(key);
-            self.supervisor.failing.forget(key);
-            self.placement.unreadable.forget(key);
+            self.supervisor.undeclared(key);
+            self.placement.undeclared(key);
             self.migrations.arrived(key);
             self.calls.reject_waiting(step, key);
         }
@@ -184,7 +178,7 @@ impl Hub {
     }
 
     /// Removes one start. Returns whether it was declared here.
-    pub(crate) fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
+    fn remove_start(&mut self, now: Time, key: &Key, dot: Dot) -> bool {
         if sabotaged!(self, StopUnseen) {
             self.remove_unseen(key, dot);
         }
@@ -207,14 +201,14 @@ impl Hub {
     }
 
     /// Records a token, so that this node issues only higher ones.
-    pub(crate) fn record_token(&mut self, token: u64) {
+    fn record_token(&mut self, token: u64) {
         if sabotaged!(self, IgnoreTokens) {
             return;
         }
         self.quorum.saw_token(token.min(1 << 62));
     }
 
-    pub(crate) fn apply_row(
+    fn apply_row(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
@@ -237,7 +231,7 @@ impl Hub {
         }
         let (before, hidden) = self.registry.merge_row(&key, &mut row);
         self.requests.await_late_row(cluster!(self), from, &key, row.dot());
-        self.placement.grants.claimed(&key, from, row.stamp());
+        self.placement.claimed(&key, from, row.stamp());
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
@@ -289,7 +283,7 @@ impl Hub {
     }
 
     /// Handles the role change of a remote copy.
-    pub(crate) fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    fn role_changed(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         self.changed(step, &key.id);
         if row.role == Role::Active {
             self.calls.retry_waiting(step, routes!(self), key);
@@ -297,9 +291,9 @@ impl Hub {
     }
 
     /// Handles a local or remote copy that has begun to serve.
-    pub(crate) fn child_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    pub(super) fn child_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         let pid = self.registry.pid(row);
-        self.supervisor.failing.is_up(key, &pid.node);
+        self.supervisor.clear_failure(key, &pid.node);
         self.changed(step, &key.id);
         if sabotaged!(self, HookTwice) {
             step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });
@@ -310,7 +304,7 @@ impl Hub {
         self.calls.retry_waiting(step, routes!(self), key);
     }
 
-    pub(crate) fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
+    fn row_gone(&mut self, step: &mut Step<'_>, from: &NodeId, key: &Key, sequence: Option<u64>) {
         let Some(peer) = self.peers.get(from) else { return };
         let (hosts, member): (SmallVec<[HostIx; 2]>, _) =
             (peer.channel.inbound().all_rows().collect(), peer.member.clone());
@@ -324,7 +318,7 @@ impl Hub {
     }
 
     /// Handles the removal of a hidden instance record (row) from the registry.
-    pub(crate) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    pub(super) fn row_swept(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         // If the member is still in the view, the record was removed because the member's newer list of instances
         // omitted it. That confirms that the instance has ended.
         let member = &self.registry.host(row.host).member;
@@ -341,17 +335,17 @@ impl Hub {
 
     /// Handles the end of another member's row (its record of an instance): either the member removed it (`confirmed`),
     /// or the member was lost.
-    pub(crate) fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
+    fn claim_gone(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         self.unregister(step, key, row, confirmed);
         if confirmed {
             let member = self.registry.host(row.host).member.clone();
-            self.placement.grants.unclaimed(key, &member.node, row.sequence);
+            self.placement.unclaimed(key, &member.node, row.sequence);
             self.migrations.source_gone(step, site!(self), key, &member, row);
         }
     }
 
     /// Reports the removal of a row (the record of a local or remote instance) to hooks and to waiting stop requests.
-    pub(crate) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
+    pub(super) fn unregister(&mut self, step: &mut Step<'_>, key: &Key, row: &Row, confirmed: bool) {
         if row.state == RowState::Running {
             let pid = self.registry.pid(row);
             self.changed(step, &key.id);
@@ -362,7 +356,7 @@ impl Hub {
     }
 
     /// Another member failed to start a copy: records the reason, and passes it to the waiting request, if any.
-    pub(crate) fn start_failed_there(
+    fn start_failed_there(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
@@ -370,9 +364,9 @@ impl Hub {
         dot: Dot,
         reason: smol_str::SmolStr,
     ) {
-        let (key, reason) = (Key::new(id), crate::hub::bounded(reason));
+        let (key, reason) = (Key::new(id), bounded(reason));
         if self.registry.record(&key).is_some_and(|record| record.has(dot)) {
-            self.supervisor.failing.note(&key, from, reason.clone());
+            self.supervisor.note_failure(&key, from, reason.clone());
         }
         self.copy_failed(step, &key, dot, from.clone(), ChildFailure::StartFailed(reason));
     }

@@ -82,9 +82,9 @@ impl Hub {
         if self.placement.is_paused() && !misplaced.is_empty() {
             obstacles.push(Obstacle::Paused);
         }
-        let failed = self.supervisor.failing.of(key).filter(|(node, _)| self.view.members().contains_key(node));
+        let failed = self.supervisor.last_failure(key).filter(|(node, _)| self.view.members().contains_key(node));
         let unable = owners.iter().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
-        let unable = unable.filter_map(|owner| Some((owner, self.unreadable_on(owner, key)?)));
+        let unable = unable.filter_map(|owner| Some((owner, self.placement.unreadable_on(site!(self), owner, key)?)));
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }
@@ -92,7 +92,7 @@ impl Hub {
         if self.supervisor.is_held(key) {
             let runs = record.mine().is_some_and(|mine| mine.state == RowState::Running);
             obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
-        } else if record.mine().is_some_and(|mine| self.placement.deferrals.holds(mine.sequence)) {
+        } else if record.mine().is_some_and(|mine| self.placement.deferrals().holds(mine.sequence)) {
             obstacles.push(Obstacle::Deferred);
         }
         if self.migrations.waits(key) {
@@ -148,6 +148,22 @@ impl Hub {
             }
         }
         Ok(members)
+    }
+
+    /// The member that chooses nodes for children, if there is one and all agree on it.
+    #[must_use]
+    pub fn leader(&self) -> Option<&NodeId> {
+        site!(self).balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
+    }
+
+    /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
+    /// nothing needs to change. `None` if another node decides, or if not all members have confirmed the view. Changes
+    /// no state.
+    #[cfg(any(test, feature = "buggify"))]
+    #[must_use]
+    pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::Grant>> {
+        let key = Key::new(id);
+        site!(self).may_decide(&key).then(|| self.placement.decision(site!(self), &key).into_grants())
     }
 }
 

@@ -10,10 +10,11 @@ use crate::handover::{Next, RETRY, Target, emit_serve};
 use crate::hub::{Hub, Step};
 use crate::protocol::{Act, HubMessage, RowState};
 use crate::registry::Key;
+use crate::supervision::announce_started;
 
 impl Hub {
     /// Makes the change to a local instance that its handover needs.
-    pub(crate) fn carry_out(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<Next>) {
+    pub(super) fn carry_out(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<Next>) {
         let Some(next) = next else { return };
         let Some(key) = &self.supervisor.key_of(sequence) else { return };
         match next {
@@ -57,7 +58,7 @@ impl Hub {
     }
 
     /// Handles the snapshot, or the error, that a copy has returned.
-    pub(crate) fn child_state(
+    pub(super) fn child_state(
         &mut self,
         step: &mut Step<'_>,
         sequence: u64,
@@ -91,7 +92,7 @@ impl Hub {
     }
 
     /// Lets a frozen copy serve again, and delivers its buffered messages.
-    pub(crate) fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         for message in self.migrations.unfreeze(step, site!(self), key, sequence) {
             self.calls.hand(step, &key.id, sequence, message);
         }
@@ -99,7 +100,7 @@ impl Hub {
     }
 
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
-    pub(crate) fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
+    fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
         if !self.renew_token(step, key) {
             return;
         }
@@ -115,14 +116,14 @@ impl Hub {
     }
 
     /// Routes the buffered messages of an ending copy again.
-    pub(crate) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         for message in self.migrations.close_buffer(step, &self.config, sequence) {
             self.calls.bounce(step, routes!(self), key, sequence, message);
         }
     }
 
     /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
-    pub(crate) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         self.migrations.keep_state(step.now, site!(self), key, sequence);
         self.supervisor.keep(sequence);
         self.registry.edit_mine(key, |row| row.state = RowState::Kept);
@@ -131,7 +132,7 @@ impl Hub {
     }
 
     /// Starts a copy with the state that this node has kept.
-    pub(crate) fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if self.quorum.next_token().is_none() {
             // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
             // the copy would not start, and the state would be lost.
@@ -147,7 +148,7 @@ impl Hub {
     }
 
     /// Handles a standby that has come up.
-    pub(crate) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    pub(super) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         // A copy that takes over a state kept on this node needs nothing from other nodes, so the registry shows it as
         // `Starting`, not `Standby`, until it serves.
         let is_sent = !self.migrations.inherits(sequence);
@@ -155,7 +156,7 @@ impl Hub {
             self.registry.edit_mine(key, |row| row.state = RowState::Standby);
         }
         let Some(row) = self.publish(key) else { return };
-        self.announce_started(step, key, row.dot(), Ok(self.registry.pid(&row)));
+        announce_started(step, &self.registry, key, row.dot(), Ok(self.registry.pid(&row)));
         if is_sent {
             let next = self.migrations.give_if_complete(step, site!(self), key, sequence);
             self.carry_out(step, sequence, next);
@@ -163,7 +164,7 @@ impl Hub {
         step.look_at(key);
     }
 
-    pub(crate) fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         let is_outdated = self.migrations.standby_epoch(sequence) != Some(self.view.epoch());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:
@@ -180,7 +181,7 @@ impl Hub {
     }
 
     /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
-    pub(crate) fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+    fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
         if sabotaged!(self, KeepStandby) {
             return;
         }
@@ -190,34 +191,24 @@ impl Hub {
 
     /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
     /// then on, this node knows which instances and states those members have before it starts any child.
-    pub(crate) fn report_history(&mut self, step: &mut Step<'_>) {
+    pub(super) fn report_history(&mut self, step: &mut Step<'_>) {
         for (to, since) in self.migrations.take_questions(site!(self)) {
             let takeovers = self.migrations.takeovers(site!(self), &to.node, since);
-            let (unneeded, history) = if takeovers.is_empty() {
-                let history = self.migrations.history_for(site!(self), &to.node, since);
-                // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
-                // its way cannot make them serve.
-                (
-                    history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some()).collect(),
-                    Some(history),
-                )
-            } else {
-                (takeovers, None)
-            };
-            for sequence in unneeded {
-                self.carry_out(step, sequence, Some(Next::Stop(StopReason::NotNeeded)));
+            if !takeovers.is_empty() {
+                self.stop_unneeded(step, takeovers);
+                self.migrations.history_asked(&to.node, self.view.name(), since);
+                continue;
             }
-            match history {
-                Some(history) => step.send(&to, HubMessage::History { view: self.view.name(), history }),
-                None => self.migrations.history_asked(&to.node, self.view.name(), since),
-            }
+            let history = self.migrations.history_for(site!(self), &to.node, since);
+            // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
+            // its way cannot make them serve.
+            let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
+            self.stop_unneeded(step, standbys.collect());
+            step.send(&to, HubMessage::History { view: self.view.name(), history });
         }
     }
 
-    /// How many states this node has dropped although their children should still run. Each loss was reported by a
-    /// [`MigrationFailed`](crate::hook::HookEvent::MigrationFailed) event.
-    #[must_use]
-    pub fn lost_states(&self) -> u64 {
-        self.migrations.lost_states()
+    fn stop_unneeded(&mut self, step: &mut Step<'_>, instances: Vec<u64>) {
+        instances.into_iter().for_each(|at| self.carry_out(step, at, Some(Next::Stop(StopReason::NotNeeded))));
     }
 }

@@ -23,7 +23,7 @@ macro_rules! routes {
             registry: &$hub.registry,
             supervisor: &$hub.supervisor,
             is_locked: $hub.quorum.is_locked(),
-            other_requests: $hub.requests.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
+            other_requests: $hub.requests.len() + $hub.placement.moves().len() + $hub.disk.open_requests(),
             buffers: $hub.migrations.buffers(),
         }
     };
@@ -40,7 +40,7 @@ macro_rules! cluster {
             finishing: &$hub.finishing,
             start_boot: $hub.presence.start_boot(),
             is_paused: $hub.placement.is_paused(),
-            other_requests: $hub.calls.len() + $hub.placement.moves.len() + $hub.disk.open_requests(),
+            other_requests: $hub.calls.len() + $hub.placement.moves().len() + $hub.disk.open_requests(),
         }
     };
 }

@@ -5,16 +5,20 @@
 mod lend;
 
 mod changes;
+mod events;
 mod explain;
 mod handover;
+mod instances;
 mod peers;
 mod presence;
 mod quorum;
+mod reconcile;
 mod repair;
 mod requests;
 mod sabotage;
 mod settings;
 mod status;
+mod steer;
 mod step;
 mod streams;
 mod timers;
@@ -162,32 +166,32 @@ impl HubInput {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Hub {
     /// The effective configuration.
-    pub(crate) config: HubConfig,
-    pub(crate) options: HubOptions,
+    config: HubConfig,
+    options: HubOptions,
     // This node, as other members see it:
-    pub(crate) me: Member,
-    pub(crate) phase: Phase,
-    pub(crate) attributes: Attributes,
-    // The state of each topic. `docs/architecture.md` lists the parts, which keep theirs private.
-    pub(crate) presence: Presence,
-    pub(crate) settings: Settings,
-    pub(crate) peers: Peers,
-    pub(crate) view: View,
-    pub(crate) quorum: Quorum,
-    pub(crate) registry: Registry,
-    pub(crate) sync: Synchronizer,
-    pub(crate) placement: Placement,
-    pub(crate) supervisor: Supervisor,
-    pub(crate) migrations: Migrations,
-    pub(crate) requests: Requests,
-    pub(crate) calls: Calls,
-    pub(crate) getters: Getters,
-    pub(crate) disk: Disk,
-    pub(crate) finishing: Finishing,
+    me: Member,
+    phase: Phase,
+    attributes: Attributes,
+    // The parts. `docs/architecture.md` shows which may read which.
+    presence: Presence,
+    settings: Settings,
+    peers: Peers,
+    view: View,
+    quorum: Quorum,
+    registry: Registry,
+    sync: Synchronizer,
+    placement: Placement,
+    supervisor: Supervisor,
+    migrations: Migrations,
+    requests: Requests,
+    calls: Calls,
+    getters: Getters,
+    disk: Disk,
+    finishing: Finishing,
     // Work deferred to later steps:
-    pub(crate) outbox: Outbox,
-    pub(crate) work: Work,
-    pub(crate) defects: sabotage::Defects,
+    outbox: Outbox,
+    work: Work,
+    defects: sabotage::Defects,
 }
 
 impl Hub {
@@ -324,13 +328,13 @@ impl Hub {
     /// Whether all members have confirmed the view, and this node has nothing left to move, start or stop.
     #[must_use]
     pub fn is_settled(&self) -> bool {
-        let waits = self.supervisor.waiting() > 0 || self.supervisor.alters.deadline().is_some();
+        let waits = self.supervisor.waiting() > 0 || self.supervisor.alter_deadline().is_some();
         self.view.is_complete()
             && self.work.is_empty()
             && !waits
             && self.migrations.is_empty()
             && !self.migrations.delays_starts()
-            && self.placement.grants.is_empty()
+            && self.placement.grants().is_empty()
     }
 
     /// The number of moves in progress or queued on this node. It counts standby instances that wait for a state,
@@ -427,7 +431,7 @@ impl Hub {
     /// The number of open requests and calls from this node's callers.
     #[must_use]
     pub fn open_requests(&self) -> usize {
-        self.requests.len() + self.calls.len() + self.placement.moves.len() + self.disk.open_requests()
+        self.requests.len() + self.calls.len() + self.placement.moves().len() + self.disk.open_requests()
     }
 
     /// The largest backlogs: unacknowledged bytes sent to one member, and messages queued for one child. Bounded by
@@ -444,7 +448,7 @@ impl Hub {
     #[cfg(feature = "buggify")]
     #[must_use]
     pub fn looked(&self) -> usize {
-        self.registry.looks.count() + self.supervisor.looks.count()
+        self.registry.looks.count() + self.supervisor.looked()
     }
 
     /// How many received changes are buffered because an earlier one is missing. The next step may apply them all.
@@ -466,5 +470,9 @@ impl Hub {
     pub fn with_max_protocol(mut self, max_protocol: u16) -> Hub {
         self.options.max_protocol = max_protocol.clamp(OLDEST, PROTOCOL);
         self
+    }
+
+    pub(crate) fn set_options(&mut self, options: HubOptions) {
+        self.options = options;
     }
 }

@@ -15,7 +15,7 @@ use crate::time::Time;
 
 impl Hub {
     /// Handles a member that came up: sends it a hello to find out whether it runs this hub.
-    pub(crate) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
+    pub(super) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
         if member.node == self.me.node {
             return;
         }
@@ -40,14 +40,14 @@ impl Hub {
     }
 
     /// Handles a member that is down: hides its instances in the registry, and switches to a view without it.
-    pub(crate) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
         if self.drop_peer(step, member) {
             self.refresh_view(step);
         }
     }
 
     /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
-    pub(crate) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member) {
             peer.advance_phase(Phase::Leaving, false);
         }
@@ -58,7 +58,7 @@ impl Hub {
         self.quorum.retire_leaver(topology!(self), &member.node);
     }
 
-    pub(crate) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
+    pub(super) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
         if self.peers.of(member).is_none() {
             return false;
         }
@@ -80,7 +80,7 @@ impl Hub {
     }
 
     /// Ignores a peer until its next hello, and hides its instances in the registry.
-    pub(crate) fn reset_peer(&mut self, now: Time, node: &NodeId) {
+    pub(super) fn reset_peer(&mut self, now: Time, node: &NodeId) {
         self.requests.doubt_stops(topology!(self), node);
         let Some(peer) = self.peers.get_mut(node) else { return };
         let (rows, member) = (peer.reset(now), peer.member.clone());
@@ -90,13 +90,13 @@ impl Hub {
 
     /// Hides a member's instance records (rows) and queues their removal. In a large registry the removal begins with
     /// the hash ranges that the member owns, which hold most of its records.
-    pub(crate) fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
+    fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
         for host in inbound.all_rows() {
             self.retire(host, member);
         }
     }
 
-    pub(crate) fn retire(&mut self, host: HostIx, member: &Member) {
+    pub(super) fn retire(&mut self, host: HostIx, member: &Member) {
         self.registry.retire(host);
         if self.registry.rows_of(host) > 0 {
             if self.registry.len() > self.config.pass() {
@@ -107,7 +107,7 @@ impl Hub {
     }
 
     /// Repeats the hellos and stream messages that peers have not answered in time.
-    pub(crate) fn expire_peers(&mut self, step: &mut Step<'_>) {
+    pub(super) fn expire_peers(&mut self, step: &mut Step<'_>) {
         let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
         let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
         let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
@@ -122,7 +122,7 @@ impl Hub {
     }
 
     /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
-    pub(crate) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
         let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
         if greets {
@@ -144,14 +144,14 @@ impl Hub {
     }
 
     /// Pauses the stream of changes to a member whose link is congested and drops messages.
-    pub(crate) fn congested(&mut self, member: &Member) {
+    pub(super) fn congested(&mut self, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member) {
             peer.channel.set_congested(true);
         }
     }
 
     /// Resumes the stream to a member after congestion.
-    pub(crate) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
+    pub(super) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
         if let Some(peer) = self.peers.of_mut(member).filter(|peer| peer.channel.is_congested()) {
             peer.channel.set_congested(false);
             self.retry(step, &member.node);
@@ -167,7 +167,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+    pub(super) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
         // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
         // have overtaken this hello.
         self.outbox.close();
@@ -197,7 +197,7 @@ impl Hub {
         step.send(&member, HubMessage::Hello(hello.into()));
     }
 
-    pub(crate) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
+    pub(super) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
         if let Some(known) = &hello.known {
             if self.presence.handle_rejection(step, topology!(self), from, known) {
                 self.withdraw_forgotten(step);
@@ -239,20 +239,20 @@ impl Hub {
 
     /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
     /// out of the view.
-    pub(crate) fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
+    fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_place_for(from, 0) {
             self.report_refused(step, from);
         }
     }
 
-    pub(crate) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
+    pub(super) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
         if let Some(peer) = self.peers.get_mut(from) {
             peer.report_refused(step, self.quorum.places_taken());
         }
     }
 
     /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
-    pub(crate) fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
+    fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
         if self.peers.get(from).is_some_and(Peer::is_accepted) {
             self.reset_peer(step.now, from);
             self.refresh_view(step);
@@ -266,7 +266,7 @@ impl Hub {
 
     /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
     /// hello, replies with the reason.
-    pub(crate) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
+    pub(super) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
         if matches!(body, HubMessage::Hello(hello) if hello.answer) {
             self.send_hello(step, &from.node, false);
         }

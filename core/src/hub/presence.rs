@@ -10,7 +10,7 @@ use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member};
 use crate::peers::peer::Peer;
 use crate::peers::readiness::NotReady;
-use crate::protocol::{HubMessage, Phase};
+use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::registry::Dot;
 use crate::time::Time;
 
@@ -22,7 +22,7 @@ const MANY: usize = 20_000;
 
 impl Hub {
     /// Ends the joining phase, if this node may become ready.
-    pub(crate) fn join(&mut self, step: &mut Step<'_>) {
+    pub(super) fn join(&mut self, step: &mut Step<'_>) {
         if self.phase != Phase::Joining
             || self.sync.is_restoring()
             || !self.presence.try_join(step.now, &self.config, topology!(self), &self.quorum, &mut self.outbox)
@@ -47,7 +47,7 @@ impl Hub {
     }
 
     /// Changes this node's attributes, and broadcasts them.
-    pub(crate) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut crate::protocol::Attributes)) {
+    pub(super) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut Attributes)) {
         let mut attributes = self.attributes.clone();
         change(&mut attributes);
         if attributes == self.attributes {
@@ -59,7 +59,7 @@ impl Hub {
         self.refresh_view(step);
     }
 
-    pub(crate) fn leave(&mut self, step: &mut Step<'_>) {
+    pub(super) fn leave(&mut self, step: &mut Step<'_>) {
         if self.phase == Phase::Leaving || !self.presence.begin_leave(topology!(self), &self.quorum, &self.outbox) {
             return;
         }
@@ -75,7 +75,7 @@ impl Hub {
     /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
     /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
     /// show that its answers have arrived.
-    pub(crate) fn send_goodbye(&mut self) {
+    pub(super) fn send_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.presence.has_parted() && self.is_idle_and_acknowledged() {
             self.presence.part();
             self.outbox.phase(Phase::Leaving);
@@ -91,7 +91,7 @@ impl Hub {
     }
 
     /// Whether nothing runs here, and all changes are sent and acknowledged.
-    pub(crate) fn is_idle_and_acknowledged(&self) -> bool {
+    fn is_idle_and_acknowledged(&self) -> bool {
         self.has_ended()
             && !self.has_changes_to_send()
             && self.in_flight() == 0
@@ -100,13 +100,13 @@ impl Hub {
     }
 
     /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
-    pub(crate) fn has_ended(&self) -> bool {
+    pub(super) fn has_ended(&self) -> bool {
         let ended = self.view.is_complete() && self.work.is_empty() && self.supervisor.is_empty();
         ended || (self.supervisor.runs_none() && self.presence.all_peers_leave(&self.peers))
     }
 
     /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
-    pub(crate) fn close(&mut self, step: &mut Step<'_>) {
+    pub(super) fn close(&mut self, step: &mut Step<'_>) {
         while let Some(number) = self.requests.next_expired(END_OF_TIME) {
             if self.requests.is_undoing(number) {
                 // Finish the rollback now, because no other node would.
@@ -117,7 +117,7 @@ impl Hub {
         self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.advance_getters(step);
         self.getters.abandon(step);
-        self.abandon_moves(step);
+        self.placement.abandon_moves(step);
         self.disk.answer_due(step, END_OF_TIME);
         self.migrations.report_unproven(step, site!(self));
         self.reconcile_named(step);
@@ -129,7 +129,7 @@ impl Hub {
 
     /// Called when this node has raised its boot (incarnation number) above that of an earlier process with the same
     /// name. Existing pids and ids of child starts keep the old boot.
-    pub(crate) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
+    pub(super) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
         self.registry.rename_me(me.clone());
         self.presence.raised(&me);
         self.me = me;
@@ -143,7 +143,7 @@ impl Hub {
     /// Reissues this node's child starts under a boot (incarnation number) above `closed`; otherwise they would count
     /// as removed. Needed when another node has already compacted the boot in their ids as a past incarnation, which
     /// means that this node's clock was set back.
-    pub(crate) fn mint_above(&mut self, closed: Boot) {
+    pub(super) fn mint_above(&mut self, closed: Boot) {
         let (former, new) = self.presence.raise_start_boot(&self.me, closed);
         self.outbox.close();
         let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
@@ -153,7 +153,7 @@ impl Hub {
             self.outbox.restate(&self.registry, start);
             let former = Dot::new(known_as, dot.counter());
             self.outbox.stop(&self.registry, &key.id, &[former]);
-            self.placement.grants.rename(&key, dot, former);
+            self.placement.rename_start(&key, dot, former);
             if let Some(row) = self.registry.mine(&key).filter(|row| row.published && row.dot() == dot) {
                 self.outbox.row(&self.registry, &key.id, row);
             }
@@ -164,18 +164,18 @@ impl Hub {
 
     /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees
     /// their indices in the registry.
-    pub(crate) fn compact(&mut self) {
+    pub(super) fn compact(&mut self) {
         self.presence.close_past(&self.config, &self.me, &mut self.registry);
         // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
         // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
         // tracks more than `MANY` incarnations.
-        let idle = self.requests.len() + self.placement.moves.len() == 0 && self.placement.grants.is_empty();
+        let idle = self.requests.len() + self.placement.moves().len() == 0 && self.placement.grants().is_empty();
         if (idle || self.registry.lives() > MANY) && !self.sync.pulls().keeps_context() {
             let named: BTreeSet<u16> = self
                 .requests
                 .dots()
-                .chain(self.placement.moves.on_the_way.dots())
-                .chain(self.placement.grants.starts())
+                .chain(self.placement.moves().on_the_way.dots())
+                .chain(self.placement.grants().starts())
                 .map(Dot::origin)
                 .collect();
             self.sync.drop_closed_tombstones(&self.registry);
@@ -188,7 +188,7 @@ impl Hub {
 
     /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
     /// registries with this node, so they learn of it before their next periodic sync.
-    pub(crate) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
+    pub(super) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
         if self.presence.take_news() {
             self.peers.names(Peer::is_accepted).iter().for_each(|node| self.send_hello(step, node, false));
         }
@@ -200,7 +200,7 @@ impl Hub {
 
     /// Withdraws this node from the hub and ends its instances, after an operator has marked it as forgotten. If it
     /// stayed, some members would accept it and others would not, so they could never agree on a view.
-    pub(crate) fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
+    pub(super) fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
         let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
         for member in members {
             step.send(&member, HubMessage::Bye);

@@ -35,7 +35,7 @@ impl Hub {
     /// Locks the hub if it may no longer serve, or unlocks it if it may serve again. Returns whether it did either.
     /// Both change the view: locking raises this node's `term` attribute, which is part of the view, and unlocking may
     /// admit new members.
-    pub(crate) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
+    pub(super) fn apply_verdict(&mut self, step: &mut Step<'_>) -> bool {
         match self.quorum.review(step.now) {
             Some(LockChange::Locked) => self.lock(step),
             Some(LockChange::Unlocked) => self.unlock(step),
@@ -105,7 +105,7 @@ impl Hub {
     }
 
     /// Announces that this node has installed the view, as soon as the quorum allows it.
-    pub(crate) fn mark_view(&mut self, step: &Step<'_>) {
+    pub(super) fn mark_view(&mut self, step: &Step<'_>) {
         if let Some(mark) = self.quorum.mark(step.now, &self.view) {
             self.outbox.installed(mark);
         }
@@ -113,7 +113,7 @@ impl Hub {
 
     /// Whether the view, which all members have marked, is now complete. With leases that takes a round which begins
     /// after the marks.
-    pub(crate) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
+    pub(super) fn confirms_view(&mut self, step: &mut Step<'_>) -> bool {
         if !self.quorum.must_confirm() {
             return true;
         }
@@ -124,7 +124,7 @@ impl Hub {
         self.quorum.confirm(topology!(self), confirm)
     }
 
-    pub(crate) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
+    pub(super) fn note_members(&mut self, step: &mut Step<'_>, lost: &[Member]) {
         if self.quorum.note_members(step, topology!(self), self.presence.incarnations(), lost) {
             self.requests.recount();
         }
@@ -235,7 +235,7 @@ impl Hub {
     }
 
     /// Merges another member's record of the cluster, including its node names and its lost members.
-    pub(crate) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
+    pub(super) fn remember(&mut self, step: &mut Step<'_>, from: &NodeId, theirs: &WireMemory) {
         self.learn(step, theirs.known, Some(&theirs.names));
         self.quorum.merge_members(step.now, topology!(self), from, theirs);
         self.review(step);
@@ -259,7 +259,7 @@ impl Hub {
     }
 
     /// Begins to take a forgotten node's name out of the quorum. Returns false if the node is up or has no place in it.
-    pub(crate) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
+    pub(super) fn retire_forgotten(&mut self, step: &mut Step<'_>, node: &NodeId) -> bool {
         let retires = self.quorum.retire_forgotten(step, topology!(self), self.presence.incarnations(), node);
         if retires {
             self.save_promises(step);

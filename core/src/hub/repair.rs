@@ -20,7 +20,7 @@ const TOKENS: u64 = 1 << 20;
 
 impl Hub {
     /// Runs once per sync interval: plans comparisons, and drops old history.
-    pub(crate) fn anti_entropy(&mut self, step: &mut Step<'_>) {
+    pub(super) fn anti_entropy(&mut self, step: &mut Step<'_>) {
         let late = self.compare_wrongly(step);
         self.sync.plan_comparisons(step.now, own!(self), &self.peers, late);
         // Check the requests that wait for acknowledgements again: the quorum may have changed without any
@@ -32,7 +32,7 @@ impl Hub {
         self.supervisor.prune(step.now, self.config.restart_window);
     }
 
-    pub(crate) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
+    pub(super) fn pull_same(&mut self, step: &mut Step<'_>, from: &Member, round: u32, context: &WireContext) {
         let context = self.answer_context(&from.node, context);
         if self.sync.answered(&from.node, round, context, Vec::new()) {
             if let Some(peer) = self.peers.get_mut(&from.node) {
@@ -42,7 +42,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn pull_digests(
+    pub(super) fn pull_digests(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
@@ -61,7 +61,7 @@ impl Hub {
 
     /// Requests the next hash range that differs. After the last range, merges the peer's context (the set of starts
     /// that it has seen) and ends the comparison.
-    pub(crate) fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
+    fn next_range(&mut self, step: &mut Step<'_>, from: &Member) {
         let Some(seen) = self.sync.end_comparison(step.now, &from.node) else {
             return self.sync.ask(step, own!(self), &self.peers, &self.presence, &from.node);
         };
@@ -71,7 +71,7 @@ impl Hub {
         self.join(step);
     }
 
-    pub(crate) fn pull_range_asked(
+    pub(super) fn pull_range_asked(
         &mut self,
         step: &mut Step<'_>,
         from: &Member,
@@ -86,7 +86,7 @@ impl Hub {
         step.send(from, list_range(&self.config, &self.presence, &self.registry, round, range, &asker));
     }
 
-    pub(crate) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
+    pub(super) fn pull_listing(&mut self, step: &mut Step<'_>, from: &Member, round: u32, listing: Listing) {
         let (first, last) = listing.range;
         if !self.sync.awaits_listing(&from.node, round, listing.range) {
             return;
@@ -99,7 +99,7 @@ impl Hub {
     }
 
     /// Applies a listing: adds the peer's starts in the range, and drops the starts that the peer has removed.
-    pub(crate) fn take_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> Taken {
+    fn take_listing(&mut self, step: &mut Step<'_>, first: u64, last: u64, listing: &Listing) -> Taken {
         let origins = self.registry.origins_of(&listing.origins);
         let theirs = self.context(&listing.context);
         let listed = listing.dots.iter().chain(listing.entries.iter().map(|entry| &entry.dot));
@@ -117,7 +117,7 @@ impl Hub {
 
     /// Decodes the answerer's context (the set of starts that it has seen). Also records the incarnations that it
     /// lists, and which past incarnations it acknowledges.
-    pub(crate) fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
+    fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.presence.incarnations().count();
         self.presence.merge_incarnations(topology!(self), from, &wire.names);
         if wire.names.len() >= WINDOW && self.presence.incarnations().count() > known {
@@ -130,7 +130,7 @@ impl Hub {
 
     /// Converts another member's context (the set of starts that it has seen) to the indices by which this node
     /// identifies incarnations.
-    pub(crate) fn context(&mut self, wire: &WireContext) -> Context {
+    pub(super) fn context(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
             let is_closed = seen.upto == ALL && seen.origin.boot <= Boot::MAX;
@@ -157,7 +157,7 @@ impl Hub {
 
     /// Restores one saved part. A joining hub stays in the joining phase until it has restored the last part, or has
     /// rejected a part.
-    pub(crate) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
+    pub(super) fn restore(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         let is_last = part.is_last();
         let restored = self.merge_part(step, part);
         if restored.is_ok() && !is_last && self.phase == Phase::Joining {
@@ -170,14 +170,14 @@ impl Hub {
 
     /// Stops waiting for saved parts, and sends a `Hello` to the members whose own `Hello` was dropped during the
     /// restore.
-    pub(crate) fn end_restore(&mut self, step: &Step<'_>) {
+    pub(super) fn end_restore(&mut self, step: &Step<'_>) {
         if self.sync.end_restore() && !self.peers.is_empty() {
             self.presence.extend_search(step.now, self.phase);
             self.peers.greet_all(step.now);
         }
     }
 
-    pub(crate) fn merge_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
+    fn merge_part(&mut self, step: &mut Step<'_>, part: SavedPart) -> Result<(), RestoreError> {
         self.sync.accept_part(&self.config, &part)?;
         let (from, to) = part.range;
         self.presence.outlive_saved(&self.me, &part);

@@ -16,6 +16,7 @@ use crate::request::{ChildFailure, StartOptions};
 use crate::requests::finishing::Finishing;
 use crate::requests::{Caller, Number, Slice};
 use crate::spec::ChildSpec;
+use crate::supervision::is_over;
 use crate::time::Time;
 
 impl Hub {
@@ -71,7 +72,7 @@ impl Hub {
         self.declare(step, &key, dot, spec);
     }
 
-    pub(crate) fn stop_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
+    pub(super) fn stop_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
         let children = self.requests.take_stops(number, most);
         for (id, only) in &children {
             let key = Key::new(id);
@@ -85,7 +86,7 @@ impl Hub {
     }
 
     /// Removes starts of a child and broadcasts the removal, on a user's request or because the child has finished.
-    pub(crate) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
+    pub(super) fn retract(&mut self, step: &mut Step<'_>, key: &Key, dots: &[Dot]) {
         self.outbox.count_op();
         self.outbox.stop(&self.registry, &key.id, dots);
         for dot in dots {
@@ -94,14 +95,14 @@ impl Hub {
         self.undeclare(step, key, dots);
     }
 
-    pub(crate) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
+    pub(super) fn copy_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         if self.requests.copy_is_up(cluster!(self), key, row) {
             self.retract(step, key, &[row.dot()]);
         }
     }
 
     /// Handles the failure of owner `node` to start a copy. Returns whether this node has removed the start for it.
-    pub(crate) fn copy_failed(
+    pub(super) fn copy_failed(
         &mut self,
         step: &mut Step<'_>,
         key: &Key,
@@ -116,7 +117,7 @@ impl Hub {
         has_failed
     }
 
-    pub(crate) fn recheck_start(&mut self, step: &mut Step<'_>, key: &Key) {
+    pub(super) fn recheck_start(&mut self, step: &mut Step<'_>, key: &Key) {
         if let Some(dot) = self.requests.recheck_start(cluster!(self), key) {
             self.retract(step, key, &[dot]);
         }
@@ -137,7 +138,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn expire_request(&mut self, step: &mut Step<'_>, number: Number) {
+    pub(super) fn expire_request(&mut self, step: &mut Step<'_>, number: Number) {
         if let Some(undo) = self.requests.expire(step, cluster!(self), number) {
             self.stop_slice(step, undo, self.config.slice());
         }
@@ -214,7 +215,7 @@ impl Hub {
 
     /// Runs at the end of each step. Delivers the decisions on starts that the step has made or received, and answers
     /// the get-or-starts whose children have changed.
-    pub(crate) fn advance_getters(&mut self, step: &mut Step<'_>) {
+    pub(super) fn advance_getters(&mut self, step: &mut Step<'_>) {
         for (number, decision) in core::mem::take(&mut step.decided) {
             match self.getters.remove_forwarded(number) {
                 Some(call) => self.calls.reply(step, topology!(self), &call, Ok(decision.encode())),
@@ -233,10 +234,10 @@ impl Hub {
         }
     }
 
-    pub(crate) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
+    pub(super) fn child_is_ending(&mut self, step: &mut Step<'_>, sequence: u64, reason: &ExitReason) {
         let Some(key) = self.supervisor.key_of(sequence) else { return };
         let mine = self.registry.mine(&key);
-        let finishes = |row: &&Row| row.state == RowState::Running && self.is_over(&key, row.dot(), reason);
+        let finishes = |row: &&Row| row.state == RowState::Running && is_over(site!(self), &key, row.dot(), reason);
         let Some(pid) = mine.filter(finishes).map(|row| self.registry.pid(row)) else { return };
         if self.finishing.begin(step.now, sequence, pid) {
             self.changed(step, &key.id);
@@ -254,9 +255,10 @@ impl Hub {
 
     /// If this node has met no other node, ensures that its next child starts lose to conflicting starts from a
     /// cluster. In every release the start with the lowest counter wins, so this node skips to a high counter.
-    pub(crate) fn rank_lone_starts(&mut self, now: Time, origin: u16) {
+    fn rank_lone_starts(&mut self, now: Time, origin: u16) {
         let Some(counter) = self.presence.lone_counter(now) else { return };
-        // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any node.
+        // Record the skipped counters as seen, so that the set of seen starts (the causal context) has no gaps on any
+        // node.
         self.registry.see_upto(origin, self.sync.skip_to(counter));
     }
 }

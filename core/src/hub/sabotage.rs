@@ -40,7 +40,7 @@ impl Hub {
     }
 
     /// Injects `StartTwice` or `AnswerEarly` after a copy was started.
-    pub(crate) fn start_wrongly(&mut self, step: &mut Step<'_>, key: &Key) {
+    pub(super) fn start_wrongly(&mut self, step: &mut Step<'_>, key: &Key) {
         if sabotaged!(self, StartTwice)
             && let Some(Effect::Start { hub, spec, pid, token, role, standby }) = step.starting.last().cloned()
         {
@@ -56,7 +56,7 @@ impl Hub {
 
     /// Injects `AcceptOldBoot`: applies batches of changes from a member's previous incarnation, and replays that
     /// incarnation's last instance records after the restart. Returns whether the message is consumed.
-    pub(crate) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
+    pub(super) fn applies_old_batches(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) -> bool {
         let HubMessage::Batch { batch, .. } = body else { return false };
         let Some(peer) = self.peers.get(&from.node) else {
             return false;
@@ -79,7 +79,7 @@ impl Hub {
     }
 
     /// Injects `RetractInsteadOfFilter`: resumes the stream of a member that has returned, without its former rows.
-    pub(crate) fn resume_retracted(&mut self, node: &NodeId) {
+    pub(super) fn resume_retracted(&mut self, node: &NodeId) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         let Some(inbound) = self.defects.retracted.remove(&peer.member) else { return };
         peer.channel.skip_listing(inbound, self.registry.add_host(peer.member.clone(), peer.member.boot));
@@ -87,7 +87,7 @@ impl Hub {
 
     /// Injects `StopUnseen`: when the start with the id `dot` is removed, also removes all other starts of the same
     /// child.
-    pub(crate) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
+    pub(super) fn remove_unseen(&mut self, key: &Key, dot: Dot) {
         let starts = self.registry.record(key).map_or(&[][..], |record| record.starts());
         let others: alloc::vec::Vec<Dot> = starts.iter().map(|start| start.dot).filter(|other| *other != dot).collect();
         for other in others {
@@ -97,14 +97,14 @@ impl Hub {
 
     /// Injects `CountBrokenOff`: when a member is lost during a registry comparison, counts all child starts that it
     /// has seen as seen here too, as if the comparison had finished.
-    pub(crate) fn count_broken_off(&mut self, node: &NodeId) {
+    pub(super) fn count_broken_off(&mut self, node: &NodeId) {
         if let Some(seen) = self.sync.pulls().of(node).and_then(|round| round.context.as_ref()) {
             self.registry.join_context(seen);
         }
     }
 
     /// Injects `Chatter`, `LookAround` or `Shout` on each tick.
-    pub(crate) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
+    pub(super) fn inject_tick_defects(&mut self, step: &mut Step<'_>) {
         if sabotaged!(self, Chatter) {
             let memory = HubMessage::Memory(self.quorum.wire_memory(step.now));
             (0..32).for_each(|_| topology!(self).send_to_all(step, &memory));
@@ -120,7 +120,7 @@ impl Hub {
     }
 
     /// Injects `OutsideState` or `Unrest` when anti-entropy is due. Returns the extra delay before the next round.
-    pub(crate) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
+    pub(super) fn compare_wrongly(&mut self, step: &mut Step<'_>) -> Duration {
         if sabotaged!(self, OutsideState) {
             static COMPARISONS: AtomicU32 = AtomicU32::new(0);
             return Duration::from_micros(COMPARISONS.fetch_add(1, Ordering::Relaxed).into());

@@ -15,7 +15,7 @@ impl Hub {
     ///
     /// # Errors
     /// The differences, if the node with the lower rank cannot adopt the other's settings.
-    pub(crate) fn meet_settings(
+    pub(super) fn meet_settings(
         &mut self,
         step: &mut Step<'_>,
         from: &NodeId,
@@ -52,7 +52,7 @@ impl Hub {
 
     /// Makes new settings effective, if there are any. `theirs` is the sending peer's record of the cluster's size and
     /// members, or `None` if this node wrote the settings itself.
-    pub(crate) fn switch(&mut self, step: &mut Step<'_>, switch: Option<Switch>, theirs: Option<&WireMemory>) {
+    pub(super) fn switch(&mut self, step: &mut Step<'_>, switch: Option<Switch>, theirs: Option<&WireMemory>) {
         let Some(Switch { agreed, config, pins_fallbacks }) = switch else { return };
         if pins_fallbacks {
             self.pin_fallbacks(step, &config);
@@ -68,7 +68,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn apply_settings(
+    fn apply_settings(
         &mut self,
         step: &mut Step<'_>,
         config: HubConfig,
@@ -94,5 +94,15 @@ impl Hub {
         self.attributes.version += 1;
         self.outbox.attributes(self.attributes.clone());
         self.refresh_view(step);
+    }
+
+    /// Prepares a switch to the guided distribution, under which no other node stands in for an absent assigned
+    /// (pinned) node. Each child for which this node stands in is pinned to its current nodes. The pins must be sent
+    /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
+    /// not spread over several steps.
+    fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
+        for (key, nodes) in self.placement.fallbacks(site!(self), next) {
+            self.assign(step, &key, nodes);
+        }
     }
 }

@@ -15,6 +15,7 @@ use crate::peers::{Peers, Presence};
 use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::steering::SharedSettings;
+use crate::supervision::Supervisor;
 
 impl Hub {
     pub(crate) fn presence(&self) -> &Presence {
@@ -120,5 +121,20 @@ impl Hub {
     #[must_use]
     pub fn settings(&self) -> SharedSettings {
         self.settings.report(&self.config, topology!(self), &self.quorum, self.has_disk())
+    }
+
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
+    }
+
+    pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
+        topology!(self).protocol_of(node)
+    }
+
+    /// How many states this node has dropped although their children should still run. Each loss was reported by a
+    /// [`MigrationFailed`](crate::hook::HookEvent::MigrationFailed) event.
+    #[must_use]
+    pub fn lost_states(&self) -> u64 {
+        self.migrations.lost_states()
     }
 }

@@ -1,7 +1,7 @@
 //! One step of a hub: it handles an input, processes a bounded part of the work backlog, and emits the effects of both.
 //!
-//! The methods of [`Hub`] that handle inputs route them to a part, or to a topic's flows. These update their tables and
-//! record which children are affected. `placement/reconcile.rs` then decides how to act on each of those children.
+//! The methods of [`Hub`] that handle inputs route them to the parts. These update their tables and
+//! record which children are affected. `reconcile.rs` then decides how to act on each of those children.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -18,6 +18,8 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Decision, HubMessage, Message, Phase};
 use crate::registry::Key;
 use crate::requests::Caller;
+use crate::steering::{SteerError, Steered};
+use crate::supervision::announce_moves;
 use crate::sync::compare::{Listing, answer_pull};
 use crate::sync::receive_rumor;
 use crate::time::Time;
@@ -114,6 +116,11 @@ impl<'a> Step<'a> {
     pub(crate) fn next_named(&mut self) -> Option<Key> {
         self.named.pop_front()
     }
+
+    /// Answers an operator's request.
+    pub(crate) fn answer(&mut self, id: RequestId, answer: Result<Steered, SteerError>) {
+        self.fx.push(Effect::Reply { id, reply: Reply::Steered(answer) });
+    }
 }
 
 impl Hub {
@@ -157,7 +164,7 @@ impl Hub {
                 HubInput::Relayed { origin, body } => self.message(step, origin, body, Delivery::Relayed),
                 HubInput::Request { id, request } => self.request(step, id, request),
                 HubInput::Child { sequence, event } => self.child(step, sequence, event),
-                HubInput::Load(sample) => self.load(step, sample),
+                HubInput::Load(sample) => self.placement.load(step, site!(self), sample),
                 HubInput::Leave => self.leave(step),
                 HubInput::WishToLeave(ticket) => {
                     self.presence.wish_to_leave(step, topology!(self), &self.quorum, ticket)
@@ -168,9 +175,13 @@ impl Hub {
                 }
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
-                HubInput::Altering { wanted } => self.supervisor.alters.set_wanted(wanted),
-                HubInput::Unreadable { id, reason } => self.report_unreadable(step, &id, reason),
-                HubInput::DeferMove { sequence, limit } => self.set_deferral(step, sequence, limit),
+                HubInput::Altering { wanted } => self.supervisor.set_altering(wanted),
+                HubInput::Unreadable { id, reason } => {
+                    self.placement.report_unreadable(step, site!(self), &mut self.outbox, &id, reason)
+                }
+                HubInput::DeferMove { sequence, limit } => {
+                    self.placement.set_deferral(step, &self.supervisor, sequence, limit)
+                }
                 HubInput::Cancel(id) => self.getters.cancel(step, id),
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
@@ -192,7 +203,7 @@ impl Hub {
         self.phase == Phase::Ready && self.view.is_complete() && self.migrations.is_empty()
     }
 
-    pub(crate) fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
+    fn request(&mut self, step: &mut Step<'_>, id: RequestId, request: Request) {
         match request {
             Request::Start { children, options, .. } => {
                 self.requests.start(step, cluster!(self), Caller::Driver(id), children, options)
@@ -227,7 +238,7 @@ impl Hub {
     ///
     /// Changes are broadcast only on a tick. So if a driver handles many inputs before it ticks, all their changes go
     /// out in one batch.
-    pub(crate) fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
+    fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
         self.stop_locked(step);
         self.join(step);
         if self.presence.may_resume_leave(&self.peers, &self.quorum, &self.outbox) {
@@ -263,8 +274,8 @@ impl Hub {
             self.answer_requests(step);
         }
         self.advance_getters(step);
-        self.announce_starts(step);
-        self.announce_moves(step);
+        self.supervisor.announce_starts(step, &self.config);
+        announce_moves(step);
         if tick {
             self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
             self.announce_forgotten(step);
@@ -277,7 +288,7 @@ impl Hub {
     }
 
     /// Whether the backlog has work that the next step can do right away.
-    pub(crate) fn has_work(&self) -> bool {
+    pub(super) fn has_work(&self) -> bool {
         if sabotaged!(self, NeverRest) {
             return true;
         }
@@ -288,11 +299,11 @@ impl Hub {
             || self.work.locking.is_some()
             || self.presence.incarnations().has_news()
             || self.has_claims_to_publish()
-            || self.placement.moves.on_the_way.has_unchecked_moves()
+            || self.placement.moves().on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }
 
-    pub(crate) fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
+    fn message(&mut self, step: &mut Step<'_>, from: Member, body: HubMessage, delivery: Delivery) {
         if sabotaged!(self, AcceptOldBoot) && self.applies_old_batches(step, &from, &body) {
             return;
         }
@@ -359,7 +370,8 @@ impl Hub {
                 self.pull_listing(step, &from, round, listing);
             }
             HubMessage::Rumor { origin, view, told, batch } => {
-                // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time and circulate for ever.
+                // Drop the batch of a node that is not admitted. No member applies it, so it would look new each time
+                // and circulate for ever.
                 if self.quorum.has_room_for(topology!(self), &origin.node, 0)
                     && let Some((epoch, number)) =
                         receive_rumor(step, own!(self), &self.peers, &from, &origin, (view, &told), &batch)
@@ -389,7 +401,7 @@ impl Hub {
             HubMessage::History { view, history } => {
                 self.migrations.history_reported(site!(self), &from.node, view, history)
             }
-            HubMessage::Load(sample) => self.record_load(step, &from.node, &sample),
+            HubMessage::Load(sample) => self.placement.record_load(step, site!(self), &from.node, &sample),
             HubMessage::Handover { id, source, to, attempt, step: handover } => {
                 let header = Header { from: &from, source, to, attempt };
                 let sequence = header.local(&handover);
@@ -401,7 +413,7 @@ impl Hub {
 
     /// Writes the state that this node keeps on its disk, if it has changed. Returns the number of the write that has
     /// it.
-    pub(crate) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
+    pub(super) fn persist(&mut self, step: &mut Step<'_>) -> u64 {
         let sections = Sections {
             pause: self.placement.pause().clone(),
             settings: self.settings.saved(),
@@ -411,7 +423,7 @@ impl Hub {
         self.disk.write(step, &self.me, sections)
     }
 
-    pub(crate) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {
+    pub(super) fn changed(&self, step: &mut Step<'_>, id: &ChildId) {
         step.fx.push(Effect::RegistryChanged { hub: self.config.id.clone(), id: id.clone() });
         if self.getters.wait_for(id) {
             step.awaited.push(id.clone());
@@ -420,7 +432,7 @@ impl Hub {
 
     /// Whether anything waits to be sent to other members: changes, or the rest of a full listing of this node's
     /// instances.
-    pub(crate) fn has_changes_to_send(&self) -> bool {
+    pub(super) fn has_changes_to_send(&self) -> bool {
         !self.outbox.is_empty() || self.sync.has_rows_to_list(&self.peers)
     }
 }

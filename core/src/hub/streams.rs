@@ -1,4 +1,5 @@
-//! Routes batches and acknowledgements to the streams, and carries the beginning of a stream to the view and the grants.
+//! Routes batches and acknowledgements to the streams, and carries the beginning of a stream to the view and the
+//! grants.
 
 use alloc::sync::Arc;
 
@@ -14,7 +15,7 @@ impl Hub {
     /// Begins a new stream of changes to a member. It opens with the unacknowledged changes of open requests, and a
     /// listing of all this node's instances. The member fetches the other declared children by anti-entropy (a
     /// comparison).
-    pub(crate) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
+    pub(super) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
         let Some(peer) = self.peers.get_mut(node) else { return };
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
         let mut opening = Outbox::of(&self.config);
@@ -33,7 +34,7 @@ impl Hub {
 
     /// Restarts all streams when the hub switches to gossip: the log position did not advance without gossip, so the
     /// streams' offsets from log position to batch number are wrong.
-    pub(crate) fn begin_gossip(&mut self, step: &mut Step<'_>) {
+    pub(super) fn begin_gossip(&mut self, step: &mut Step<'_>) {
         self.sync.skip_log();
         for node in self.peers.names(|peer| peer.channel.outbound().is_some()) {
             self.begin_epoch(step, &node, 0);
@@ -43,25 +44,25 @@ impl Hub {
     /// Begins a new view epoch if grants (orders about where a child runs) have passed between this node and `node`
     /// (rule H3 in `docs/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
     /// and the new stream may repeat an older report.
-    pub(crate) fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
-        if self.placement.grants.involve(node) {
+    fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
+        if self.placement.grants().involve(node) {
             self.renew_view(step, self.view.epoch() + 1);
         }
     }
 
     /// Retransmits a member's oldest unacknowledged batches, or begins a new epoch if the stream is stuck.
-    pub(crate) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
+    pub(super) fn retry(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.peers.channel_mut(node).is_some_and(|channel| !channel.retry(step)) {
             self.begin_epoch(step, node, 0);
         }
     }
 
     /// Whether new work should wait, because the outbox or a member's window is full. Slow members are ignored.
-    pub(crate) fn is_congested(&self) -> bool {
+    pub(super) fn is_congested(&self) -> bool {
         self.outbox.is_full() || self.peers.values().any(|peer| peer.channel.is_full())
     }
 
-    pub(crate) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
+    pub(super) fn batch(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32, number: u64, batch: &Arc<Batch>) {
         // Drop the batches of a member that is not admitted yet. Once it is admitted, this node sends it a `Hello` that
         // asks for them again.
         if !self.quorum.has_room_for(topology!(self), from, 0) {
@@ -93,7 +94,7 @@ impl Hub {
     /// Handles the beginning of a new stream from a member. The instances that it lists are stored separately from
     /// those already known, until the listing is complete. Changes may have been missed, so a comparison of the
     /// declared children is queued.
-    pub(crate) fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
+    fn begin_listing(&mut self, step: &mut Step<'_>, from: &NodeId, epoch: u32) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let had_installed = peer.channel.inbound().installed.is_some();
         let (member, minted) = (peer.member.clone(), peer.minted());
@@ -113,7 +114,7 @@ impl Hub {
         self.end_grants_with(step, from);
     }
 
-    pub(crate) fn batch_ack(&mut self, step: &mut Step<'_>, from: &NodeId, position: (u32, u64), told: (u32, u64)) {
+    pub(super) fn batch_ack(&mut self, step: &mut Step<'_>, from: &NodeId, position: (u32, u64), told: (u32, u64)) {
         let Some(peer) = self.peers.get_mut(from) else { return };
         let is_progress = self.view.is_probe_ahead_of(peer);
         if peer.channel.acknowledged(step, position, told) {
@@ -126,11 +127,11 @@ impl Hub {
 
     /// Passes a member's acknowledgements on to the requests and placement orders that wait for them. An
     /// acknowledgement counts only once this node has applied all changes that the member sent before it.
-    pub(crate) fn settle_acks(&mut self, from: &NodeId) {
+    pub(super) fn settle_acks(&mut self, from: &NodeId) {
         if let Some((before, acked)) = self.peers.channel_mut(from).and_then(Channel::settle_acks) {
             self.requests.acked(before, acked);
             self.view.check_probe(from, acked);
-            let freed = self.placement.grants.acknowledged(from, acked);
+            let freed = self.placement.acknowledged(from, acked);
             self.work.add_ranges(freed.iter().map(|key| (key.hash, key.hash)), Job::Reconcile);
         }
     }

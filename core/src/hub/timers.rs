@@ -117,7 +117,7 @@ impl Hub {
             Timer::Load => self.placement.load_at(),
             Timer::Comparison => self.sync.pulls().deadline(),
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
-            Timer::Alter => self.supervisor.alters.deadline(),
+            Timer::Alter => self.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
             Timer::Request => self.requests.deadline(),
             Timer::Call => self.calls.deadline(),
@@ -125,11 +125,11 @@ impl Hub {
             Timer::GetOrStart => self.getters.deadline(),
             Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
-            Timer::Deferral => self.placement.deferrals.deadline(),
+            Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::Departure => self.presence.wish_deadline(),
             Timer::Restore => self.sync.restore_deadline(),
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
-            Timer::Steering => self.placement.moves.deadline(),
+            Timer::Steering => self.placement.moves().deadline(),
             Timer::Disk => self.disk.deadline(),
             Timer::Broadcast => self.has_changes_to_send().then(|| self.sync.broadcast_at()),
         }
@@ -140,7 +140,7 @@ impl Hub {
             Timer::Quorum => self.expire_quorum(step),
             Timer::Barrier => self.expire_view(step),
             Timer::Sync => self.anti_entropy(step),
-            Timer::Load => self.ask_for_load(step),
+            Timer::Load => self.placement.ask_for_load(step, site!(self)),
             Timer::Comparison => self.sync.repeat_pulls(step, own!(self), &self.peers, &self.presence),
             Timer::Retransmit => self.expire_peers(step),
             Timer::Alter => self.expire_alters(step),
@@ -166,7 +166,7 @@ impl Hub {
                     step.look_at(&key);
                 }
             }
-            Timer::Deferral => self.expire_deferrals(step),
+            Timer::Deferral => self.placement.expire_deferrals(step, site!(self)),
             Timer::Disk => self.disk.answer_due(step, step.now),
             Timer::Departure => self.presence.repeat_wish(step, topology!(self)),
             Timer::Restore => self.end_restore(step),

@@ -14,13 +14,13 @@ use crate::view::seats;
 impl Hub {
     /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
     /// as long as the new view locks or unlocks the hub.
-    pub(crate) fn refresh_view(&mut self, step: &mut Step<'_>) {
+    pub(super) fn refresh_view(&mut self, step: &mut Step<'_>) {
         while self.install_view(step) && self.apply_verdict(step) {}
     }
 
     /// Re-evaluates the quorum, and refreshes the view if the hub locks or unlocks. Called first in each step, and
     /// whenever anything that the quorum depends on has changed.
-    pub(crate) fn review(&mut self, step: &mut Step<'_>) {
+    pub(super) fn review(&mut self, step: &mut Step<'_>) {
         if self.apply_verdict(step) {
             self.refresh_view(step);
         }
@@ -28,7 +28,7 @@ impl Hub {
 
     /// Installs a new view if the members have changed, or if rebalancing was paused or resumed. Returns whether it
     /// installed one.
-    pub(crate) fn install_view(&mut self, step: &mut Step<'_>) -> bool {
+    fn install_view(&mut self, step: &mut Step<'_>) -> bool {
         let members = seats(topology!(self), &self.quorum);
         if self.view.is_of(&members, self.placement.pause()) {
             self.follow_epoch(step);
@@ -63,7 +63,7 @@ impl Hub {
     }
 
     /// Adopts a higher epoch (view number) if another member has announced the same set of members under that epoch.
-    pub(crate) fn follow_epoch(&mut self, step: &mut Step<'_>) {
+    pub(super) fn follow_epoch(&mut self, step: &mut Step<'_>) {
         if let Some(epoch) = self.view.epoch_to_follow(&self.peers) {
             reached!(EpochFollowed);
             self.renew_view(step, epoch);
@@ -71,21 +71,21 @@ impl Hub {
     }
 
     /// Installs the same members under a higher epoch.
-    pub(crate) fn renew_view(&mut self, step: &mut Step<'_>, epoch: u64) {
+    pub(super) fn renew_view(&mut self, step: &mut Step<'_>, epoch: u64) {
         self.view.follow(epoch, step.now + self.barrier());
         self.begin_to_mark(step);
     }
 
     /// Makes the view incomplete again, so that this node waits for all members to announce that they have installed
     /// it. The timeout for that wait restarts, unless the view was incomplete already.
-    pub(crate) fn reopen_view(&mut self, step: &Step<'_>) {
+    pub(super) fn reopen_view(&mut self, step: &Step<'_>) {
         self.view.reopen(step.now + self.barrier());
     }
 
     /// Handles a member that has dropped this node or restarted its stream of updates, and so may have acted in views
     /// that this node never saw. Until the member announces the view again, this node loses its right to start children
     /// in an incomplete view ("continuity", rule H4 in `docs/placement.md`).
-    pub(crate) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
+    pub(super) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
         if self.view.members().contains_key(member) {
             self.view.doubt(step.now + self.barrier());
         }
@@ -93,13 +93,13 @@ impl Hub {
 
     /// How long a member may take to announce that it has installed a view. With leases this includes the fence (the
     /// wait for a lost node's lease to expire), which may have to pass first.
-    pub(crate) fn barrier(&self) -> core::time::Duration {
+    fn barrier(&self) -> core::time::Duration {
         self.config.barrier_timeout + self.quorum.fence()
     }
 
     /// Sends a hello to newly admitted members whose batches of updates this node has dropped, so that they send those
     /// batches again.
-    pub(crate) fn greet_admitted(&mut self, step: &mut Step<'_>) {
+    fn greet_admitted(&mut self, step: &mut Step<'_>) {
         let admitted =
             |peer: &Peer| peer.channel.has_missed() && self.quorum.has_room_for(topology!(self), &peer.member.node, 0);
         self.peers.names(admitted).iter().for_each(|node| self.send_hello(step, node, false));
@@ -107,8 +107,8 @@ impl Hub {
 
     /// Cancels the grants (placement orders) of the previous view. Then begins to publish this node's claims on
     /// children, which must all precede its announcement of the new view.
-    pub(crate) fn begin_to_mark(&mut self, step: &mut Step<'_>) {
-        for (key, may_have_started) in self.placement.grants.end() {
+    fn begin_to_mark(&mut self, step: &mut Step<'_>) {
+        for (key, may_have_started) in self.placement.end_view() {
             self.work.wait(&key);
             if may_have_started {
                 reached!(ViewEndsGrantToRun);
@@ -117,15 +117,14 @@ impl Hub {
         }
         self.quorum.unmark();
         self.view.set_claiming(Some(0));
-        self.placement.unreadable.announce_again();
         self.claim_starting(step);
     }
 
     /// Publishes the claims (registry entries) of starting instances, a slice at a time, and then marks the view. The
     /// mark announces that this node has installed the view, and has published all its claims.
-    pub(crate) fn claim_starting(&mut self, step: &mut Step<'_>) {
+    fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.view.claiming() else { return };
-        if self.announce_unreadable_slice() {
+        if self.placement.announce_unreadable_slice(site!(self), &mut self.outbox) {
             return;
         }
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
@@ -143,11 +142,11 @@ impl Hub {
 
     /// Whether claims (registry entries) of starting instances remain to be published, and the outbox has room for
     /// them.
-    pub(crate) fn has_claims_to_publish(&self) -> bool {
+    pub(super) fn has_claims_to_publish(&self) -> bool {
         self.view.claiming().is_some() && !self.outbox.is_full()
     }
 
-    pub(crate) fn continue_claiming(&mut self, step: &mut Step<'_>) {
+    pub(super) fn continue_claiming(&mut self, step: &mut Step<'_>) {
         if !step.installed && self.has_claims_to_publish() {
             self.claim_starting(step);
         }
@@ -155,7 +154,7 @@ impl Hub {
 
     /// Completes the view once every member has announced that it installed it, and queues the children that the view
     /// may move.
-    pub(crate) fn complete_view(&mut self, step: &mut Step<'_>) {
+    pub(super) fn complete_view(&mut self, step: &mut Step<'_>) {
         let all_have =
             || self.view.claiming().is_none() && self.view.silent(&self.peers, &self.settings).next().is_none();
         if !self.view.is_complete()
@@ -177,7 +176,7 @@ impl Hub {
         if self.view.is_complete()
             && self.work.is_empty()
             && self.view.is_redistributing()
-            && !self.placement.grants.are_expected()
+            && !self.placement.grants().are_expected()
         {
             self.view.announce_redistributed(step);
         }
@@ -185,7 +184,7 @@ impl Hub {
 
     /// Handles the timeout for marking the view. Members that have not marked it (announced that they installed it) are
     /// dropped from it until their next hello, unless their marks may still be in transit.
-    pub(crate) fn expire_view(&mut self, step: &mut Step<'_>) {
+    pub(super) fn expire_view(&mut self, step: &mut Step<'_>) {
         self.presence.end_founding();
         let next_round = step.now + self.barrier();
         let (late, spared) = self.view.find_late(step.now, &self.config, &self.peers, &self.settings, next_round);

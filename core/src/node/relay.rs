@@ -32,9 +32,7 @@ impl Node {
         for effect in effects.since(begin) {
             let Effect::Send { to, message: Packet(message), .. } = effect else { continue };
             if let Message::Hub { hub, body } = &*message {
-                let speaks = |relay: &NodeId| {
-                    self.hubs.get(hub).map_or(version::OLDEST, |hub| topology!(hub).protocol_of(relay))
-                };
+                let speaks = |relay: &NodeId| self.hubs.get(hub).map_or(version::OLDEST, |hub| hub.protocol_of(relay));
                 if let Route::Via(relay) = self.membership.route_among(to, |relay| speaks(relay) >= body.since()) {
                     let target = mem::replace(to, relay);
                     if let Message::Hub { hub, body } = mem::replace(message, Message::Keepalive) {

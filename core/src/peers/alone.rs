@@ -42,7 +42,7 @@ impl Presence {
     }
 
     /// Records that this node has accepted another's hello.
-    pub(crate) fn end_solitude(&mut self, supervisor: &Supervisor) {
+    pub(super) fn end_solitude(&mut self, supervisor: &Supervisor) {
         if let Company::NotSince(_) = self.company {
             self.company = Company::Met { lone: supervisor.last_sequence() };
         }
@@ -54,7 +54,7 @@ impl Presence {
         if topology.max_protocol < SINCE { 0 } else { self.last_lone(supervisor) }
     }
 
-    pub(crate) fn last_lone(&self, supervisor: &Supervisor) -> u64 {
+    fn last_lone(&self, supervisor: &Supervisor) -> u64 {
         match self.company {
             Company::NotSince(_) => supervisor.last_sequence(),
             Company::Met { lone } => lone,

@@ -125,13 +125,13 @@ impl Presence {
         self.announce_departure(step, topology);
     }
 
-    pub(crate) fn announce_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
+    fn announce_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>) {
         for peer in topology.peers.accepted() {
             self.send_departure(step, topology, &peer.member, self.departure.wish.is_some());
         }
     }
 
-    pub(crate) fn send_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, answer: bool) {
+    fn send_departure(&self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, answer: bool) {
         let Departure { clock, wish } = &self.departure;
         let ticket = if self.is_leaving(topology.phase) { Some(0) } else { wish.as_ref().map(|wish| wish.ticket) };
         if topology.protocol_with(&to.node) >= SINCE {
@@ -214,13 +214,13 @@ impl Presence {
         is_needed.then_some(NeededForQuorum { hub, needed, staying, leaving, waiting, absent })
     }
 
-    pub(crate) fn has_ticket(&self, peer: &Peer) -> bool {
+    fn has_ticket(&self, peer: &Peer) -> bool {
         self.departure.wish.as_ref().is_some_and(|wish| matches!(wish.answers.get(&peer.member), Some(Some(_))))
     }
 
     /// Whether all other members wish to leave. A joiner counts as staying: it may be the replacement for which the
     /// others wait.
-    pub(crate) fn all_wish_to_leave(&self, peers: &Peers) -> bool {
+    fn all_wish_to_leave(&self, peers: &Peers) -> bool {
         let mut members = peers.accepted();
         members.all(|peer| peer.phase() == Some(Phase::Leaving) || self.has_ticket(peer))
     }
@@ -231,6 +231,6 @@ impl Presence {
     }
 }
 
-pub(crate) fn has_enough_members(quorum: &Quorum) -> bool {
+fn has_enough_members(quorum: &Quorum) -> bool {
     quorum.holds_with(quorum.connected() as usize)
 }

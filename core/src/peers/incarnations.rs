@@ -125,7 +125,7 @@ impl Incarnations {
 
     /// Includes a forgotten node name in the next lists of incarnations that are sent, because a member may lack its
     /// latest state.
-    pub(crate) fn prioritize(&mut self, node: &NodeId) {
+    pub(super) fn prioritize(&mut self, node: &NodeId) {
         if self.forgotten.contains_key(node) && !self.recent.contains(node) {
             if self.recent.len() == RECENT {
                 self.recent.pop_front();
@@ -222,14 +222,14 @@ impl Incarnations {
     }
 
     /// Whether all other names, except forgotten ones, have acknowledged the digest `seen` for `node`.
-    pub(crate) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
+    pub(super) fn is_acknowledged(&self, me: &NodeId, node: &NodeId, seen: u64) -> bool {
         let acks = self.acks.get(node).filter(|acks| acks.of == (self.print, seen));
         let mut others = self.names.keys().filter(|name| *name != me);
         !self.is_full() && others.all(|name| acks.is_some_and(|acks| acks.by.contains(name)))
     }
 
     /// Discards the acknowledgements for `node`, once its past incarnations have been compacted (closed).
-    pub(crate) fn settled(&mut self, node: &NodeId) {
+    pub(super) fn settled(&mut self, node: &NodeId) {
         self.acks.remove(node);
         self.prioritize(node);
     }

@@ -74,7 +74,7 @@ impl Presence {
 
     /// Whether this node has compared its restored registry with every node that any of the saved states mentions. If
     /// so, no newer saved state can appear, and the grace period after the restore would serve no purpose.
-    pub(crate) fn are_all_back(&self, topology: &Topology<'_>) -> bool {
+    fn are_all_back(&self, topology: &Topology<'_>) -> bool {
         let is_back = |node: &NodeId| {
             *node == topology.me.node
                 || topology

@@ -115,7 +115,7 @@ impl Peer {
     }
 
     /// Whether the peer has finished joining a hub with incompatible settings.
-    pub(crate) fn has_other_settings(&self) -> bool {
+    pub(super) fn has_other_settings(&self) -> bool {
         matches!(self.status, Status::Incompatible { has_joined: true, .. })
     }
 
@@ -138,7 +138,7 @@ impl Peer {
 
     /// Whether the peer has the hub's list of children (the declared set): it is ready, or was ready before it began to
     /// leave.
-    pub(crate) fn has_declared_set(&self) -> bool {
+    pub(super) fn has_declared_set(&self) -> bool {
         self.phase() == Some(Phase::Ready) || (self.phase() == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 
@@ -195,7 +195,7 @@ impl Peer {
     }
 
     /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.
-    pub(crate) fn greet_at(&mut self, now: Time) {
+    pub(super) fn greet_at(&mut self, now: Time) {
         (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
     }
 

@@ -6,62 +6,23 @@ use alloc::vec::Vec;
 use crate::config::{Distribution, LoadBalancer};
 use crate::driver::{Effect, LoadSample};
 use crate::hook::HookEvent;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
 use crate::id::NodeId;
+use crate::placement::Placement;
 use crate::protocol::HubMessage;
 use crate::registry::Key;
+use crate::site::Site;
 
-impl Hub {
-    fn balancing(&self) -> Option<LoadBalancer> {
+impl<'a> Site<'a> {
+    pub(crate) fn balancing(&self) -> Option<LoadBalancer> {
         match &self.config.distribution {
             Distribution::CentralizedLoadBalancer(options) => Some(options.clone()),
             _ => None,
         }
     }
 
-    /// Asks the driver for this node's load, once per interval.
-    pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>) {
-        let Some(at) = self.placement.load_at.filter(|at| *at <= step.now) else { return };
-        if let Some(options) = self.balancing() {
-            // After a long stall, skip the missed samples instead of catching up.
-            self.placement.load_at = Some((at + options.push_interval).max(step.now));
-            step.fx.push(Effect::SampleLoad { hub: self.config.id.clone() });
-        }
-    }
-
-    /// Sends this node's load to all members, so that the next leader has it too.
-    pub(crate) fn load(&mut self, step: &mut Step<'_>, sample: LoadSample) {
-        if self.balancing().is_none() {
-            return;
-        }
-        for peer in self.peers.values().filter(|peer| peer.takes_part()) {
-            step.send(&peer.member, HubMessage::Load(sample));
-        }
-        let me = self.me.node.clone();
-        self.record_load(step, &me, &sample);
-    }
-
-    /// Records a node's load sample. The leader also emits the updated scoreboard.
-    pub(crate) fn record_load(&mut self, step: &mut Step<'_>, node: &NodeId, sample: &LoadSample) {
-        let Some(options) = self.balancing() else { return };
-        self.placement.balancer.sample(node, sample, &options);
-        if self.leads() {
-            let nodes: Vec<NodeId> = self.view.members().keys().cloned().collect();
-            let scoreboard = self.placement.balancer.scoreboard(&nodes, &options);
-            // Scores are kept in millionths, but the hook reports thousandths.
-            let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
-            step.hook(HookEvent::ScoreboardUpdated { scoreboard, node: self.me.node.clone() });
-        }
-    }
-
-    /// The member that chooses nodes for children, if there is one and all agree on it.
-    #[must_use]
-    pub fn leader(&self) -> Option<&NodeId> {
-        self.balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
-    }
-
     /// Whether this node is the leader, and all members have confirmed the current view.
-    pub(crate) fn leads(&self) -> bool {
+    fn leads(&self) -> bool {
         self.view.is_complete() && self.view.leader() == Some(&self.me.node)
     }
 
@@ -73,29 +34,65 @@ impl Hub {
         self.balancing().is_some()
             && self.registry.record(key).and_then(|record| record.subject(key)).is_some_and(lacks)
     }
+}
+
+impl Placement {
+    /// Asks the driver for this node's load, once per interval.
+    pub(crate) fn ask_for_load(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
+        let Some(at) = self.load_at.filter(|at| *at <= step.now) else { return };
+        if let Some(options) = site.balancing() {
+            // After a long stall, skip the missed samples instead of catching up.
+            self.load_at = Some((at + options.push_interval).max(step.now));
+            step.fx.push(Effect::SampleLoad { hub: step.hub.clone() });
+        }
+    }
+
+    /// Sends this node's load to all members, so that the next leader has it too.
+    pub(crate) fn load(&mut self, step: &mut Step<'_>, site: &Site<'_>, sample: LoadSample) {
+        if site.balancing().is_none() {
+            return;
+        }
+        for peer in site.peers.values().filter(|peer| peer.takes_part()) {
+            step.send(&peer.member, HubMessage::Load(sample));
+        }
+        self.record_load(step, site, &site.me.node, &sample);
+    }
+
+    /// Records a node's load sample. The leader also emits the updated scoreboard.
+    pub(crate) fn record_load(&mut self, step: &mut Step<'_>, site: &Site<'_>, node: &NodeId, sample: &LoadSample) {
+        let Some(options) = site.balancing() else { return };
+        self.balancer.sample(node, sample, &options);
+        if site.leads() {
+            let nodes: Vec<NodeId> = site.view.members().keys().cloned().collect();
+            let scoreboard = self.balancer.scoreboard(&nodes, &options);
+            // Scores are kept in millionths, but the hook reports thousandths.
+            let scoreboard = scoreboard.into_iter().map(|(node, score)| (node, score / 1_000)).collect();
+            step.hook(HookEvent::ScoreboardUpdated { scoreboard, node: site.me.node.clone() });
+        }
+    }
 
     /// Extends the child's list of owners to the wanted number of copies: first with nodes that already run it, then
     /// with nodes chosen by their load. `None` if no node could be added.
-    pub(super) fn balance(&mut self, key: &Key) -> Option<Vec<NodeId>> {
-        let options = self.balancing().filter(|_| self.leads())?;
-        let record = self.registry.record(key)?;
+    pub(super) fn balance(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+        let options = site.balancing().filter(|_| site.leads())?;
+        let record = site.registry.record(key)?;
         let subject = record.subject(key)?;
-        let mut nodes: Vec<NodeId> = self.view.owners(&subject).into_iter().cloned().collect();
+        let mut nodes: Vec<NodeId> = site.view.owners(&subject).into_iter().cloned().collect();
         let owners = nodes.len();
-        for claim in self.claims(record).iter().filter(|claim| !claim.outdated) {
-            if nodes.len() < self.view.copies()
+        for claim in site.claims(record).iter().filter(|claim| !claim.outdated) {
+            if nodes.len() < site.view.copies()
                 && !nodes.contains(claim.node)
-                && self.view.can_own(claim.node, &subject)
+                && site.view.can_own(claim.node, &subject)
             {
                 nodes.push(claim.node.clone());
             }
         }
-        let mut candidates = self.view.takers(&subject);
+        let mut candidates = site.view.takers(&subject);
         // A leader without a quorum (locked) chooses no new node. It only assigns existing copies to the nodes where
         // they run.
-        while nodes.len() < self.view.copies() && !self.quorum.is_locked() {
+        while nodes.len() < site.view.copies() && !site.quorum.is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
-            let Some(chosen) = self.placement.balancer.choose(&candidates, &options) else { break };
+            let Some(chosen) = self.balancer.choose(&candidates, &options) else { break };
             nodes.push(chosen);
         }
         (nodes.len() > owners).then_some(nodes)

@@ -9,10 +9,13 @@ use smol_str::SmolStr;
 use crate::config::{Migration, Model};
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
-use crate::hub::{Hub, Step};
+use crate::hub::Step;
+use crate::placement::Placement;
 use crate::protocol::{Act, RowState};
 use crate::registry::Key;
+use crate::site::Site;
 use crate::spec::Role;
+use crate::supervision::Supervisor;
 use crate::time::Time;
 
 /// The instances that have asked to defer their moves, by sequence.
@@ -46,10 +49,6 @@ impl Deferrals {
         until.is_some_and(|until| self.due.contains(&(until, sequence)))
     }
 
-    pub(crate) fn forget(&mut self, sequence: u64) {
-        self.set(sequence, Deferral::default());
-    }
-
     /// Replaces an instance's deferral, and cancels its timer.
     fn set(&mut self, sequence: u64, deferral: Deferral) {
         let before = if deferral == Deferral::default() {
@@ -63,32 +62,57 @@ impl Deferrals {
     }
 }
 
-impl Hub {
-    pub(crate) fn set_deferral(&mut self, step: &mut Step<'_>, sequence: u64, limit: Duration) {
-        let Some(local) = self.supervisor.get(sequence) else { return };
-        let since = self.placement.deferrals.asked.get(&sequence).and_then(|deferral| deferral.since);
-        self.placement.deferrals.set(sequence, Deferral { limit, since });
+impl<'a> Site<'a> {
+    /// Whether the child's next copy waits for this node's to end, as in a plain cold swap. Otherwise another copy
+    /// serves already.
+    pub(crate) fn moves_cold(&self, key: &Key) -> bool {
+        !self.way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
+    }
+
+    /// Whether more copies serve than are wanted, or more than one is active where only one may be.
+    fn is_doubled(&self, key: &Key) -> bool {
+        let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
+        let serving = || claims.iter().filter(|claim| claim.is(RowState::Running));
+        let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
+        serving().count() > self.view.copies() || active > 1 && self.config.redundancy.model() == Model::ActivePassive
+    }
+}
+
+impl Placement {
+    pub(crate) fn set_deferral(
+        &mut self,
+        step: &mut Step<'_>,
+        supervisor: &Supervisor,
+        sequence: u64,
+        limit: Duration,
+    ) {
+        let Some(local) = supervisor.get(sequence) else { return };
+        let since = self.deferrals.asked.get(&sequence).and_then(|deferral| deferral.since);
+        self.deferrals.set(sequence, Deferral { limit, since });
         if since.is_some() {
             step.look_at(&local.key);
         }
     }
 
     /// Whether `act` is a move that the running instance defers.
-    pub(super) fn defers(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, act: Option<&Act>) -> bool {
-        let Some(&Deferral { limit, since }) = self.placement.deferrals.asked.get(&sequence) else { return false };
+    pub(crate) fn defers(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+        act: Option<&Act>,
+    ) -> bool {
+        let Some(&Deferral { limit, since }) = self.deferrals.asked.get(&sequence) else { return false };
         let moves = match act {
             Some(Act::Keep { yields: false } | Act::HandOver(..)) => true,
-            // An order to end the instance may be deferred only in a plain cold swap, where the new copy waits for the
-            // old copy to end. In the other cases another copy already serves.
-            Some(Act::End(StopReason::Moved)) => {
-                !site!(self).way(key).hot && self.config.migration != Migration::Autonomous && !self.is_doubled(key)
-            }
+            Some(Act::End(StopReason::Moved)) => site.moves_cold(key),
             _ => false,
         };
         if !moves {
-            if since.is_some() && self.view.is_complete() && self.decision(key).is_at_rest() {
+            if since.is_some() && site.view.is_complete() && self.decision(site, key).is_at_rest() {
                 // The move was cancelled, so the next move gets the whole limit again.
-                self.placement.deferrals.set(sequence, Deferral { limit, since: None });
+                self.deferrals.set(sequence, Deferral { limit, since: None });
             }
             return false;
         }
@@ -96,29 +120,25 @@ impl Hub {
         if began + limit <= step.now {
             return false;
         }
-        self.placement.deferrals.set(sequence, Deferral { limit, since: Some(began) });
-        self.placement.deferrals.due.insert((began + limit, sequence));
-        if let Some(node) = site!(self).successor(key).filter(|_| since.is_none()) {
+        self.deferrals.set(sequence, Deferral { limit, since: Some(began) });
+        self.deferrals.due.insert((began + limit, sequence));
+        if let Some(node) = site.successor(key).filter(|_| since.is_none()) {
             let reason = SmolStr::new_static("the child is busy, and puts its move off");
             step.hook(HookEvent::MigrationDeferred { id: key.id.clone(), node, reason });
         }
         true
     }
 
-    /// Whether more copies serve than are wanted, or more than one is active where only one may be.
-    pub(super) fn is_doubled(&self, key: &Key) -> bool {
-        let claims = self.registry.record(key).map(|record| self.claims(record)).unwrap_or_default();
-        let serving = || claims.iter().filter(|claim| claim.is(RowState::Running));
-        let active = serving().filter(|claim| claim.stamp.role == Role::Active).count();
-        serving().count() > self.view.copies() || active > 1 && self.config.redundancy.model() == Model::ActivePassive
-    }
-
-    pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>) {
-        for _ in 0..self.config.slice() {
-            let due = &mut self.placement.deferrals.due;
+    pub(crate) fn expire_deferrals(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
+        for _ in 0..site.config.slice() {
+            let due = &mut self.deferrals.due;
             let Some((until, sequence)) = due.first().copied().filter(|(until, _)| *until <= step.now) else { return };
             due.remove(&(until, sequence));
-            self.supervisor.get(sequence).inspect(|local| step.look_at(&local.key));
+            site.supervisor.get(sequence).inspect(|local| step.look_at(&local.key));
         }
+    }
+
+    pub(crate) fn instance_ended(&mut self, sequence: u64) {
+        self.deferrals.set(sequence, Deferral::default());
     }
 }

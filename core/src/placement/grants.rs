@@ -9,6 +9,7 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
+use super::Placement;
 use super::decide::{Grant, Several};
 use crate::config::limits;
 use crate::id::NodeId;
@@ -67,13 +68,6 @@ impl Grants {
         pending.chain(self.received.values().map(|received| received.start))
     }
 
-    /// Drops all grants when the view changes. Returns the children for which sent grants were still pending, each with
-    /// whether a grant may have started a new instance.
-    pub(crate) fn end(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
-        let pending = core::mem::take(self).pending.into_iter();
-        pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))
-    }
-
     // ---- as a home
 
     /// Records a grant. Returns false if the member already has a pending grant for this child.
@@ -101,40 +95,6 @@ impl Grants {
             pending.withdrawn = Some(number);
         }
         self.parties.entry(from.clone()).or_default().withdrawals.push_back((number, key.clone()));
-    }
-
-    /// Drops the grants whose withdrawals are acknowledged, and returns their children.
-    pub(crate) fn acknowledged(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
-        let mut keys = Vec::new();
-        while let Some(party) = self.parties.get_mut(by)
-            && let Some((number, key)) = party.withdrawals.pop_front_if(|(number, _)| *number <= upto)
-        {
-            if self.drop_pending(&key, |pending| pending.withdrawn == Some(number)) {
-                keys.push(key);
-            }
-        }
-        keys
-    }
-
-    /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
-    /// issued for a different state.
-    pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
-        self.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
-    }
-
-    /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
-    /// instance.
-    pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
-        let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
-        self.drop_pending(key, |pending| its(&pending.grant));
-    }
-
-    /// Handles a child start that was reissued under a new incarnation number, but keeps its local id `start`. Its
-    /// grants were sent under the old id, now `former`, so they are withdrawn like those of any removed start.
-    pub(crate) fn rename(&mut self, key: &Key, start: Dot, former: Dot) {
-        for pending in self.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
-            pending.start = former;
-        }
     }
 
     fn drop_pending(&mut self, key: &Key, is_over: impl Fn(&Pending) -> bool) -> bool {
@@ -169,12 +129,6 @@ impl Grants {
         self.received.get(key)
     }
 
-    /// Drops the received grant for a child, because the state of this node's instance has changed since the grant was
-    /// issued.
-    pub(crate) fn done(&mut self, key: &Key) {
-        self.received.remove(key);
-    }
-
     pub(super) fn set_expected(&mut self, key: &Key, is_expected: bool) {
         if is_expected {
             self.expected.insert(key.clone());
@@ -186,5 +140,55 @@ impl Grants {
     /// Whether this node still expects grants for local children that must move in this view.
     pub(crate) fn are_expected(&self) -> bool {
         !self.expected.is_empty()
+    }
+}
+
+impl Placement {
+    /// Handles a member's report of a new instance state (`claim`): drops the pending grant to that member if it was
+    /// issued for a different state.
+    pub(crate) fn claimed(&mut self, key: &Key, by: &NodeId, claim: Stamp) {
+        self.grants.drop_pending(key, |pending| pending.grant.to == *by && pending.grant.claim != Some(claim));
+    }
+
+    /// Handles a member's report that its instance `sequence` is gone: drops the pending grant that refers to that
+    /// instance.
+    pub(crate) fn unclaimed(&mut self, key: &Key, by: &NodeId, sequence: u64) {
+        let its = |grant: &Grant| grant.to == *by && grant.claim.is_some_and(|claim| claim.sequence == sequence);
+        self.grants.drop_pending(key, |pending| its(&pending.grant));
+    }
+
+    /// Drops the grants whose withdrawals are acknowledged, and returns their children.
+    pub(crate) fn acknowledged(&mut self, by: &NodeId, upto: u64) -> Vec<Key> {
+        let mut keys = Vec::new();
+        while let Some(party) = self.grants.parties.get_mut(by)
+            && let Some((number, key)) = party.withdrawals.pop_front_if(|(number, _)| *number <= upto)
+        {
+            if self.grants.drop_pending(&key, |pending| pending.withdrawn == Some(number)) {
+                keys.push(key);
+            }
+        }
+        keys
+    }
+
+    /// Handles a child start that was reissued under a new incarnation number, but keeps its local id `start`. Its
+    /// grants were sent under the old id, now `former`, so they are withdrawn like those of any removed start.
+    pub(crate) fn rename_start(&mut self, key: &Key, start: Dot, former: Dot) {
+        for pending in self.grants.pending.get_mut(key).into_iter().flatten().filter(|pending| pending.start == start) {
+            pending.start = former;
+        }
+    }
+
+    /// Drops all grants when the view changes. Returns the children for which sent grants were still pending, each with
+    /// whether a grant may have started a new instance.
+    pub(crate) fn end_view(&mut self) -> impl Iterator<Item = (Key, bool)> + use<> {
+        self.unreadable.announce_again();
+        let pending = core::mem::take(&mut self.grants).pending.into_iter();
+        pending.map(|(key, grants)| (key, grants.iter().any(|pending| pending.grant.claim.is_none())))
+    }
+
+    /// Drops the received grant for a child, because the state of this node's instance has changed since the grant was
+    /// issued.
+    pub(crate) fn claim_changed(&mut self, key: &Key) {
+        self.grants.received.remove(key);
     }
 }

@@ -3,10 +3,9 @@
 //!
 //! | file | its job |
 //! |---|---|
-//! | `reconcile` | handles each child that has changed: first as its home, then as a member |
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
-//! | `obey` | receives grants, and carries them out |
+//! | `obey` | receives grants, and says which one `hub/reconcile.rs` carries out |
 //! | `defer` | lets a busy instance defer its move |
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
@@ -20,10 +19,9 @@ mod decide;
 mod defer;
 mod grants;
 mod home;
-pub(crate) mod moves;
+mod moves;
 mod obey;
 mod pins;
-mod reconcile;
 mod sabotage;
 mod steer;
 mod targets;
@@ -31,6 +29,7 @@ mod unreadable;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
+pub(crate) use sabotage::disobeys;
 
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Balancer;
@@ -41,10 +40,10 @@ use crate::time::Time;
 /// The placement state that is in neither the view nor the registry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Placement {
-    pub(crate) grants: grants::Grants,
-    pub(crate) moves: moves::Moves,
-    pub(crate) unreadable: unreadable::Unreadable,
-    pub(crate) deferrals: defer::Deferrals,
+    grants: grants::Grants,
+    moves: moves::Moves,
+    unreadable: unreadable::Unreadable,
+    deferrals: defer::Deferrals,
     balancer: Balancer,
     load_at: Option<Time>,
     pause: Option<Pause>,
@@ -85,5 +84,17 @@ impl Placement {
     /// Whether rebalancing is paused, so that misplaced copies stay where they are.
     pub(crate) fn is_paused(&self) -> bool {
         self.pause.as_ref().is_some_and(|pause| pause.paused)
+    }
+
+    pub(crate) fn grants(&self) -> &grants::Grants {
+        &self.grants
+    }
+
+    pub(crate) fn moves(&self) -> &moves::Moves {
+        &self.moves
+    }
+
+    pub(crate) fn deferrals(&self) -> &defer::Deferrals {
+        &self.deferrals
     }
 }

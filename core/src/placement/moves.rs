@@ -60,7 +60,7 @@ impl PendingMoves {
     }
 
     /// Schedules all moves for a check, since an input may have unblocked any of them.
-    pub(crate) fn recheck_all(&mut self) {
+    pub(super) fn recheck_all(&mut self) {
         self.left = self.moving.len();
     }
 
@@ -89,12 +89,16 @@ impl PendingMoves {
     }
 
     /// The callers that wait for these moves.
-    pub(crate) fn into_callers(self) -> impl Iterator<Item = RequestId> {
+    pub(super) fn into_callers(self) -> impl Iterator<Item = RequestId> {
         self.moving.into_values().map(|moving| moving.caller)
     }
 
     fn deadline(&self) -> Option<Time> {
         self.deadlines.first().map(|(at, _)| *at)
+    }
+
+    pub(crate) fn get_mut(&mut self, dot: Dot) -> Option<&mut Moving> {
+        self.moving.get_mut(&dot)
     }
 }
 

@@ -6,59 +6,16 @@
 
 use alloc::vec::Vec;
 
+use super::Placement;
 use super::targets::targets;
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Subject;
-use crate::hub::{Hub, Step};
 use crate::id::NodeId;
-use crate::protocol::{Assignment, RowState};
+use crate::protocol::RowState;
 use crate::registry::{Key, RangeStart, Record};
+use crate::site::Site;
 
-impl Hub {
-    /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
-    pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
-        let start = self.registry.winner(key)?;
-        let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
-        let is_preference = self.config.distribution != Distribution::Guided;
-        let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
-        self.outbox.count_op();
-        self.outbox.assign(&self.registry, &key.id, dot, assignment.clone());
-        self.assigned(step, key, dot, assignment.clone());
-        Some(assignment)
-    }
-
-    /// As the child's deciding member (home), chooses nodes for the copies that have none, and records them in an
-    /// assignment (pin). Returns whether it wrote one.
-    pub(super) fn pin(&mut self, step: &mut Step<'_>, key: &Key) -> bool {
-        let nodes = match self.config.distribution {
-            Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(key),
-            Distribution::CentralizedLoadBalancer(_) => self.balance(key),
-            Distribution::Guided => self.in_place(key),
-        };
-        nodes.and_then(|nodes| self.assign(step, key, nodes)).is_some()
-    }
-
-    /// Prepares a switch to the guided distribution, under which no other node stands in for an absent assigned
-    /// (pinned) node. Each child for which this node stands in is pinned to its current nodes. The pins must be sent
-    /// before this node confirms the next view, so that every deciding member has them in time. The scan is therefore
-    /// not spread over several steps.
-    pub(crate) fn pin_fallbacks(&mut self, step: &mut Step<'_>, next: &HubConfig) {
-        if !self.config.becomes_guided(next) || self.quorum.is_locked() || !self.registry.has_exceptions() {
-            return;
-        }
-        let fallback = |(key, record): (&Key, &Record)| {
-            let subject = record.subject(key)?;
-            let (pinned, claims) = (&subject.assigned?.nodes, self.claims(record));
-            let targets = targets(&self.wanted(&subject, &claims), &claims);
-            let fills_in = targets.contains(&&self.me.node) && !pinned.contains(&self.me.node);
-            fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
-        };
-        let pins: Vec<_> = self.registry.range(&RangeStart::Hash(0), u64::MAX).filter_map(fallback).collect();
-        for (key, nodes) in pins {
-            self.assign(step, &key, nodes);
-        }
-    }
-
+impl<'a> Site<'a> {
     /// Whether a child was declared before the hub switched to the guided distribution, and has no mapping yet.
     pub(super) fn lacks_mapping(&self, subject: &Subject<'_>) -> bool {
         self.config.distribution == Distribution::Guided && subject.assigned.is_none_or(|pin| pin.is_preference)
@@ -89,21 +46,48 @@ impl Hub {
         nodes.extend(absent.into_iter().take(left));
         Some(nodes)
     }
+}
+
+impl Placement {
+    /// As the child's deciding member (home), chooses nodes for the copies that have none. The
+    /// caller pins the child to them.
+    pub(crate) fn nodes_to_pin(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+        match site.config.distribution {
+            Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(site, key),
+            Distribution::CentralizedLoadBalancer(_) => self.balance(site, key),
+            Distribution::Guided => site.in_place(key),
+        }
+    }
+
+    /// The children to pin before a switch to `next`, each with its nodes.
+    pub(crate) fn fallbacks(&self, site: &Site<'_>, next: &HubConfig) -> Vec<(Key, Vec<NodeId>)> {
+        if !site.config.becomes_guided(next) || site.quorum.is_locked() || !site.registry.has_exceptions() {
+            return Vec::new();
+        }
+        let fallback = |(key, record): (&Key, &Record)| {
+            let subject = record.subject(key)?;
+            let (pinned, claims) = (&subject.assigned?.nodes, site.claims(record));
+            let targets = targets(&self.wanted(site, &subject, &claims), &claims);
+            let fills_in = targets.contains(&&site.me.node) && !pinned.contains(&site.me.node);
+            fills_in.then(|| (key.clone(), targets.into_iter().cloned().collect()))
+        };
+        site.registry.range(&RangeStart::Hash(0), u64::MAX).filter_map(fallback).collect()
+    }
 
     /// The child's owners, with cordoned ones replaced: first by nodes that already run it, then by the distribution's
     /// next choices.
-    fn past_cordons(&self, key: &Key) -> Option<Vec<NodeId>> {
-        let record = self.registry.record(key)?;
-        let (subject, claims) = (record.subject(key)?, self.claims(record));
-        let wanted = Some(self.wanted(&subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
-        let mut others = self.substitutes(key, &subject, &claims);
-        others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(node, key).is_none());
+    fn past_cordons(&self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
+        let record = site.registry.record(key)?;
+        let (subject, claims) = (record.subject(key)?, site.claims(record));
+        let wanted = Some(self.wanted(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
+        let mut others = self.substitutes(site, key, &subject, &claims);
+        others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(site, node, key).is_none());
         others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
         others.truncate(wanted.cordoned.len());
         // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
         // to that owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
-        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| self.view.is_barred(node, &subject)) {
+        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| site.view.is_barred(node, &subject)) {
             return None;
         }
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));

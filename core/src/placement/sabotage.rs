@@ -2,52 +2,50 @@
 
 use super::decide::{Claim, Grant, How, Several, decide};
 use super::targets::{Wanted, targets};
-use crate::hub::Hub;
+use crate::config::HubConfig;
 use crate::protocol::Act;
 use crate::registry::Dot;
 use crate::spec::Role;
 use crate::view::Owners;
 
-impl Hub {
-    /// The placement orders (grants) that result when a deliberate defect distorts the decision. `None` if no such
-    /// defect is configured.
-    pub(super) fn decide_wrongly<'a>(
-        &self,
-        claims: &[Claim<'a>],
-        wanted: &Wanted<'a>,
-        how: How,
-    ) -> Option<Several<Grant>> {
-        let targets = || targets(wanted, claims);
-        if sabotaged!(self, IgnoreClaims) {
-            return Some(decide(claims, &targets(), How { autonomous: true, ..how }));
-        }
-        if sabotaged!(self, NeverPromote) {
-            return Some(decide(claims, &targets(), How { one_active: false, ..how }));
-        }
-        if sabotaged!(self, PromoteEarly) {
-            let (mut claims, targets) = (claims.to_vec(), targets());
-            let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
-            others.for_each(|claim| claim.stamp.role = Role::Passive);
-            return Some(decide(&claims, &targets, how));
-        }
-        if sabotaged!(self, EndUntaken) {
-            let mut targets = targets();
-            targets.retain(|node| wanted.owners.contains(node));
-            return Some(decide(claims, &targets, how));
-        }
-        if sabotaged!(self, KeepDrained) {
-            let targets = targets();
-            let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
-            let drained = claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
-            let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
-            return Some(decide(claims, &targets, how));
-        }
-        None
+/// The placement orders (grants) that result when a deliberate defect distorts the decision. `None` if no such
+/// defect is configured.
+pub(super) fn decide_wrongly<'a>(
+    config: &HubConfig,
+    claims: &[Claim<'a>],
+    wanted: &Wanted<'a>,
+    how: How,
+) -> Option<Several<Grant>> {
+    let targets = || targets(wanted, claims);
+    if sabotaged!(config, IgnoreClaims) {
+        return Some(decide(claims, &targets(), How { autonomous: true, ..how }));
     }
+    if sabotaged!(config, NeverPromote) {
+        return Some(decide(claims, &targets(), How { one_active: false, ..how }));
+    }
+    if sabotaged!(config, PromoteEarly) {
+        let (mut claims, targets) = (claims.to_vec(), targets());
+        let others = claims.iter_mut().filter(|claim| targets.iter().skip(1).any(|node| *node == claim.node));
+        others.for_each(|claim| claim.stamp.role = Role::Passive);
+        return Some(decide(&claims, &targets, how));
+    }
+    if sabotaged!(config, EndUntaken) {
+        let mut targets = targets();
+        targets.retain(|node| wanted.owners.contains(node));
+        return Some(decide(claims, &targets, how));
+    }
+    if sabotaged!(config, KeepDrained) {
+        let targets = targets();
+        let drains = |node: &&_| wanted.members.get(*node).is_some_and(|seat| seat.attributes.draining);
+        let drained = claims.iter().map(|claim| claim.node).filter(|node| !targets.contains(node)).filter(drains);
+        let targets: Owners<'_> = drained.chain(targets.iter().copied()).take(wanted.copies).collect();
+        return Some(decide(claims, &targets, how));
+    }
+    None
+}
 
-    /// Whether a deliberate defect makes this member keep a copy that it should end.
-    pub(super) fn disobeys(&self, winner: Option<Dot>, act: Option<&Act>) -> bool {
-        let yields = matches!(act, Some(Act::End(_) | Act::Keep { .. } | Act::HandOver(..)));
-        winner.is_none() && sabotaged!(self, NeverStop) || yields && sabotaged!(self, NeverYield)
-    }
+/// Whether a deliberate defect makes this member keep a copy that it should end.
+pub(crate) fn disobeys(config: &HubConfig, winner: Option<Dot>, act: Option<&Act>) -> bool {
+    let yields = matches!(act, Some(Act::End(_) | Act::Keep { .. } | Act::HandOver(..)));
+    winner.is_none() && sabotaged!(config, NeverStop) || yields && sabotaged!(config, NeverYield)
 }

@@ -11,8 +11,8 @@ use crate::protocol::Known;
 use crate::time::Time;
 
 /// One node's record of the cluster's history. Merging two memories takes the maximum of each value. Values shrink only
-/// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes the
-/// cluster smaller.
+/// in a new *epoch*, which begins with an operator's reset, a change of the partition strategy, or a step that makes
+/// the cluster smaller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Memory {
     known: Known,

@@ -77,8 +77,8 @@ pub(crate) struct Quorum {
     /// The epoch of the last reset that an operator made on this node, and the peers that were joining then. The reset
     /// is sent to those peers again, in case they missed it.
     last_reset: Option<(u32, Vec<Member>)>,
-    /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster, know
-    /// its name. Otherwise two newcomers and one member could outvote members that know of neither.
+    /// A newcomer that makes the cluster larger votes only once this many members, a quorum of the smaller cluster,
+    /// know its name. Otherwise two newcomers and one member could outvote members that know of neither.
     witnesses_needed: Option<u32>,
     /// Tracks which of this node's promises to other members, such as granted leases, are saved on its disk.
     writes: promises::Writes,

@@ -96,7 +96,7 @@ impl Settings {
         proposal.outranks(agreed).then(|| Switch::new(proposal, &self.wish))
     }
 
-    pub(crate) fn differences(&self, terms: &Terms) -> Vec<Difference> {
+    fn differences(&self, terms: &Terms) -> Vec<Difference> {
         let shared = self.agreed.shared.differences(&terms.effective);
         if shared.is_empty() { terms.effective.differences_from(&self.all.0) } else { shared }
     }
@@ -113,8 +113,8 @@ impl Settings {
         peer.terms.as_ref().is_some_and(|terms| terms.effective.has_rule_of(&self.agreed.shared))
     }
 
-    /// Returns the settings to switch to once all members have agreed on the view, and all wish for (are configured with)
-    /// those settings.
+    /// Returns the settings to switch to once all members have agreed on the view, and all wish for (are configured
+    /// with) those settings.
     pub(crate) fn follow_wishes(
         &mut self,
         current: &HubConfig,
@@ -140,7 +140,7 @@ impl Settings {
     }
 
     /// The reason, if any, why this node's wish (the settings that it is configured with) cannot take effect now.
-    pub(crate) fn hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
+    pub(super) fn hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
         let others = peers_with(topology.peers, |terms| terms.wished != self.wished);
         if !others.is_empty() {
             return Some(Hindrance::OtherWishes(others));
@@ -162,7 +162,7 @@ impl Settings {
     }
 
     /// The reason why this node cannot switch to `config`, if there is one.
-    pub(crate) fn switch_hindrance(
+    pub(super) fn switch_hindrance(
         &self,
         topology: &Topology<'_>,
         quorum: &Quorum,
@@ -183,7 +183,7 @@ impl Settings {
 
     /// Builds the next generation of the settings, with the values of `config`. It keeps the operators' orders for the
     /// values that do not change.
-    pub(crate) fn next_generation(&self, quorum: &Quorum, config: &HubConfig) -> Agreement {
+    pub(super) fn next_generation(&self, quorum: &Quorum, config: &HubConfig) -> Agreement {
         let last = self.agreed.generation.max(self.restored_generation());
         let mut next = Agreement::new(last.saturating_add(1), Shared::of(config));
         next.reach = quorum.connected();
@@ -191,12 +191,12 @@ impl Settings {
         next
     }
 
-    pub(crate) fn write_generation(&self, next: Agreement, config: HubConfig) -> Option<Switch> {
+    pub(super) fn write_generation(&self, next: Agreement, config: HubConfig) -> Option<Switch> {
         let config = next.shared.applied_to(&self.configured, &config).unwrap_or(config);
         (next.generation > self.agreed.generation).then_some(Switch { agreed: next, config, pins_fallbacks: true })
     }
 }
 
-pub(crate) fn peers_with(peers: &Peers, have: impl Fn(&Terms) -> bool) -> Vec<NodeId> {
+pub(super) fn peers_with(peers: &Peers, have: impl Fn(&Terms) -> bool) -> Vec<NodeId> {
     peers.names(|peer| peer.is_accepted() && peer.terms.as_ref().is_some_and(&have))
 }

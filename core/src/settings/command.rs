@@ -83,12 +83,7 @@ impl Settings {
 
     /// The reason why orders cannot be withdrawn now, if any. A member whose protocol version does not forward orders
     /// cannot forward their withdrawal either.
-    pub(crate) fn withdrawal_hindrance(
-        &self,
-        current: &HubConfig,
-        topology: &Topology<'_>,
-        quorum: &Quorum,
-    ) -> Option<Hindrance> {
+    fn withdrawal_hindrance(&self, current: &HubConfig, topology: &Topology<'_>, quorum: &Quorum) -> Option<Hindrance> {
         let older = topology.protocols().into_iter().filter(|(_, version)| *version < ORDERS_SINCE);
         let older: Vec<NodeId> = older.map(|(node, _)| node).collect();
         if older.is_empty() {
@@ -101,7 +96,7 @@ impl Settings {
     /// Writes a new generation of the settings with unchanged values, in two cases. One is an operator's order that is
     /// no longer needed, and would override a later return to the old configuration. The other is a later generation on
     /// this node's disk: a node with such an outdated disk would outrank the hub.
-    pub(crate) fn renew_generation(
+    pub(super) fn renew_generation(
         &self,
         current: &HubConfig,
         topology: &Topology<'_>,
@@ -134,7 +129,7 @@ impl Settings {
     }
 
     /// The values of a setting with which this node and its peers are configured.
-    pub(crate) fn configured_values(&self, peers: &Peers, name: &str) -> Vec<SmolStr> {
+    fn configured_values(&self, peers: &Peers, name: &str) -> Vec<SmolStr> {
         let peers = peers.accepted();
         let theirs = peers.filter_map(|peer| peer.terms.as_ref()?.configured(name));
         let Settings { overridden, wished, configured, .. } = self;

@@ -5,7 +5,11 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use crate::config::limits;
+use crate::driver::Effect;
+use crate::hub::Step;
+use crate::registry::Registry;
 use crate::spec::ChildSpec;
+use crate::supervision::Supervisor;
 use crate::time::Time;
 
 /// How long the user's handlers may take for one child. After that, the child starts with its declared spec.
@@ -25,48 +29,61 @@ pub(crate) struct Alters {
     asked: BTreeMap<u64, Asked>,
 }
 
-impl Alters {
-    pub(crate) fn set_wanted(&mut self, wanted: bool) {
-        self.wanted = wanted;
+impl Supervisor {
+    pub(crate) fn set_altering(&mut self, wanted: bool) {
+        self.alters.wanted = wanted;
     }
 
-    pub(crate) fn is_wanted(&self) -> bool {
-        self.wanted
+    /// Emits the starts of this step. If the user has handlers that alter specs, each `Start` is replaced with an
+    /// `Alter`.
+    pub(super) fn emit_starts(&mut self, step: &mut Step<'_>) {
+        for effect in core::mem::take(&mut step.starting) {
+            match effect {
+                Effect::Start { hub, spec, pid, .. } if self.alters.wanted => {
+                    self.alters.asked.insert(pid.sequence, Asked { spec: spec.clone(), until: step.now + TIMEOUT });
+                    step.fx.push(Effect::Alter { hub, pid, spec });
+                }
+                effect => step.fx.push(effect),
+            }
+        }
     }
 
-    pub(crate) fn ask(&mut self, sequence: u64, spec: Arc<ChildSpec>, now: Time) {
-        self.asked.insert(sequence, Asked { spec, until: now + TIMEOUT });
-    }
-
-    /// Ends an instance's wait, and returns the spec to start it with: `answer` if that is valid, else the declared
-    /// spec. `None` if the instance is not waiting.
-    pub(crate) fn answered(&mut self, sequence: u64, answer: Arc<ChildSpec>) -> Option<Arc<ChildSpec>> {
-        let declared = self.asked.remove(&sequence)?.spec;
-        let fits =
-            answer.id == declared.id && answer.metadata.size() <= limits::METADATA && answer.size() <= limits::SPEC;
-        Some(if fits { answer } else { declared })
+    /// Starts an instance that has waited for the handlers: with their `answer` if that is valid, else with the
+    /// declared spec.
+    pub(crate) fn start_altered(
+        &mut self,
+        step: &mut Step<'_>,
+        registry: &Registry,
+        sequence: u64,
+        answer: Option<Arc<ChildSpec>>,
+        standby: bool,
+    ) {
+        let Some((asked, key)) = self.alters.asked.remove(&sequence).zip(self.key_of(sequence)) else { return };
+        let fits = |spec: &Arc<ChildSpec>| {
+            spec.id == asked.spec.id && spec.metadata.size() <= limits::METADATA && spec.size() <= limits::SPEC
+        };
+        let spec = answer.filter(fits).unwrap_or(asked.spec);
+        self.began(&key, step.now);
+        let Some(row) = registry.mine(&key) else { return };
+        let (pid, token, role) = (registry.pid(row), registry.token(row), row.role);
+        step.fx.push(Effect::Start { hub: step.hub.clone(), spec, pid, token, role, standby });
     }
 
     /// The longest-waiting instance, if its deadline has passed.
-    pub(crate) fn expired(&self, now: Time) -> Option<u64> {
-        self.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
+    pub(crate) fn expired_alter(&self, now: Time) -> Option<u64> {
+        self.alters.asked.first_key_value().filter(|(_, asked)| asked.until <= now).map(|(sequence, _)| *sequence)
     }
 
-    /// Ends an instance's wait, and returns its declared spec.
-    pub(crate) fn take(&mut self, sequence: u64) -> Option<Arc<ChildSpec>> {
-        self.asked.remove(&sequence).map(|asked| asked.spec)
-    }
-
-    pub(crate) fn is_asked(&self, sequence: u64) -> bool {
-        self.asked.contains_key(&sequence)
+    pub(crate) fn is_altering(&self, sequence: u64) -> bool {
+        self.alters.asked.contains_key(&sequence)
     }
 
     /// Cancels an instance's wait. Returns whether it was waiting.
-    pub(crate) fn forget(&mut self, sequence: u64) -> bool {
-        self.asked.remove(&sequence).is_some()
+    pub(crate) fn cancel_alter(&mut self, sequence: u64) -> bool {
+        self.alters.asked.remove(&sequence).is_some()
     }
 
-    pub(crate) fn deadline(&self) -> Option<Time> {
-        self.asked.first_key_value().map(|(_, asked)| asked.until)
+    pub(crate) fn alter_deadline(&self) -> Option<Time> {
+        self.alters.asked.first_key_value().map(|(_, asked)| asked.until)
     }
 }

@@ -6,6 +6,7 @@ use smol_str::SmolStr;
 
 use crate::id::NodeId;
 use crate::registry::Key;
+use crate::supervision::Supervisor;
 
 /// The maximum number of remembered failures. Each reason takes up to 1 KiB.
 const MOST: usize = 1_024;
@@ -31,11 +32,6 @@ impl Failing {
         }
     }
 
-    /// Clears the failure of a child that is no longer declared.
-    pub(crate) fn forget(&mut self, key: &Key) {
-        self.0.remove(key);
-    }
-
     /// Where a child failed last, and why.
     pub(crate) fn of(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
         self.0.get(key)
@@ -52,6 +48,26 @@ impl Eq for Failing {}
 
 impl core::hash::Hash for Failing {
     fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
+}
+
+impl Supervisor {
+    pub(crate) fn note_failure(&mut self, key: &Key, node: &NodeId, reason: SmolStr) {
+        self.failing.note(key, node, reason);
+    }
+
+    pub(crate) fn clear_failure(&mut self, key: &Key, node: &NodeId) {
+        self.failing.is_up(key, node);
+    }
+
+    pub(crate) fn last_failure(&self, key: &Key) -> Option<&(NodeId, SmolStr)> {
+        self.failing.of(key)
+    }
+
+    /// Forgets the failures of a child that is no longer declared.
+    pub(crate) fn undeclared(&mut self, key: &Key) {
+        self.forget(key);
+        self.failing.0.remove(key);
+    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,10 @@
 //! This node's instances, and the rules for restarting them.
 
-mod alter;
-pub(crate) mod alters;
+mod alters;
 mod announce;
-mod child;
-pub(crate) mod failing;
-mod instance;
+mod exit;
+mod failing;
 pub(crate) mod looks;
-mod restart;
-mod role;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -19,6 +15,8 @@ use crate::driver::StopReason;
 use crate::registry::{Dot, Key};
 use crate::supervision::looks::Looks;
 use crate::time::Time;
+pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
+pub(crate) use exit::{describe_exit, ends_child, is_over};
 
 /// An instance that this node runs, is about to run, or keeps the state of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -68,10 +66,10 @@ pub(crate) struct Supervisor {
     restarts: BTreeMap<Key, Restarts>,
     held: BTreeMap<Key, Time>,
     due: BTreeSet<(Time, Key)>,
-    pub(crate) failing: failing::Failing,
-    pub(crate) alters: alters::Alters,
+    failing: failing::Failing,
+    alters: alters::Alters,
     /// Counts visited instances, so that simulations can bound the work of a step.
-    pub(crate) looks: Looks,
+    looks: Looks,
 }
 
 impl Supervisor {
@@ -301,6 +299,11 @@ impl Supervisor {
 
     pub(crate) fn key_of(&self, sequence: u64) -> Option<Key> {
         self.get(sequence).map(|local| local.key.clone())
+    }
+
+    #[cfg(feature = "buggify")]
+    pub(crate) fn looked(&self) -> usize {
+        self.looks.count()
     }
 }
 

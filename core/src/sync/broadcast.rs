@@ -162,7 +162,7 @@ impl Synchronizer {
         }
     }
 
-    pub(crate) fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+    pub(super) fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
             let batches = outbox.take();

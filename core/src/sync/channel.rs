@@ -47,7 +47,8 @@ impl Channel {
         self.out.as_ref()
     }
 
-    /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be resumed.
+    /// Ends both streams, and returns the inbound one. The peer misses all changes from here on, so neither can be
+    /// resumed.
     pub(crate) fn reset(&mut self) -> Inbound {
         (self.out, self.ack) = (None, None);
         core::mem::take(&mut self.inb)
@@ -82,8 +83,9 @@ impl Channel {
         self.missed = true;
     }
 
-    /// The positions of the inbound and the outbound stream, for a hello. A hello acknowledges the peer's changes, and this
-    /// node's reactions to them may still be in the outbox, so the outbound position includes the `unsent` batches.
+    /// The positions of the inbound and the outbound stream, for a hello. A hello acknowledges the peer's changes, and
+    /// this node's reactions to them may still be in the outbox, so the outbound position includes the `unsent`
+    /// batches.
     pub(crate) fn greet(&mut self, unsent: u64) -> (Option<(u32, u64)>, (u32, u64)) {
         self.missed = false;
         (self.inb.position(), self.outbound().map(|out| out.position_after(unsent)).unwrap_or_default())
@@ -122,7 +124,8 @@ impl Channel {
         self.send(step, batches);
     }
 
-    /// Retransmits the oldest unacknowledged batches. Returns false if the stream is stuck, so that a new one must begin.
+    /// Retransmits the oldest unacknowledged batches. Returns false if the stream is stuck, so that a new one must
+    /// begin.
     pub(crate) fn retry(&mut self, step: &mut Step<'_>) -> bool {
         let Some(out) = &mut self.out else { return true };
         if out.is_stuck() {
@@ -145,8 +148,8 @@ impl Channel {
         true
     }
 
-    /// Applies the acknowledgements that waited for the inbound stream to catch up. If the last acknowledged operation has
-    /// changed, returns the former and the new one.
+    /// Applies the acknowledgements that waited for the inbound stream to catch up. If the last acknowledged operation
+    /// has changed, returns the former and the new one.
     pub(crate) fn settle_acks(&mut self) -> Option<(u64, u64)> {
         let out = self.out.as_mut()?;
         let before = out.acked_op();
@@ -187,7 +190,7 @@ impl Channel {
         self.inb.next_held()
     }
 
-    pub(crate) fn send_ack(&mut self, step: &mut Step<'_>) {
+    pub(super) fn send_ack(&mut self, step: &mut Step<'_>) {
         if let Some((epoch, number)) = self.ack.take() {
             let told = self.outbound().map(Outbound::position).unwrap_or_default();
             step.send(&self.to, HubMessage::BatchAck { epoch, number, told });
@@ -211,12 +214,12 @@ impl Channel {
     }
 
     /// When to retransmit the batches that the peer has not acknowledged.
-    pub(crate) fn resend_deadline(&self) -> Option<Time> {
+    fn resend_deadline(&self) -> Option<Time> {
         self.out.as_ref().filter(|_| !self.congested).and_then(Outbound::deadline)
     }
 
     /// When new work stops waiting for the peer's backlog; `None` if no work waits for it.
-    pub(crate) fn backlog_deadline(&self) -> Option<Time> {
+    fn backlog_deadline(&self) -> Option<Time> {
         let out = self.out.as_ref().filter(|_| !self.slow)?;
         out.full_since().map(|since| since + BACKLOG_TIMEOUT)
     }

@@ -125,8 +125,8 @@ pub(crate) fn repeat_removals(registry: &mut Registry, outbox: &mut Outbox, list
 }
 
 impl Synchronizer {
-    /// Queues a comparison with every member in a small hub, or with a few members in a large one. The next round is due
-    /// one sync interval and `late` from now.
+    /// Queues a comparison with every member in a small hub, or with a few members in a large one. The next round is
+    /// due one sync interval and `late` from now.
     pub(crate) fn plan_comparisons(&mut self, now: Time, own: &Own<'_>, peers: &Peers, late: Duration) {
         // Enforce a minimum interval: a custom strategy may return zero even though it passed validation.
         let sync_interval = own.config.synchronization.sync_interval().max(Duration::from_millis(1));
@@ -201,7 +201,8 @@ impl Synchronizer {
         asked.is_some_and(|range| range.0 == first && first <= last && last <= range.1)
     }
 
-    /// Shortens the range that a listing has answered. Returns false if it brought no progress: the timer then repeats the request.
+    /// Shortens the range that a listing has answered. Returns false if it brought no progress: the timer then repeats
+    /// the request.
     pub(crate) fn listing_taken(&mut self, peer: &NodeId, round: u32, listing: &Listing, taken: Taken) -> bool {
         let Some(asked) = self.pulls.round(peer, round) else { return false };
         let Some((first, end)) = asked.ranges.pop_front() else { return false };
@@ -216,7 +217,8 @@ impl Synchronizer {
         taken.lacking == 0 || taken.lacking != taken.before
     }
 
-    /// Ends a comparison that has no range left, and only then gives out the peer's context. Otherwise restarts its timer.
+    /// Ends a comparison that has no range left, and only then gives out the peer's context. Otherwise restarts its
+    /// timer.
     pub(crate) fn end_comparison(&mut self, now: Time, peer: &NodeId) -> Option<Context> {
         let round = self.pulls.take(peer)?;
         if round.ranges.is_empty() {

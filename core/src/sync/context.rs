@@ -29,7 +29,7 @@ fn size(seen: &WireSeen) -> usize {
 /// Entries are grouped by node name, which is needed to close past incarnations (to count all their starts as
 /// seen). If operators have forgotten many nodes, the closed incarnations of a forgotten node are included only if
 /// it is in `named` or still has open incarnations.
-pub(crate) fn wire_context<'a>(
+pub(super) fn wire_context<'a>(
     presence: &'a Presence,
     registry: &'a Registry,
     round: u32,
@@ -58,7 +58,7 @@ pub(crate) fn wire_context<'a>(
 }
 
 /// The node names of the incarnations whose indices `wanted` accepts.
-pub(crate) fn names_of(registry: &Registry, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
+pub(super) fn names_of(registry: &Registry, wanted: impl Fn(u16) -> bool) -> impl Iterator<Item = &NodeId> {
     registry.all_origins().filter(move |(_, life)| wanted(*life)).map(|(member, _)| &member.node)
 }
 
@@ -117,7 +117,7 @@ pub(crate) fn entries<'a>(
 /// Adds the declared starts at this hash to `context` (a set of seen starts), which may have been truncated. If a
 /// child has more starts than fit a message, the answerer sends the remaining ones only once the context covers
 /// those already sent.
-pub(crate) fn claim_starts_at(registry: &Registry, context: &mut WireContext, hash: u64) {
+pub(super) fn claim_starts_at(registry: &Registry, context: &mut WireContext, hash: u64) {
     for (_, record) in registry.range(&RangeStart::Hash(hash), hash) {
         for dot in record.starts().iter().map(|start| start.dot) {
             let (origin, counter) = (registry.origin_of(dot), dot.counter());

@@ -54,7 +54,7 @@ impl Table {
         WireAssign { id, dot: self.dot(registry, dot), assignment }
     }
 
-    pub(crate) fn into_members(self) -> Vec<Member> {
+    pub(super) fn into_members(self) -> Vec<Member> {
         self.members
     }
 
@@ -253,7 +253,8 @@ impl Outbox {
         self.op += 1;
     }
 
-    /// Adds an operation that announces this node's phase, and returns its number. If the phase is unchanged, members only acknowledge it.
+    /// Adds an operation that announces this node's phase, and returns its number. If the phase is unchanged, members
+    /// only acknowledge it.
     pub(crate) fn probe(&mut self, phase: Phase) -> u64 {
         self.count_op();
         self.phase(phase);

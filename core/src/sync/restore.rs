@@ -48,7 +48,7 @@ pub(crate) fn save_part(own: &Own<'_>, presence: &Presence, saving: &mut Saving)
 
 /// Injects `ClaimLater`: a save to disk records the child starts that this node has seen by now (its causal
 /// context), instead of those that it had seen when the save began.
-pub(crate) fn claim_later(presence: &Presence, registry: &Registry, context: WireContext) -> WireContext {
+fn claim_later(presence: &Presence, registry: &Registry, context: WireContext) -> WireContext {
     match whole_context(presence, registry).pop_back() {
         Some(now) => WireContext { seen: now.seen, ..context },
         None => context,

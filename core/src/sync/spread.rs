@@ -22,7 +22,8 @@ use crate::sync::{Channel, Own, Synchronizer};
 use crate::view::{View, candidate};
 
 impl Synchronizer {
-    /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to buffer.
+    /// Lets the log position jump, so that a receiver still on an old stream finds gossiped batches too far ahead to
+    /// buffer.
     pub(crate) fn skip_log(&mut self) {
         self.log += 1 << 32;
     }
@@ -31,7 +32,7 @@ impl Synchronizer {
 /// Appends a batch to all streams, and sends it to some members, which forward it. Members that
 /// still lack part of the listing of this node's instances get it directly, since they cannot yet map a gossiped
 /// batch to a stream position.
-pub(crate) fn spread(step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, batch: &Arc<Batch>, bytes: usize, op: u64) {
+pub(super) fn spread(step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, batch: &Arc<Batch>, bytes: usize, op: u64) {
     let synchronization = &own.config.synchronization;
     let most = if synchronization.passes_on() { synchronization.recipients().unwrap_or(0) } else { usize::MAX };
     let is_listed = |channel: &Channel| channel.outbound().is_some_and(Outbound::is_listed);
@@ -81,7 +82,7 @@ pub(crate) fn receive_rumor(
 }
 
 /// Forwards a batch of `origin` to some members that it was not sent to yet.
-pub(crate) fn forward(
+fn forward(
     step: &mut Step<'_>,
     own: &Own<'_>,
     peers: &Peers,
@@ -107,11 +108,7 @@ pub(crate) fn forward(
 }
 
 /// The candidates to which this node forwards a change.
-pub(crate) fn chosen(
-    own: &Own<'_>,
-    candidates: Vec<(NodeId, (usize, Member))>,
-    change: u64,
-) -> Vec<(NodeId, (usize, Member))> {
+fn chosen(own: &Own<'_>, candidates: Vec<(NodeId, (usize, Member))>, change: u64) -> Vec<(NodeId, (usize, Member))> {
     let members = own.view.members();
     let (Synchronization::Custom(strategy), Some(me)) =
         (&own.config.synchronization, members.get_key_value(&own.me.node))
@@ -124,7 +121,7 @@ pub(crate) fn chosen(
     candidates.into_iter().filter(|(node, _)| wanted.contains(node)).collect()
 }
 
-pub(crate) fn reached_so_far(view: &View, nodes: &[&NodeId]) -> Reached {
+fn reached_so_far(view: &View, nodes: &[&NodeId]) -> Reached {
     let members = view.members();
     let mut reached = Reached::empty(members.len());
     for (at, node) in members.keys().enumerate() {

@@ -1,6 +1,6 @@
-//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 in `docs/placement.md`). A member *marks* a view by announcing
-//! that it has installed it, after publishing all its claims (records of its instances). A view is *complete* once all
-//! members have marked it.
+//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 in `docs/placement.md`). A
+//! member *marks* a view by announcing that it has installed it, after publishing all its claims (records of its
+//! instances). A view is *complete* once all members have marked it.
 
 use alloc::vec::Vec;
 

@@ -10,8 +10,9 @@ fn read(path: &str) -> String {
 
 fn body(file: &str, method: &str) -> String {
     let source = read(&format!("../src/{file}"));
-    let (_, rest) = source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
-    rest.split("\n    }").next().unwrap().to_owned()
+    let (before, rest) = source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
+    let is_method = before.rsplit('\n').next().unwrap().starts_with(' ');
+    rest.split(if is_method { "\n    }" } else { "\n}" }).next().unwrap().to_owned()
 }
 
 #[test]
@@ -30,7 +31,7 @@ fn documented_walks_match_the_code() {
                 caller = None;
             }
             for method in names {
-                let calls = |caller: String| caller.contains(&format!("self.{method}("));
+                let calls = |caller: String| ['.', ' '].iter().any(|before| caller.contains(&format!("{before}{method}(")));
                 assert!(caller.replace(body(file, method)).is_none_or(calls), "{method} is not called there");
             }
         }

@@ -1,21 +1,22 @@
-//! Handles events of local instances: started, failed to start, exited, replied.
+//! Routes the events of local instances: altered, started, failed to start, exited, replied.
 
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 use smol_str::SmolStr;
 
 use crate::driver::{ChildEvent, ExitReason, Queued, StopReason};
-use crate::hook::{HookEvent, StartedChild};
-use crate::hub::{Hub, Step};
-use crate::id::Pid;
+use crate::hook::HookEvent;
+use crate::hub::{Hub, Step, bounded};
 use crate::protocol::RowState;
-use crate::registry::{Dot, Key, Row};
+use crate::registry::{Dot, Row};
 use crate::request::ChildFailure;
-use crate::spec::{Restart, Role};
+use crate::spec::{ChildSpec, Role};
+use crate::supervision::{announce_started, describe_exit, emit_role, ends_child};
 
 impl Hub {
-    pub(crate) fn child(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
+    pub(super) fn child(&mut self, step: &mut Step<'_>, sequence: u64, event: ChildEvent) {
         if self.supervisor.get(sequence).is_some_and(|local| local.reserved) {
             // Ignore the event: the driver was never asked to start this instance.
             return;
@@ -23,7 +24,7 @@ impl Hub {
         let untraced = |queued: Vec<Queued>| queued.into_iter().map(Into::into).collect();
         match event {
             ChildEvent::Started => self.child_started(step, sequence),
-            ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, crate::hub::bounded(reason)),
+            ChildEvent::StartFailed { reason } => self.child_start_failed(step, sequence, bounded(reason)),
             ChildEvent::Exited { reason } => self.child_exited(step, sequence, &reason),
             ChildEvent::Replied { call, reply } => {
                 self.calls.child_replied(step, topology!(self), &self.supervisor, sequence, &call, reply)
@@ -38,7 +39,7 @@ impl Hub {
                 self.calls.child_left_messages(step, routes!(self), sequence, queued)
             }
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
-            ChildEvent::Altered { spec } => self.child_altered(step, sequence, spec),
+            ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
             ChildEvent::State { attempt, state, queued } => {
                 self.child_state(step, sequence, attempt, state, untraced(queued))
             }
@@ -52,6 +53,32 @@ impl Hub {
         }
     }
 
+    /// Starts an instance that has waited for the handlers, unless the view has changed meanwhile. In that case
+    /// this node gives up its claim on the child, and the child's placement is checked again.
+    fn child_altered(&mut self, step: &mut Step<'_>, sequence: u64, answer: Option<Arc<ChildSpec>>) {
+        let Some(key) = self.supervisor.key_of(sequence).filter(|_| self.supervisor.is_altering(sequence)) else {
+            return;
+        };
+        let (site, standby) = (site!(self), self.migrations.stands_by(sequence));
+        let (owns, room) = (site.owns(&key), standby || site.way(&key).hot || !site.is_crowded(&key));
+        // An owner that starts children without another member's permission (`acts_alone`) keeps the instance even in
+        // an incomplete view. Otherwise it would claim the child again at once, and run the handlers over and over.
+        let is_wanted = self.view.is_complete() || owns && (site.acts_alone() || !self.view.is_doubted());
+        if room && is_wanted && !self.quorum.is_locked() {
+            return self.supervisor.start_altered(step, &self.registry, sequence, answer, standby);
+        }
+        self.stop_instance(step, &key, sequence, if owns { StopReason::Superseded } else { StopReason::Moved });
+    }
+
+    /// Starts instances with their declared specs if the handlers have timed out.
+    pub(super) fn expire_alters(&mut self, step: &mut Step<'_>) {
+        while let Some(sequence) = self.supervisor.expired_alter(step.now) {
+            self.child_altered(step, sequence, None);
+            // End the wait in every case, so that the loop advances.
+            self.supervisor.cancel_alter(sequence);
+        }
+    }
+
     fn child_started(&mut self, step: &mut Step<'_>, sequence: u64) {
         self.supervisor.started(sequence);
         self.migrations.came(sequence);
@@ -61,7 +88,7 @@ impl Hub {
             let mine = self.registry.mine(&key);
             if let Some(row) = mine.filter(|row| row.sequence == sequence) {
                 let words = SmolStr::new_static("was told to stop before it was up");
-                self.announce_started(step, &key, row.dot(), Err(words));
+                announce_started(step, &self.registry, &key, row.dot(), Err(words));
             }
             return;
         }
@@ -71,13 +98,13 @@ impl Hub {
         self.registry.edit_mine(&key, |row| row.state = RowState::Running);
         // If this node is both the child's first owner and its home (the member that decides roles), it promotes its
         // copy before publishing it, so that the copy never appears passive.
-        let changed = self.promotes_itself(&key) && self.take_role(step, &key, Role::Active);
+        let changed = self.placement.promotes_itself(site!(self), &key) && self.take_role(step, &key, Role::Active);
         let Some(row) = self.publish(&key) else { return };
         step.look_at(&key);
         let pid = self.registry.pid(&row);
-        self.announce_started(step, &key, row.dot(), Ok(pid.clone()));
+        announce_started(step, &self.registry, &key, row.dot(), Ok(pid.clone()));
         if changed || self.config.redundancy.signals(row.role) {
-            self.emit_role(step, &key, &row);
+            emit_role(step, &self.registry, &key, &row);
         }
         self.child_is_up(step, &key, &row);
         if self.supervisor.is_restart(&key) {
@@ -86,13 +113,7 @@ impl Hub {
         }
     }
 
-    pub(crate) fn announce_started(&self, step: &mut Step<'_>, key: &Key, dot: Dot, outcome: Result<Pid, SmolStr>) {
-        let spec = self.registry.start(key, dot).map(|start| start.spec.clone());
-        let children = alloc::vec![StartedChild { id: key.id.clone(), spec, outcome }];
-        step.hook(HookEvent::PostChildrenStart { children });
-    }
-
-    pub(crate) fn child_start_failed(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr) {
+    pub(super) fn child_start_failed(&mut self, step: &mut Step<'_>, sequence: u64, reason: SmolStr) {
         let stood_by = self.migrations.stands_by(sequence);
         let Some(local) = self.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
@@ -105,7 +126,7 @@ impl Hub {
         } else {
             self.end_failed(step, &key, sequence);
         }
-        self.announce_started(step, &key, dot, Err(reason.clone()));
+        announce_started(step, &self.registry, &key, dot, Err(reason.clone()));
         if let Some(why) = local.stop {
             if why == StopReason::Moved
                 && let Some(owner) = site!(self).heir(&key)
@@ -114,13 +135,13 @@ impl Hub {
             }
             return;
         }
-        self.supervisor.failing.note(&key, &self.me.node, reason.clone());
+        self.supervisor.note_failure(&key, &self.me.node, reason.clone());
         let failure = ChildFailure::StartFailed(reason.clone());
         step.hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
-        self.plan_restart(step, &key, Some(dot));
+        self.supervisor.plan_restart(step, &self.config, &key, Some(dot));
         // If this node cannot read the spec, announce that again. The child's home (the member that places it) has
         // missed the first announcement, which may have reached it before the start did.
-        self.announce_unreadable(&key);
+        self.placement.announce_unreadable(site!(self), &mut self.outbox, &key);
         if stood_by {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
             return;
@@ -135,27 +156,13 @@ impl Hub {
         let stood_by = self.migrations.stands_by(sequence);
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, stopped, moved) = (local.key.clone(), local.stop.is_some(), local.stop == Some(StopReason::Moved));
-        // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
-        // the node leaves. Such an exit can still end the child.
-        let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
         let dot = self.registry.mine(&key).map(Row::dot);
-        let serves_elsewhere = || {
-            let others = self.registry.theirs(&key);
-            others.filter(|row| Some(row.dot()) == dot).any(|row| row.state == RowState::Running)
-        };
-        let by_itself = match reason {
-            ExitReason::Normal => true,
-            // An error in a copy that is no longer needed must not end the child's other copies.
-            ExitReason::Error(_) => local.stop != Some(StopReason::Locked) && !serves_elsewhere(),
-            _ => false,
-        };
-        let ends_child = !stood_by && (!stopped || (in_time && by_itself));
-        let is_over = ends_child && dot.is_some_and(|dot| self.is_over(&key, dot, reason));
+        let is_over = !stood_by && ends_child(site!(self), local, reason);
         if let Some(node) = site!(self).successor(&key).filter(|_| moved && !stood_by && !is_over) {
             step.moved.push((node, key.id.clone()));
         }
         if stood_by && !stopped {
-            self.plan_restart(step, &key, dot);
+            self.supervisor.plan_restart(step, &self.config, &key, dot);
         }
         if !is_over {
             self.migrations.saving_copy_exited(step, site!(self), &key, sequence);
@@ -174,8 +181,8 @@ impl Hub {
         }
         if !(is_over || stopped || stood_by || given) {
             self.end_failed(step, &key, sequence);
-            self.supervisor.failing.note(&key, &self.me.node, words(reason));
-            return self.plan_restart(step, &key, dot);
+            self.supervisor.note_failure(&key, &self.me.node, describe_exit(reason));
+            return self.supervisor.plan_restart(step, &self.config, &key, dot);
         }
         let Some((_, row)) = self.end_instance(step, sequence) else { return };
         // The exit of a standby, or of a copy that was frozen to hand over its state, does not end the child.
@@ -190,35 +197,5 @@ impl Hub {
             let dots: SmallVec<[Dot; 1]> = starts.map(|start| start.dot).skip_while(|dot| *dot != row.dot()).collect();
             self.retract(step, &key, &dots);
         }
-    }
-
-    /// Whether this exit ends the child for good, according to its restart rule.
-    pub(crate) fn is_over(&self, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
-        let Some(start) = self.registry.start(key, dot) else { return false };
-        match start.spec.restart {
-            Restart::Permanent => false,
-            Restart::Transient => matches!(reason, ExitReason::Normal | ExitReason::Shutdown),
-            Restart::Temporary if sabotaged!(self, RestartTemporary) => false,
-            Restart::Temporary => true,
-        }
-    }
-
-    fn plan_restart(&mut self, step: &mut Step<'_>, key: &Key, dot: Option<Dot>) {
-        dot.into_iter().for_each(|dot| self.supervisor.failed(key, dot));
-        let config = &self.config;
-        let plan =
-            self.supervisor.plan(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
-        if plan.intense {
-            step.hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
-        }
-    }
-}
-
-/// Describes an exit reason for operators.
-fn words(reason: &ExitReason) -> SmolStr {
-    match reason {
-        ExitReason::Error(why) => crate::hub::bounded(why.clone()),
-        ExitReason::Normal | ExitReason::Shutdown => SmolStr::new_static("it ended by itself"),
-        ExitReason::Killed => SmolStr::new_static("it was killed"),
     }
 }

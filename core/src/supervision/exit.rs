@@ -1,0 +1,63 @@
+//! The restart rules: whether the exit of an instance ends its child.
+
+use smol_str::SmolStr;
+
+use crate::config::HubConfig;
+use crate::driver::{ExitReason, StopReason};
+use crate::hook::HookEvent;
+use crate::hub::{Step, bounded};
+use crate::protocol::RowState;
+use crate::registry::{Dot, Key, Row};
+use crate::site::Site;
+use crate::spec::Restart;
+use crate::supervision::{Local, Supervisor};
+
+/// Describes an exit reason for operators.
+pub(crate) fn describe_exit(reason: &ExitReason) -> SmolStr {
+    match reason {
+        ExitReason::Error(why) => bounded(why.clone()),
+        ExitReason::Normal | ExitReason::Shutdown => SmolStr::new_static("it ended by itself"),
+        ExitReason::Killed => SmolStr::new_static("it was killed"),
+    }
+}
+
+impl Supervisor {
+    pub(crate) fn plan_restart(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, dot: Option<Dot>) {
+        dot.into_iter().for_each(|dot| self.failed(key, dot));
+        let plan = self.plan(key, step.now, config.max_restarts, config.restart_window, config.restart_backoff);
+        if plan.intense {
+            step.hook(HookEvent::RestartIntensityReached { id: key.id.clone() });
+        }
+    }
+}
+
+/// Whether the exit of an instance that is not a standby ends its child for good.
+pub(crate) fn ends_child(site: &Site<'_>, local: &Local, reason: &ExitReason) -> bool {
+    let key = &local.key;
+    // A child may finish or fail by itself just as this node stops it, because the child moves, the hub locks or
+    // the node leaves. Such an exit can still end the child.
+    let in_time = matches!(local.stop, Some(StopReason::Moved | StopReason::Locked | StopReason::Leaving));
+    let dot = site.registry.mine(key).map(Row::dot);
+    let serves_elsewhere = || {
+        let others = site.registry.theirs(key);
+        others.filter(|row| Some(row.dot()) == dot).any(|row| row.state == RowState::Running)
+    };
+    let by_itself = match reason {
+        ExitReason::Normal => true,
+        // An error in a copy that is no longer needed must not end the child's other copies.
+        ExitReason::Error(_) => local.stop != Some(StopReason::Locked) && !serves_elsewhere(),
+        _ => false,
+    };
+    (local.stop.is_none() || in_time && by_itself) && dot.is_some_and(|dot| is_over(site, key, dot, reason))
+}
+
+/// Whether this exit ends the child for good, according to its restart rule.
+pub(crate) fn is_over(site: &Site<'_>, key: &Key, dot: Dot, reason: &ExitReason) -> bool {
+    let Some(start) = site.registry.start(key, dot) else { return false };
+    match start.spec.restart {
+        Restart::Permanent => false,
+        Restart::Transient => matches!(reason, ExitReason::Normal | ExitReason::Shutdown),
+        Restart::Temporary if sabotaged!(site.config, RestartTemporary) => false,
+        Restart::Temporary => true,
+    }
+}
