@@ -9,7 +9,7 @@ use process_hub_core::config::{HubConfig, HubOptions, NodeConfig, limits};
 use process_hub_core::driver::{self, Packet};
 use process_hub_core::id::{Boot, RequestId};
 use process_hub_core::request::Request;
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 use process_hub_core::spec::Metadata;
 use process_hub_core::testing::{Draw, Host};
 use process_hub_core::wire::record::{Entry, RecordedStep};
@@ -94,7 +94,7 @@ fn newer_inputs_keep_their_recorded_bytes() {
         // `draining`.
         driver::Input::Disk {
             hub: hub(),
-            last: Some(DurableState::decode(b"\x01h\x02n1\x07\x01\x08draining\x01\x01").unwrap().into()),
+            last: Some(SavedState::decode(b"\x01h\x02n1\x07\x01\x08draining\x01\x01").unwrap().into()),
         },
         driver::Input::Persisted { hub: hub(), number: 2 },
         child(driver::ChildEvent::Unhandled { queued: vec![driver::Queued { call: None, payload: "hi".into() }] }),

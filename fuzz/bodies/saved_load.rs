@@ -1,4 +1,4 @@
-//! Reads arbitrary bytes as a hub's saved children, and as its `DurableState` (the decisions of operators). Reading
+//! Reads arbitrary bytes as a hub's saved children, and as its `SavedState` (the decisions of operators). Reading
 //! must not panic, and the result must survive a round trip. A node that restores the result must pass the checks of
 //! [`Host`] and settle.
 
@@ -9,15 +9,15 @@ use process_hub::core::config::{HubConfig, NodeConfig};
 use process_hub::core::driver::testing::{Host, hub, name};
 use process_hub::core::driver::{Input, Request};
 use process_hub::core::id::ChildId;
-use process_hub::saved::{DurableState, SavedFile, SavedPart, SavedWriter, StateFile};
+use process_hub::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
 
 /// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
-/// `DurableState`, so they need no valid checksum. Otherwise the input is read as a whole file.
+/// `SavedState`, so they need no valid checksum. Otherwise the input is read as a whole file.
 pub(crate) fn run(bytes: &[u8]) {
     let Some((sort, rest)) = bytes.split_first() else { return };
     let state = match sort % 2 {
         0 => StateFile::read(bytes).ok().map(|file| file.state),
-        _ => DurableState::decode(rest).ok(),
+        _ => SavedState::decode(rest).ok(),
     };
     if let Some(state) = state {
         let mut file = Vec::new();
@@ -40,7 +40,7 @@ pub(crate) fn run(bytes: &[u8]) {
     restore(parts);
 }
 
-fn restore_state(state: DurableState) {
+fn restore_state(state: SavedState) {
     let mut host = Host::new(NodeConfig::new(state.by().node.clone(), "n1"), 1);
     let config = HubConfig { first_start: true, ..HubConfig::new(state.hub().clone()) };
     host.step(Input::Disk { hub: state.hub().clone(), last: Some(Box::new(state)) });

@@ -1,4 +1,4 @@
-//! The simulated disk on which a node saves each hub's declared children and its `DurableState` (the decisions of
+//! The simulated disk on which a node saves each hub's declared children and its `SavedState` (the decisions of
 //! operators).
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,7 +6,7 @@ use std::io;
 use std::sync::{Arc, Mutex};
 
 use process_hub::core::id::{ChildId, HubId};
-use process_hub::saved::{DurableState, Outcome, SavedPart, SavedStore, StateStore, StateWrite};
+use process_hub::saved::{Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateWrite};
 
 use crate::gate::Gate;
 use crate::world::lock;
@@ -23,7 +23,7 @@ struct File {
     complete: Vec<SavedPart>,
     partial: Vec<SavedPart>,
     failed: bool,
-    state: Option<DurableState>,
+    state: Option<SavedState>,
 }
 
 impl Disk {
@@ -60,13 +60,13 @@ impl SavedStore for Disk {
         if lock(&self.files).get(hub).is_some_and(|file| file.failed) { Outcome::Lost } else { Outcome::Written }
     }
 
-    fn states(&self) -> Option<&dyn StateStore> {
+    fn states(&self) -> Option<&dyn SavedStateStore> {
         Some(self)
     }
 }
 
-impl StateStore for Disk {
-    fn load_state(&self, hub: &HubId) -> Option<DurableState> {
+impl SavedStateStore for Disk {
+    fn load_state(&self, hub: &HubId) -> Option<SavedState> {
         lock(&self.files).get(hub)?.state.clone()
     }
 

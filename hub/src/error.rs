@@ -98,7 +98,7 @@ pub enum StartError {
     /// The node was shut down. If that happened while the start was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// The start was requested with `durable`, but is not confirmed to be on disk. The start is in effect all the same,
+    /// The start has `wait_for_save`, but is not confirmed to be on disk. The start is in effect all the same,
     /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),
@@ -115,7 +115,7 @@ pub enum StopError {
     /// The node was shut down. If that happened while the stop was awaited, it may have been carried out in part.
     #[error(transparent)]
     Closed(#[from] Closed),
-    /// The stop was requested with `durable`, but is not confirmed to be on disk. The stop is in effect all the same,
+    /// The stop has `wait_for_save`, but is not confirmed to be on disk. The stop is in effect all the same,
     /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),

@@ -11,7 +11,6 @@ mod custom_strategies;
 mod defects;
 mod defer_move;
 mod direct;
-mod durable;
 mod ends;
 mod get_or_start;
 mod groups;
@@ -37,6 +36,7 @@ mod resources;
 mod results;
 mod runtime_free;
 mod saved;
+mod saved_state;
 #[cfg(feature = "opentelemetry")]
 mod spans;
 mod start_cause;

@@ -294,7 +294,7 @@ async fn durable_requests_wait_for_the_disk() {
 
     let disk = Disk::default();
     let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
-    let start = |number: usize| saving.start_children(counters(number..number + 1)).durable(true);
+    let start = |number: usize| saving.start_children(counters(number..number + 1)).wait_for_save(true);
     let stop = |number: usize| saving.stop_children(counters(number..number + 1).map(|spec| spec.id));
     start(0).await.unwrap();
     assert_eq!(disk.kept(), 1);
@@ -302,9 +302,9 @@ async fn durable_requests_wait_for_the_disk() {
     assert_eq!(disk.kept(), 2);
     start(2).initiate().await.unwrap();
     assert_eq!(disk.kept(), 3);
-    stop(0).durable(true).await.unwrap();
+    stop(0).wait_for_save(true).await.unwrap();
     assert_eq!(disk.kept(), 2);
-    stop(1).durable(true).initiate().await.unwrap();
+    stop(1).wait_for_save(true).initiate().await.unwrap();
     assert_eq!(disk.kept(), 1);
 
     disk.0.lock().unwrap().is_pending = true;
@@ -312,7 +312,7 @@ async fn durable_requests_wait_for_the_disk() {
     assert_eq!(saving.children().lookups().len(), 2, "the start is in effect");
 
     let diskless = hub(&crate::support::node(&Network::default(), "n1", &[]).await).await;
-    let refused = diskless.start_children(counters(0..1)).durable(true).await;
+    let refused = diskless.start_children(counters(0..1)).wait_for_save(true).await;
     assert_eq!(refused, Err(StartError::NotSaved(SaveError::NoStore(diskless.id().clone()))));
     assert!(diskless.children().lookups().is_empty());
 }

@@ -238,9 +238,15 @@ impl NodeBuilder {
 
     /// Saves the declared children (those that should be running) in a custom store. If both this method and
     /// [`data_dir`](Self::data_dir) are called, the later call applies.
-    pub fn store(mut self, store: impl SavedStore) -> Self {
+    pub fn saved_store(mut self, store: impl SavedStore) -> Self {
         self.data = Some(Data::Custom(Store::new(store)));
         self
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `saved_store`")]
+    pub fn store(self, store: impl SavedStore) -> Self {
+        self.saved_store(store)
     }
 
     /// After a link has received bytes, keeps polling it for `window` (for example 100 µs), so that the thread is still
@@ -568,7 +574,7 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let [unused, data, record] = ["unused", "data", "record"].map(|name| dir.path().join(name));
         let builder = Node::builder("n1").data_dir(&unused).record(&unused, 1 << 20);
-        let builder = builder.store(DataDir::open(&data, "default").unwrap());
+        let builder = builder.saved_store(DataDir::open(&data, "default").unwrap());
         let node = builder.record_sink(RecordFiles::create(&record, 1 << 20).unwrap()).start().await.unwrap();
         node.hub(HubConfig::new(HubId::new("h").unwrap())).start().await.unwrap();
         node.shutdown().await;

@@ -9,11 +9,15 @@ use alloc::vec::Vec;
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::disk::DurableState;
+pub use crate::disk::SavedState;
 use crate::id::{HubId, Member};
 use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
+
+/// The former name of [`SavedState`].
+#[deprecated(note = "use `SavedState`")]
+pub type DurableState = SavedState;
 
 /// One part of a snapshot of the children that a hub should run. Its bytes ([`SavedPart::encode`]) do not depend on the
 /// protocol version.

@@ -12,7 +12,7 @@ impl Disk {
     /// changes that still apply.
     pub(crate) fn restore_attributes(&mut self, configured: Attributes) -> Attributes {
         self.configured = configured.clone();
-        let Some(saved) = self.restored().map(super::DurableState::sections) else { return configured };
+        let Some(saved) = self.restored().map(super::SavedState::sections) else { return configured };
         let weight = restore(&saved.weight, &configured.weight).filter(|weight| *weight <= MAX_WEIGHT);
         let labels = restore(&saved.labels, &configured.labels).filter(|labels| labels.are_within_limits());
         Attributes {
@@ -38,7 +38,7 @@ impl Disk {
     /// Whether the saved state overrides a configured weight or set of labels that has since changed. It must then be
     /// overwritten, or a return to the old configuration would bring the outdated values back.
     pub(crate) fn is_outdated(&self) -> bool {
-        let Some(saved) = self.restored().filter(|_| self.requested == 0).map(super::DurableState::sections) else {
+        let Some(saved) = self.restored().filter(|_| self.requested == 0).map(super::SavedState::sections) else {
             return false;
         };
         saved.weight.as_ref().is_some_and(|(replaced, _)| *replaced != self.configured.weight)

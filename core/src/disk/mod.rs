@@ -15,7 +15,7 @@ mod state;
 
 use alloc::vec::Vec;
 
-pub use state::DurableState;
+pub use state::SavedState;
 pub(crate) use state::Sections;
 
 use crate::driver::Effect;
@@ -29,9 +29,9 @@ use crate::spec::Labels;
 pub(crate) struct Disk {
     is_present: bool,
     /// The state that an earlier incarnation of this node wrote last.
-    restored: Option<DurableState>,
+    restored: Option<SavedState>,
     /// The last state that this incarnation asked the driver to write. Its number is `requested`.
-    latest: Option<DurableState>,
+    latest: Option<SavedState>,
     requested: u64,
     confirmed: u64,
     /// The attributes that this node is configured with.
@@ -45,7 +45,7 @@ pub(crate) struct Disk {
 impl Disk {
     /// Creates a `Disk` whose stored state is `last`. A state that belongs to another hub or node name is ignored,
     /// since it was copied from elsewhere or the node was renamed.
-    pub(crate) fn holding(last: Option<DurableState>, hub: &HubId, me: &Member) -> Self {
+    pub(crate) fn holding(last: Option<SavedState>, hub: &HubId, me: &Member) -> Self {
         let restored = last.filter(|state| state.hub() == hub && state.by().node == me.node);
         Self { is_present: true, restored, ..Self::default() }
     }
@@ -55,7 +55,7 @@ impl Disk {
     }
 
     /// The state that an earlier incarnation of this node wrote last, confirmed or not.
-    pub(crate) fn restored(&self) -> Option<&DurableState> {
+    pub(crate) fn restored(&self) -> Option<&SavedState> {
         self.restored.as_ref()
     }
 
@@ -71,7 +71,7 @@ impl Disk {
     /// Asks the driver to write `sections`, unless they are unchanged since the last request. Returns the number of the
     /// write that contains them. Without a disk it returns 0, which counts as confirmed.
     pub(crate) fn write(&mut self, step: &mut Step<'_>, me: &Member, sections: Sections) -> u64 {
-        let state = DurableState::new(step.hub.clone(), me.clone(), sections);
+        let state = SavedState::new(step.hub.clone(), me.clone(), sections);
         if self.is_present && self.latest.as_ref() != Some(&state) {
             self.requested += 1;
             self.latest = Some(state.clone());

@@ -95,13 +95,13 @@ fn decode_all<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 /// without interpreting it: see [`Input::Disk`](crate::driver::Input::Disk). Its bytes do not depend on the protocol
 /// version.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct DurableState {
+pub struct SavedState {
     hub: HubId,
     by: Member,
     sections: Sections,
 }
 
-impl DurableState {
+impl SavedState {
     pub(super) fn new(hub: HubId, by: Member, sections: Sections) -> Self {
         Self { hub, by, sections }
     }
@@ -164,7 +164,7 @@ mod tests {
             sections.iter().map(|(name, body)| Section { name: (*name).into(), body: body.to_vec().into() }).collect();
         let mut bytes = Vec::new();
         record::encode(&(HubId::new("h").unwrap(), by, list), &mut bytes).unwrap();
-        DurableState::decode(&bytes).map(|state| state.sections)
+        SavedState::decode(&bytes).map(|state| state.sections)
     }
 
     #[test]

@@ -17,7 +17,7 @@ use crate::driver::{CallKey, Reply, Trace};
 use crate::hook::HookEvent;
 use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
 use crate::protocol::StateUse;
-use crate::saved::DurableState;
+use crate::saved::SavedState;
 use crate::spec::{ChildSpec, Role};
 
 /// An action for the driver.
@@ -207,7 +207,7 @@ pub enum Effect {
         /// Counts the hub's writes in this process, from 1.
         number: u64,
         /// The state to store, which includes the name of its hub.
-        state: Box<DurableState>,
+        state: Box<SavedState>,
     },
     /// The next effect is an [`Effect::Deliver`] whose message was sent as part of this trace. The trace is a separate
     /// effect so that a driver that ignores it still delivers the message.

@@ -13,7 +13,7 @@ use smol_str::SmolStr;
 use super::Packet;
 use crate::driver::{Request, Trace};
 use crate::id::{Addr, Boot, ChildId, HubId, Member, NodeId, RequestId};
-use crate::saved::DurableState;
+use crate::saved::SavedState;
 use crate::spec::ChildSpec;
 use crate::wire::bounded;
 
@@ -109,7 +109,7 @@ pub enum Input {
         /// The hub.
         hub: HubId,
         /// The state that the storage holds, if any.
-        last: Option<Box<DurableState>>,
+        last: Option<Box<SavedState>>,
     },
     /// The driver has written the state of an [`Effect::Persist`](super::Effect::Persist) durably, so that it survives
     /// a crash of the machine. This also confirms all `Persist` effects with lower numbers.

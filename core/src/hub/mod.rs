@@ -33,7 +33,7 @@ use smol_str::SmolStr;
 
 use crate::calls::Calls;
 use crate::config::{ConfigError, HubConfig, HubOptions};
-use crate::disk::{Disk, DurableState};
+use crate::disk::{Disk, SavedState};
 use crate::driver::{ChildEvent, LoadSample, Request};
 use crate::handover::Migrations;
 use crate::hashing::Subject;
@@ -226,7 +226,7 @@ impl Hub {
     pub fn with_disk(
         config: HubConfig,
         me: Member,
-        last: Option<DurableState>,
+        last: Option<SavedState>,
         alone: bool,
         now: Time,
     ) -> Result<Hub, ConfigError> {
@@ -244,7 +244,7 @@ impl Hub {
     ) -> Result<Hub, ConfigError> {
         config.check()?;
         let attributes = disk.restore_attributes(attributes);
-        let restored = disk.restored().map(DurableState::sections);
+        let restored = disk.restored().map(SavedState::sections);
         let settings = Settings::new(config, restored.and_then(|restored| restored.settings.clone()));
         let config = settings.wish().clone();
         let mut quorum = Quorum::new(&config, now);
@@ -293,7 +293,7 @@ impl Hub {
         &self.config
     }
 
-    /// Whether the driver stores this hub's [`DurableState`].
+    /// Whether the driver stores this hub's [`SavedState`].
     #[must_use]
     pub fn has_disk(&self) -> bool {
         self.disk.is_present()

@@ -10,7 +10,8 @@ fn read(path: &str) -> String {
 
 fn body(file: &str, method: &str) -> String {
     let source = read(&format!("../src/{file}"));
-    let (before, rest) = source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
+    let (before, rest) =
+        source.split_once(&format!("fn {method}(")).unwrap_or_else(|| panic!("{file} has no {method}"));
     let is_method = before.rsplit('\n').next().unwrap().starts_with(' ');
     rest.split(if is_method { "\n    }" } else { "\n}" }).next().unwrap().to_owned()
 }
@@ -31,7 +32,8 @@ fn documented_walks_match_the_code() {
                 caller = None;
             }
             for method in names {
-                let calls = |caller: String| ['.', ' '].iter().any(|before| caller.contains(&format!("{before}{method}(")));
+                let calls =
+                    |caller: String| ['.', ' '].iter().any(|before| caller.contains(&format!("{before}{method}(")));
                 assert!(caller.replace(body(file, method)).is_none_or(calls), "{method} is not called there");
             }
         }

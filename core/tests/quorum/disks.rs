@@ -1,7 +1,7 @@
 //! Nodes that save their quorum state, such as the leases that they have granted, to disk.
 
 use process_hub_core::id::Token;
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 
 use super::{founded, leave, locks, serving};
 use crate::world::{World, node};
@@ -130,7 +130,7 @@ const SAVED: &[u8] =
 
 #[test]
 fn released_format_of_promises_is_read() {
-    let state = DurableState::decode(SAVED).unwrap();
+    let state = SavedState::decode(SAVED).unwrap();
     let mut again = Vec::new();
     state.encode(&mut again).unwrap();
     assert_eq!(again, SAVED);

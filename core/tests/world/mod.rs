@@ -18,7 +18,7 @@ use process_hub_core::internals::{HubInput, HubMessage, Message, encode};
 use process_hub_core::request::{
     CallError, StartError, StartOptions, StartOutcome, StartResult, StopOptions, StopOutcome, StopResult, Target,
 };
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 use process_hub_core::spec::{ChildSpec, Role};
 use process_hub_core::{ExitReason, Hub, StateUse, Time, wire};
 use smol_str::SmolStr;
@@ -84,7 +84,7 @@ pub(crate) struct World {
     pub(crate) takes: Duration,
     pub(crate) later: Vec<(Time, NodeId, HubInput)>,
     /// The nodes that have a disk, and the state saved on each disk.
-    pub(crate) disks: BTreeMap<NodeId, Option<DurableState>>,
+    pub(crate) disks: BTreeMap<NodeId, Option<SavedState>>,
     /// Nodes whose writes never finish.
     pub(crate) stuck_disks: BTreeSet<NodeId>,
 }
@@ -245,7 +245,7 @@ impl World {
                 return unless(self.takes_no_state, "never", Bytes::new());
             }
             Effect::Persist { number, state } if !self.stuck_disks.contains(&at) => {
-                self.disks.insert(at.clone(), Some(DurableState::clone(&state)));
+                self.disks.insert(at.clone(), Some(SavedState::clone(&state)));
                 self.events.push_back((at, HubInput::Persisted(number)));
             }
             Effect::Hook { event, .. } => self.hooks.push((at, event)),

@@ -1,4 +1,4 @@
-//! Passes each hub's durable state (a small record of operators' decisions and the like) to the store. Repeats failed
+//! Passes each hub's saved state (a small record of operators' decisions and the like) to the store. Repeats failed
 //! writes, and confirms successful ones to the core.
 
 use std::collections::BTreeMap;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use process_hub_core::Time;
 use process_hub_core::driver::Input;
 use process_hub_core::id::{HubId, NodeId};
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 use tokio::sync::mpsc;
 
 use crate::driver::inbox::Inbox;
@@ -33,7 +33,7 @@ pub(super) struct Persister {
 
 struct Unconfirmed {
     number: u64,
-    state: Box<DurableState>,
+    state: Box<SavedState>,
     /// If true, the write has failed and is repeated at `due`. If false, the store counts as hung from `due` on.
     has_failed: bool,
     due: Time,
@@ -55,7 +55,7 @@ impl Persister {
         Input::Disk { hub: hub.clone(), last: last.map(Box::new) }
     }
 
-    pub(super) fn write(&mut self, now: Time, number: u64, state: Box<DurableState>) {
+    pub(super) fn write(&mut self, now: Time, number: u64, state: Box<SavedState>) {
         let Some(states) = self.store.0.states() else { return };
         let write = Unconfirmed { number, state: state.clone(), has_failed: false, due: now + HANG_TIMEOUT };
         self.unconfirmed.insert(state.hub().clone(), write);

@@ -33,15 +33,15 @@ impl Hub {
 
 /// Whether a start or a stop waits for the disk, and for how long.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Durability(Option<Duration>);
+pub(super) struct SaveWait(Option<Duration>);
 
-impl Durability {
-    /// Fails if `durable` is set but the node has no store, so that the request is rejected before it changes anything.
-    pub(super) fn new(hub: &Hub, durable: bool, timeout: Duration) -> Result<Self, SaveError> {
-        if durable && !hub.0.node.has_store {
+impl SaveWait {
+    /// Fails if `wait_for_save` is set but the node has no store, so that the request changes nothing.
+    pub(super) fn new(hub: &Hub, wait_for_save: bool, timeout: Duration) -> Result<Self, SaveError> {
+        if wait_for_save && !hub.0.node.has_store {
             return Err(SaveError::NoStore(hub.id().clone()));
         }
-        Ok(Self(durable.then_some(timeout)))
+        Ok(Self(wait_for_save.then_some(timeout)))
     }
 
     pub(super) async fn wait(self, hub: &Hub) -> Result<(), SaveError> {
@@ -52,26 +52,26 @@ impl Durability {
     }
 }
 
-/// Submits a start or a stop. If it is durable, the returned future also waits until it is saved.
+/// Submits a start or a stop. If it must be saved, the returned future also waits for that.
 pub(super) async fn submit_durably<T, E>(
     hub: Hub,
     request: Request,
-    durability: Result<Durability, SaveError>,
+    save_wait: Result<SaveWait, SaveError>,
     outcome: fn(Reply) -> Result<T, E>,
 ) -> Result<Pending<T, E>, Closed>
 where
     T: Send + Sync + 'static,
     E: From<SaveError> + From<Closed> + 'static,
 {
-    let durability = match durability {
-        Ok(durability) => durability,
+    let save_wait = match save_wait {
+        Ok(save_wait) => save_wait,
         Err(error) => return Ok(Pending::new(async { Err(error.into()) })),
     };
     let reply = submit(hub.commands(), request).await?;
     Ok(Pending::new(async move {
         let reply = answered(hub.commands(), reply).await?;
         let result = outcome(reply)?;
-        durability.wait(&hub).await?;
+        save_wait.wait(&hub).await?;
         Ok(result)
     }))
 }

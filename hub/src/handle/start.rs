@@ -12,7 +12,7 @@ use process_hub_core::spec::{ChildSpec, Metadata};
 
 use crate::error::{Closed, SaveError, StartError};
 use crate::handle::Pending;
-use crate::handle::save::{Durability, submit_durably};
+use crate::handle::save::{SaveWait, submit_durably};
 use crate::runtime::BoxFuture;
 use crate::shared::{Hub, ask};
 
@@ -25,7 +25,7 @@ pub struct StartChildren {
     hub: Hub,
     children: Vec<ChildSpec>,
     options: StartOptions,
-    durable: bool,
+    wait_for_save: bool,
     silent: bool,
     wait_for_quorum: bool,
 }
@@ -35,7 +35,14 @@ const QUORUM_POLL_PERIOD: Duration = Duration::from_millis(100);
 
 impl StartChildren {
     pub(crate) fn new(hub: Hub, children: Vec<ChildSpec>) -> Self {
-        Self { hub, children, options: StartOptions::default(), durable: false, silent: false, wait_for_quorum: false }
+        Self {
+            hub,
+            children,
+            options: StartOptions::default(),
+            wait_for_save: false,
+            silent: false,
+            wait_for_quorum: false,
+        }
     }
 
     /// Attaches this metadata to every child of the batch that has no metadata yet.
@@ -91,10 +98,16 @@ impl StartChildren {
 
     /// If `true`, answers only after this node's store has saved the start, so that the start survives a crash of all
     /// nodes: see [`Hub::save`]. Saving has its own timeout, of the same length as the start's. If that expires, the
-    /// error is [`StartError::NotSaved`]. A node without a store refuses a durable start. Default: `false`.
-    pub fn durable(mut self, durable: bool) -> Self {
-        self.durable = durable;
+    /// error is [`StartError::NotSaved`]. A node without a store refuses such a start. Default: `false`.
+    pub fn wait_for_save(mut self, wait: bool) -> Self {
+        self.wait_for_save = wait;
         self
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `wait_for_save`")]
+    pub fn durable(self, durable: bool) -> Self {
+        self.wait_for_save(durable)
     }
 
     /// Makes an awaited start wait while the hub has no quorum or too many open requests. The deadline counts from when
@@ -118,11 +131,11 @@ impl StartChildren {
     /// declared.
     pub async fn initiate(mut self) -> Result<(), StartError> {
         self.options.wait = false;
-        let durability = self.durability()?;
+        let save_wait = self.save_wait()?;
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Start(outcome) => match outcome? {
-                StartOutcome::Initiated => Ok(durability.wait(&hub).await?),
+                StartOutcome::Initiated => Ok(save_wait.wait(&hub).await?),
                 StartOutcome::Done(_) => Err(Refusal::TimedOut.into()),
             },
             _ => Err(Closed.into()),
@@ -134,13 +147,13 @@ impl StartChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StartResult, StartError>, Closed> {
-        let durability = self.durability();
+        let save_wait = self.save_wait();
         let (hub, request) = self.request();
-        submit_durably(hub, request, durability, outcome).await
+        submit_durably(hub, request, save_wait, outcome).await
     }
 
-    fn durability(&self) -> Result<Durability, SaveError> {
-        Durability::new(&self.hub, self.durable, self.options.timeout)
+    fn save_wait(&self) -> Result<SaveWait, SaveError> {
+        SaveWait::new(&self.hub, self.wait_for_save, self.options.timeout)
     }
 
     fn request(self) -> (Hub, Request) {
@@ -192,12 +205,12 @@ impl IntoFuture for StartChildren {
 
     fn into_future(self) -> Self::IntoFuture {
         Box::pin(async move {
-            let (hub, silent, durability) = (self.hub.clone(), self.silent, self.durability()?);
+            let (hub, silent, save_wait) = (self.hub.clone(), self.silent, self.save_wait()?);
             let result = outcome(self.ask().await?)?;
             if !silent {
                 result.errors.iter().for_each(|failure| log_failure(&hub, failure, result.rollback));
             }
-            durability.wait(&hub).await?;
+            save_wait.wait(&hub).await?;
             Ok(result)
         })
     }

@@ -9,7 +9,7 @@ use process_hub_core::request::{StopError as Refusal, StopOptions, StopOutcome, 
 
 use crate::error::{Closed, SaveError, StopError};
 use crate::handle::Pending;
-use crate::handle::save::{Durability, submit_durably};
+use crate::handle::save::{SaveWait, submit_durably};
 use crate::runtime::BoxFuture;
 use crate::shared::{Hub, ask};
 
@@ -22,12 +22,12 @@ pub struct StopChildren {
     hub: Hub,
     ids: Vec<ChildId>,
     options: StopOptions,
-    durable: bool,
+    wait_for_save: bool,
 }
 
 impl StopChildren {
     pub(crate) fn new(hub: Hub, ids: Vec<ChildId>) -> Self {
-        Self { hub, ids, options: StopOptions::default(), durable: false }
+        Self { hub, ids, options: StopOptions::default(), wait_for_save: false }
     }
 
     /// One deadline for the whole stop. Default 10 s.
@@ -38,10 +38,16 @@ impl StopChildren {
 
     /// If `true`, answers only after this node's store has saved the stop, so that the stop survives a crash of all
     /// nodes: see [`Hub::save`]. Saving has its own timeout, of the same length as the stop's. If that expires, the
-    /// error is [`StopError::NotSaved`]. A node without a store refuses a durable stop. Default: `false`.
-    pub fn durable(mut self, durable: bool) -> Self {
-        self.durable = durable;
+    /// error is [`StopError::NotSaved`]. A node without a store refuses such a stop. Default: `false`.
+    pub fn wait_for_save(mut self, wait: bool) -> Self {
+        self.wait_for_save = wait;
         self
+    }
+
+    #[doc(hidden)]
+    #[deprecated(note = "use `wait_for_save`")]
+    pub fn durable(self, durable: bool) -> Self {
+        self.wait_for_save(durable)
     }
 
     /// Removes the children from the set of children that should run, and returns without waiting until they have
@@ -51,11 +57,11 @@ impl StopChildren {
     /// When the whole stop is rejected and nothing is stopped, or the deadline passed before all children were removed.
     pub async fn initiate(mut self) -> Result<(), StopError> {
         self.options.wait = false;
-        let durability = self.durability()?;
+        let save_wait = self.save_wait()?;
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Stop(outcome) => match outcome? {
-                StopOutcome::Initiated => Ok(durability.wait(&hub).await?),
+                StopOutcome::Initiated => Ok(save_wait.wait(&hub).await?),
                 StopOutcome::Done(_) => Err(Refusal::TimedOut.into()),
             },
             _ => Err(Closed.into()),
@@ -67,13 +73,13 @@ impl StopChildren {
     /// # Errors
     /// When the node was shut down.
     pub async fn submit(self) -> Result<Pending<StopResult, StopError>, Closed> {
-        let durability = self.durability();
+        let save_wait = self.save_wait();
         let (hub, request) = self.request();
-        submit_durably(hub, request, durability, outcome).await
+        submit_durably(hub, request, save_wait, outcome).await
     }
 
-    fn durability(&self) -> Result<Durability, SaveError> {
-        Durability::new(&self.hub, self.durable, self.options.timeout)
+    fn save_wait(&self) -> Result<SaveWait, SaveError> {
+        SaveWait::new(&self.hub, self.wait_for_save, self.options.timeout)
     }
 
     fn request(self) -> (Hub, Request) {

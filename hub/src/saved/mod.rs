@@ -8,7 +8,7 @@
 //! If all nodes end at once, starts and stops since the last save are lost. A store has one file per hub
 //! ([`SavedWriter`], [`SavedFile`]); `process-hub-tcp` keeps these in a directory.
 //!
-//! A store may also keep a small [`DurableState`] per hub ([`StateStore`], [`StateFile`]). It holds the decisions of
+//! A store may also keep a small [`SavedState`] per hub ([`SavedStateStore`], [`StateFile`]). It holds the decisions of
 //! operators, and is written at once.
 
 mod file;
@@ -19,9 +19,16 @@ use std::sync::Arc;
 
 pub use file::{SavedFile, SavedFileError, SavedWriter};
 use process_hub_core::id::HubId;
-pub use process_hub_core::saved::{DurableState, SavedPart};
+pub use process_hub_core::saved::{SavedPart, SavedState};
 pub(crate) use state::WriteResult;
-pub use state::{StateFile, StateFileError, StateStore, StateWrite};
+pub use state::{SavedStateStore, StateFile, StateFileError, StateWrite};
+
+// The former names. A trait can have no deprecated alias, so `StateStore` is a plain re-export.
+#[allow(deprecated, reason = "its old path")]
+pub use process_hub_core::saved::DurableState;
+/// Deprecated: use [`SavedStateStore`].
+#[doc(no_inline)]
+pub use state::SavedStateStore as StateStore;
 
 /// Storage for each hub's declared children (the children that should run).
 #[diagnostic::on_unimplemented(note = "the store of durable children belongs to a hub: pass it to `state_store`")]
@@ -42,9 +49,9 @@ pub trait SavedStore: Send + Sync + 'static {
     /// the driver repeats it.
     fn outcome(&self, hub: &HubId) -> Outcome;
 
-    /// Returns the storage for each hub's `DurableState`, which must be the same on every call. With `None`, the
+    /// Returns the storage for each hub's `SavedState`, which must be the same on every call. With `None`, the
     /// default, a restarted node remembers only which children should run.
-    fn states(&self) -> Option<&dyn StateStore> {
+    fn states(&self) -> Option<&dyn SavedStateStore> {
         None
     }
 }

@@ -1,4 +1,4 @@
-//! The store and the file format of a hub's small durable state.
+//! The store and the file format of a hub's small saved state.
 //!
 //! A file starts with magic bytes and a version, followed by two blocks: the cluster's name and the state.
 
@@ -6,24 +6,24 @@ use std::fmt;
 use std::io::{self, Write};
 
 use process_hub_core::id::HubId;
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 use process_hub_core::wire::DecodeError;
 use tokio::sync::mpsc;
 
 use crate::blocks::{self, BadBlock};
 
 const MARK: &[u8; 8] = b"PHSTATE\0";
-/// The version of the file's layout. It need not change when data is added to `DurableState` itself.
+/// The version of the file's layout. It need not change when data is added to `SavedState` itself.
 const VERSION: u8 = 1;
 
-/// Storage for each hub's [`DurableState`]. [`SavedStore::states`](super::SavedStore::states) provides it.
+/// Storage for each hub's [`SavedState`]. [`SavedStore::states`](super::SavedStore::states) provides it.
 ///
 /// The state belongs to one node, so never share it between nodes. Once a write has been reported as successful, never
 /// return an older state.
-pub trait StateStore: Send + Sync {
+pub trait SavedStateStore: Send + Sync {
     /// The hub's last state, if there is one. The driver calls this when the hub is opened. It must not block, so read
     /// the disk beforehand.
-    fn load_state(&self, hub: &HubId) -> Option<DurableState>;
+    fn load_state(&self, hub: &HubId) -> Option<SavedState>;
 
     /// Starts replacing the hub's state atomically, and calls [`StateWrite::finish`] when done. It must not block. The
     /// hub waits for the result, so write at once: do not queue the write behind a save of the hub's children.
@@ -35,7 +35,7 @@ pub trait StateStore: Send + Sync {
 
 /// A request to store a hub's state.
 pub struct StateWrite {
-    pub(crate) state: Box<DurableState>,
+    pub(crate) state: Box<SavedState>,
     pub(crate) number: u64,
     pub(crate) results: mpsc::UnboundedSender<WriteResult>,
 }
@@ -51,7 +51,7 @@ pub(crate) struct WriteResult {
 impl StateWrite {
     /// The state to store.
     #[must_use]
-    pub fn state(&self) -> &DurableState {
+    pub fn state(&self) -> &SavedState {
         &self.state
     }
 
@@ -76,7 +76,7 @@ pub struct StateFile {
     /// The hub's cluster.
     pub cluster: String,
     /// The state.
-    pub state: DurableState,
+    pub state: SavedState,
 }
 
 /// A hub's state file cannot be read.
@@ -118,7 +118,7 @@ impl StateFile {
         if at != bytes.len() {
             return Err(StateFileError::Damaged { at, what: "something comes after the state" });
         }
-        let state = DurableState::decode(state).map_err(StateFileError::Unreadable)?;
+        let state = SavedState::decode(state).map_err(StateFileError::Unreadable)?;
         Ok(Self { cluster: String::from_utf8_lossy(cluster).into_owned(), state })
     }
 
@@ -126,7 +126,7 @@ impl StateFile {
     ///
     /// # Errors
     /// When the write fails. A partial file may remain, which a reader rejects.
-    pub fn write(mut to: impl Write, cluster: &str, state: &DurableState) -> io::Result<()> {
+    pub fn write(mut to: impl Write, cluster: &str, state: &SavedState) -> io::Result<()> {
         let mut body = Vec::new();
         state.encode(&mut body).map_err(io::Error::other)?;
         let mut bytes = [&MARK[..], &[VERSION]].concat();

@@ -11,8 +11,8 @@ use process_hub_core::id::{Boot, ChildId, HubId, Member, RequestId};
 use process_hub_core::{DialFailure, LoadSample, Node, Queued, Time};
 
 use super::disk::Unfinished;
-use super::durable::StateFile;
 use super::net::Letter;
+use super::state_file::StateFile;
 use crate::base::HostId;
 use crate::oracles::payload::SimState;
 

@@ -1,5 +1,5 @@
 //! The data directory. For each of a node's hubs it stores the declared children (those that should be running) and the
-//! hub's own durable state, such as operators' decisions.
+//! hub's own saved state, such as operators' decisions.
 
 mod states;
 
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use process_hub::Trouble;
 use process_hub::saved::{
-    DurableState, Outcome, SavedFile, SavedFileError, SavedPart, SavedStore, SavedWriter, StateFileError, StateStore,
+    Outcome, SavedFile, SavedFileError, SavedPart, SavedState, SavedStateStore, SavedStore, SavedWriter, StateFileError,
 };
 use process_hub_core::Time;
 use process_hub_core::hashing::stable_hash;
@@ -34,7 +34,7 @@ const LAST_WRITES: Duration = Duration::from_secs(1);
 const LOCK: &str = "lock";
 
 /// A directory with two files per hub: `NAME-HASH.phsaved` has the declared children (those that should be running),
-/// and `NAME-HASH.phstate` has the hub's own durable state, such as operators' decisions. The directory belongs to one
+/// and `NAME-HASH.phstate` has the hub's own saved state, such as operators' decisions. The directory belongs to one
 /// node, which locks it while running.
 ///
 /// Each save writes a new file, syncs it, and renames it over the old one, so a crash of the machine leaves either the
@@ -211,7 +211,7 @@ impl SavedStore for DataDir {
         }
     }
 
-    fn states(&self) -> Option<&dyn StateStore> {
+    fn states(&self) -> Option<&dyn SavedStateStore> {
         Some(&self.states)
     }
 }
@@ -220,7 +220,7 @@ impl SavedStore for DataDir {
 #[derive(Default)]
 struct Found {
     saved: BTreeMap<HubId, Vec<SavedPart>>,
-    states: BTreeMap<HubId, DurableState>,
+    states: BTreeMap<HubId, SavedState>,
 }
 
 /// Reads all saved files in `dir`, then deletes the leftovers of unfinished saves.

@@ -1,4 +1,4 @@
-//! The state files of a data directory, which hold each hub's own durable state. A separate thread writes them, so that
+//! The state files of a data directory, which hold each hub's own saved state. A separate thread writes them, so that
 //! a large save of the hub's children does not delay them.
 
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use process_hub::saved::{DurableState, StateFile, StateFileError, StateStore, StateWrite};
+use process_hub::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
 use process_hub_core::id::HubId;
 
 use super::{DataDirError, UNFINISHED, check_place, file_name, last_writes, locked, sync_dir};
@@ -24,7 +24,7 @@ type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
 #[derive(Debug)]
 pub(super) struct States {
     /// The states that the directory held when it was opened.
-    found: BTreeMap<HubId, DurableState>,
+    found: BTreeMap<HubId, SavedState>,
     queue: Queue,
     wake: Option<SyncSender<()>>,
     writer: Option<JoinHandle<()>>,
@@ -35,7 +35,7 @@ impl States {
     pub(super) fn start(
         dir: PathBuf,
         cluster: String,
-        found: BTreeMap<HubId, DurableState>,
+        found: BTreeMap<HubId, SavedState>,
         lock: Arc<File>,
     ) -> io::Result<Self> {
         let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
@@ -61,8 +61,8 @@ impl Drop for States {
     }
 }
 
-impl StateStore for States {
-    fn load_state(&self, hub: &HubId) -> Option<DurableState> {
+impl SavedStateStore for States {
+    fn load_state(&self, hub: &HubId) -> Option<SavedState> {
         self.found.get(hub).cloned()
     }
 
@@ -80,7 +80,7 @@ impl StateStore for States {
 }
 
 /// Writes a new file, syncs it, and renames it over the old one.
-fn replace(dir: &Path, cluster: &str, state: &DurableState) -> io::Result<()> {
+fn replace(dir: &Path, cluster: &str, state: &SavedState) -> io::Result<()> {
     let path = dir.join(file_name(state.hub(), EXTENSION));
     let unfinished = path.with_added_extension(UNFINISHED);
     let write = || {
@@ -97,7 +97,7 @@ fn replace(dir: &Path, cluster: &str, state: &DurableState) -> io::Result<()> {
 }
 
 /// Reads the state file at `path`.
-pub(super) fn read(path: &Path, cluster: &str) -> Result<DurableState, DataDirError> {
+pub(super) fn read(path: &Path, cluster: &str) -> Result<SavedState, DataDirError> {
     let bytes = fs::read(path).map_err(|source| DataDirError::Io { path: path.to_owned(), source })?;
     let file = StateFile::read(&bytes).map_err(|source| DataDirError::State { path: path.to_owned(), source })?;
     check_place(path, (&file.cluster, cluster), file.state.hub(), EXTENSION)?;

@@ -18,7 +18,7 @@ use process_hub_core::request::{
     StartError, StartOptions, StartOutcome, StartResult, Status, StopError, StopOptions, StopOutcome, StopResult,
     Target,
 };
-use process_hub_core::saved::{DurableState, RestoreError, SavedPart};
+use process_hub_core::saved::{RestoreError, SavedPart, SavedState};
 use process_hub_core::spec::{ChildSpec, Labels, MetaValue, Metadata, Restart, Role};
 use process_hub_core::steering::{
     Change, Copy as ExplainedCopy, Explanation, Hindrance, Move, Obstacle, Plan, Rule, Steer, SteerError, Steered,
@@ -186,7 +186,7 @@ values! {
     Arc<ChildSpec> => |spec, hash| ChildSpec::trace(spec, hash);
     Message => |message, hash| hash.encoded(|out| encode(message, out));
     Box<SavedPart> => |part, hash| hash.encoded(|out| SavedPart::encode(part, out));
-    Box<DurableState> => |state, hash| hash.encoded(|out| DurableState::encode(state, out));
+    Box<SavedState> => |state, hash| hash.encoded(|out| SavedState::encode(state, out));
     // Hash the settings in their text form, which is also the form that nodes exchange.
     HubConfig => |config, hash| (&config.id, config.fields()).trace(hash);
     // Hash all configuration errors alike, so that rewording one does not change the trace.

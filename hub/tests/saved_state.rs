@@ -1,4 +1,4 @@
-//! The driver stores each hub's durable state (such as operators' decisions) on disk, and confirms only the writes that
+//! The driver stores each hub's saved state (such as operators' decisions) on disk, and confirms only the writes that
 //! have succeeded.
 
 use std::io;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use process_hub::core::id::HubId;
 use process_hub::core::steering::SteerError as Why;
 use process_hub::saved::{
-    DurableState, Outcome, SavedPart, SavedStore, StateFile, StateFileError, StateStore, StateWrite, Store,
+    Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateFile, StateFileError, StateWrite, Store,
 };
 use process_hub::{Hub, NodeHandle, SteerError};
 
@@ -17,13 +17,13 @@ use crate::support::{Network, TestRuntime, hub, log, options};
 /// A saved state file of node `n1` in hub `demo` of cluster `c`. The node is cordoned: it takes no new children.
 const FIXTURE: &[u8] = include_bytes!("../../fuzz/seeds/saved_load/cordoned.phstate");
 
-/// An in-memory disk that stores the durable state of one hub, but does not save its children.
+/// An in-memory disk that stores the saved state of one hub, but does not save its children.
 #[derive(Clone, Default)]
 struct Disk(Arc<Mutex<Content>>);
 
 #[derive(Default)]
 struct Content {
-    state: Option<DurableState>,
+    state: Option<SavedState>,
     writes: usize,
     is_full: bool,
     /// If set, writes are held in this list instead of being finished.
@@ -43,13 +43,13 @@ impl SavedStore for Disk {
         Outcome::Written
     }
 
-    fn states(&self) -> Option<&dyn StateStore> {
+    fn states(&self) -> Option<&dyn SavedStateStore> {
         Some(self)
     }
 }
 
-impl StateStore for Disk {
-    fn load_state(&self, _: &HubId) -> Option<DurableState> {
+impl SavedStateStore for Disk {
+    fn load_state(&self, _: &HubId) -> Option<SavedState> {
         self.0.lock().unwrap().state.clone()
     }
 

@@ -1,8 +1,8 @@
-//! Simulates the file that holds a hub's `DurableState`, such as operators' decisions. A write takes time and may fail.
+//! Simulates the file that holds a hub's `SavedState`, such as operators' decisions. A write takes time and may fail.
 //! If the host crashes during a write, the write may or may not reach the disk.
 
 use process_hub_core::driver::Input;
-use process_hub_core::saved::DurableState;
+use process_hub_core::saved::SavedState;
 
 use super::World;
 use super::dice::{Occasion, Oddity};
@@ -39,14 +39,14 @@ impl World {
         if !self.disks {
             return;
         }
-        let last = self.hosts[host].state.stored.as_deref().map(|bytes| match DurableState::decode(bytes) {
+        let last = self.hosts[host].state.stored.as_deref().map(|bytes| match SavedState::decode(bytes) {
             Ok(state) => Box::new(state),
             Err(error) => unreachable!("an encoded state decodes: {error}"),
         });
         self.step(host, Input::Disk { hub: self.hub_id().clone(), last });
     }
 
-    pub(super) fn persist(&mut self, host: HostId, number: u64, state: &DurableState) {
+    pub(super) fn persist(&mut self, host: HostId, number: u64, state: &SavedState) {
         let mut bytes = Vec::new();
         if let Err(error) = state.encode(&mut bytes) {
             return self.watch.fail("S27", self.now, format!("a durable state has no encoding: {error}"));
