@@ -89,7 +89,7 @@ impl Call {
     }
 
     fn send(&mut self, to: Sent, is_remote: bool) {
-        invariant!(!self.is_remote, "a message to {} is sent twice under one number", self.key.id);
+        invariant!(!self.is_remote, "[sent-once] a message to {} is sent twice under one number", self.key.id);
         self.is_remote = is_remote;
         self.sent.retain(|sent| sent.to != to.to);
         self.sent.push(to);

@@ -213,6 +213,7 @@ impl Migrations {
     }
 
     fn has_state(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64, state: Bytes) {
+        invariant!(self.taker(sequence).is_none(), "[merge-first] a snapshot is taken during a merge");
         self.store_snapshot(site, sequence, state);
         let until = site.way(key).limit.map(|limit| step.now + limit);
         let Some(source) = self.source_mut(sequence) else { return };
@@ -266,7 +267,13 @@ impl Migrations {
                     self.send_state(step, site, sequence, to, StateUse::Merge { token });
                 }
             }
-            (Stage::Kept, Some(Act::Run)) => return self.may_reclaim(site, key),
+            (Stage::Kept, Some(Act::Run)) => {
+                invariant!(
+                    !self.proof.doubts(sequence),
+                    "[proven] a state is used before it is proven to be the newest"
+                );
+                return self.may_reclaim(site, key);
+            }
             (Stage::Kept, Some(Act::End(_))) => {
                 return self.lose_state(step, site, key, sequence, "another copy goes on with a state of its own");
             }
@@ -361,7 +368,7 @@ impl Migrations {
     /// Aborts the move: the copy serves again, and the next attempt waits for a back-off.
     pub(super) fn give_up(&mut self, now: Time, view: &View, sequence: u64) -> Option<Next> {
         let source = self.source(sequence)?;
-        invariant!(!source.is_committed(), "a move is given up after `Commit`");
+        invariant!(!source.is_committed(), "[commit] a move is given up after `Commit`");
         if source.yields && source.granted_in == view.epoch() {
             return Some(Next::Stop(StopReason::Superseded));
         }

@@ -29,6 +29,7 @@ impl Migrations {
         to: Target,
         why: StateUse,
     ) {
+        invariant!(!self.proof.doubts(sequence), "[proven] a state is offered before it is proven to be the newest");
         let with_id = merges_by_id(site, site.protocol_of(&to.0.node));
         // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
         // answer.

@@ -161,6 +161,7 @@ impl Migrations {
             step.send(header.from, answer);
             return None;
         }
+        invariant!(!self.is_taking(to), "[one-state] a copy receives a state while it has been given another");
         // This offer replaces an unfinished transfer.
         if let Some(taker) = self.taker_mut(header.to) {
             taker.transfer = None;
@@ -271,6 +272,10 @@ impl Migrations {
         let given = Given { id, from: minted, checksum, token, result: result.clone(), merged, frozen_below: 0 };
         self.took(sequence, given);
         if result.is_ok() && site.config.partition == Partition::Divergence {
+            invariant!(
+                !merged || self.includes.get(&sequence).is_none_or(|ids| !ids.contains(&id)),
+                "[merge-once] a state is merged twice"
+            );
             self.include(sequence, &state);
         }
         if from.0 != *site.me {
@@ -419,5 +424,9 @@ impl Migrations {
             && mine.state == RowState::Running
             && site.way(key).hands_over
             && !self.has_rival(site, key, mine.sequence)
+    }
+
+    pub(crate) fn has_state_to_serve(&self, sequence: u64) -> bool {
+        self.taker(sequence).and_then(|taker| taker.transfer.as_ref()).is_some_and(|transfer| transfer.stage.is_taken())
     }
 }

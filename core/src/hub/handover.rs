@@ -101,6 +101,10 @@ impl Hub {
 
     /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
     fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target) {
+        invariant!(
+            self.view.has(&lost.0) || !self.quorum.is_leased() || self.view.is_complete(),
+            "[resume] a copy resumes while its lost successor's lease may last"
+        );
         if !self.renew_token(step, key) {
             return;
         }
@@ -165,6 +169,11 @@ impl Hub {
     }
 
     fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        invariant!(!self.quorum.is_locked(), "[lock] a standby serves in a locked hub");
+        invariant!(
+            self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
+            "[state-first] a standby serves without its state"
+        );
         let is_outdated = self.migrations.standby_epoch(sequence) != Some(self.view.epoch());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:

@@ -19,6 +19,7 @@ impl Hub {
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
         let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
+        invariant!(record.mine().is_none_or(Row::is_waiting), "[one-claim] a node starts a child that it has already");
         let reserved = record.mine().map(|row| row.sequence);
         let token = self.take_token(step, key)?;
         // A restart that a view change delayed counts from now, not from its planned time.
@@ -49,6 +50,11 @@ impl Hub {
     /// Issues the next fencing token. `None` if this node's ballot or lineage (the upper parts of its tokens) is
     /// outdated: the child then waits until the view is confirmed again.
     fn take_token(&mut self, step: &Step<'_>, key: &Key) -> Option<u64> {
+        invariant!(!self.quorum.is_locked(), "[lock] a locked hub issues a token");
+        invariant!(
+            !self.quorum.must_confirm() || self.leased_until() > Some(step.now),
+            "[lock] a token is issued without a lease"
+        );
         let token = self.quorum.issue_token();
         if token.is_none() {
             self.reopen_view(step);

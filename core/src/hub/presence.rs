@@ -77,6 +77,10 @@ impl Hub {
     /// show that its answers have arrived.
     pub(super) fn send_goodbye(&mut self) {
         if self.phase == Phase::Leaving && !self.presence.has_parted() && self.is_idle_and_acknowledged() {
+            invariant!(
+                self.supervisor.runs_none(),
+                "[goodbye] a node sends its goodbye while an instance may still answer"
+            );
             self.presence.part();
             self.outbox.phase(Phase::Leaving);
         }

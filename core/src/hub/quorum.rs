@@ -106,6 +106,7 @@ impl Hub {
 
     /// Announces that this node has installed the view, as soon as the quorum allows it.
     pub(super) fn mark_view(&mut self, step: &Step<'_>) {
+        invariant!(self.view.claiming().is_none(), "[claims-first] a mark overtakes claims");
         if let Some(mark) = self.quorum.mark(step.now, &self.view) {
             self.outbox.installed(mark);
         }
@@ -218,6 +219,7 @@ impl Hub {
     pub(super) fn release_lease(&mut self, step: &mut Step<'_>) {
         let leaves = self.phase == Phase::Leaving && self.quorum.needed().is_some();
         if leaves && !self.quorum.has_released() && self.has_ended() {
+            invariant!(self.supervisor.runs_none(), "[release] a lease is released while an instance relies on it");
             self.quorum.release(step, topology!(self));
             self.save_promises(step);
         }

@@ -155,6 +155,10 @@ impl Hub {
             reached!(GrantAwaitsRoom);
             return;
         }
+        invariant!(
+            self.view.is_complete() || site!(self).acts_alone() || site!(self).has_continuity(key),
+            "[granted] a copy starts in an incomplete view, without continuity"
+        );
         self.start_instance(step, key, act);
     }
 

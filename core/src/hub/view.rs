@@ -162,6 +162,8 @@ impl Hub {
             && !self.presence.may_have_cofounder(&self.peers)
             && self.confirms_view(step)
         {
+            let agrees = |peer: &Peer| peer.mark_of(&self.view).is_some() && self.settings.has_my_settings(peer);
+            invariant!(topology!(self).partners().all(agrees), "[complete] a member disagrees with a complete view");
             self.presence.end_founding();
             let ranges = self.view.completed(&self.registry.children(self.config.few()));
             self.migrations.note_complete_view(site!(self), &mut self.work);

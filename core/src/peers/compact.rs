@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 use crate::config::HubConfig;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::Incarnation;
+use crate::peers::peer::Peer;
 use crate::peers::{Presence, Topology};
 use crate::protocol::{WireContext, WireLife};
 use crate::registry::{ALL, Registry, digest_of_seen};
@@ -28,6 +29,9 @@ impl Presence {
                 _ => true,
             };
             if taken {
+                let stays = |up: &Peer| up.member.boot > *boot || up.member.boot == *boot && !forgotten;
+                invariant!(topology.peers.get(node).is_none_or(stays), "[stays-up] a list removes {node}, which is up");
+
                 self.incarnations.meet(node, Incarnation { boot: *boot, mints: *mints, forgotten: *forgotten });
             }
         }
@@ -91,6 +95,10 @@ impl Presence {
         for (node, upto, seen) in self.past(config, registry) {
             if sabotaged!(config, CompactEarly) || self.incarnations.is_acknowledged(&me.node, &node, seen) {
                 reached!(IncarnationsClosed);
+                invariant!(
+                    self.incarnations.get(&node).is_some_and(|newest| newest.is_past(upto)),
+                    "[closing] the newest incarnation of {node} is closed"
+                );
                 registry.close(&node, upto);
                 self.incarnations.settled(&node);
             }

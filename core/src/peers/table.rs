@@ -23,7 +23,7 @@ impl core::ops::Deref for Peers {
 impl Peers {
     pub(crate) fn insert(&mut self, peer: Peer) {
         let former = self.0.insert(peer.member.node.clone(), peer);
-        invariant!(former.is_none(), "a peer is replaced before its rows are dropped");
+        invariant!(former.is_none(), "[rows-dropped] a peer is replaced before its rows are dropped");
     }
 
     pub(crate) fn remove(&mut self, node: &NodeId) -> Option<Peer> {

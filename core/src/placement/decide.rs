@@ -83,6 +83,17 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
     if how.leased && targets.len() == 1 && child.grants.iter().any(|grant| grant.act == Act::Promote) {
         child.grants.retain(|grant| !matches!(grant.act, Act::Run | Act::Replace | Act::StandBy { .. }));
     }
+    let new = |act: Act| child.grants.iter().filter(|grant| grant.act == act && grant.claim.is_none()).count();
+    invariant!(
+        how.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
+        "[copies] a home grants a copy too many"
+    );
+    let promoted = || child.grants.iter().filter(|grant| grant.act == Act::Promote).count();
+    let has_none_active = || claims.iter().all(|claim| claim.stamp.role == Role::Passive);
+    invariant!(
+        !how.one_active || promoted() <= usize::from(has_none_active()),
+        "[one-active] a second copy is promoted"
+    );
     child.grants
 }
 

@@ -57,7 +57,7 @@ impl Decision {
 impl<'a> Site<'a> {
     /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
     /// ("continuity", rule H4 in `docs/placement.md`).
-    pub(super) fn has_continuity(&self, key: &Key) -> bool {
+    pub(crate) fn has_continuity(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }
 
@@ -134,6 +134,11 @@ impl Placement {
             return own.filter(|act| *act == Act::Run && site.has_continuity(key));
         }
         let start = decision.start?;
+        invariant!(site.view.is_complete() && site.view.is_home(key.hash), "[home] a node grants for another home");
+        invariant!(
+            self.grants.against(key, Some(start), &decision.grants).is_empty(),
+            "[withdrawn-first] a home grants while a contrary grant is pending"
+        );
         for grant in decision.grants {
             if grant.to != site.me.node && self.grants.issue(key, start, &grant) {
                 send_grant(site, outbox, key, start, grant.to, grant.claim, Some(grant.act));

@@ -81,7 +81,7 @@ impl Quorum {
             "a merge has set {before:?} back to {after:?}"
         );
         if after.epoch == before.epoch {
-            invariant!(after.size >= before.size, "the cluster shrinks within epoch {}", after.epoch);
+            invariant!(after.size >= before.size, "[shrink] the cluster shrinks within epoch {}", after.epoch);
             return if after == before { Merged::Nothing } else { Merged::Growth };
         }
         self.lease.discard_votes();

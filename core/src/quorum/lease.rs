@@ -230,6 +230,11 @@ impl Lease {
         let mut votes: Vec<Time> = theirs.chain(self.asked.back().filter(|_| own)).copied().collect();
         votes.sort_unstable();
         if let Some(asked) = votes.iter().nth_back((needed as usize).saturating_sub(1)) {
+            let later = || self.votes.iter().filter(|(member, at)| counts(member) && *at >= asked).count();
+            invariant!(
+                later() + usize::from(own) >= needed as usize,
+                "[lease] a lease outlasts the votes of its quorum"
+            );
             self.until = self.until.max(Some(*asked + self.spans.lease));
         }
     }

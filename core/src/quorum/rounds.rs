@@ -35,7 +35,7 @@ impl Quorum {
     pub(crate) fn begin_round(&mut self, step: &mut Step<'_>, topology: &Topology<'_>) {
         invariant!(
             self.standing != Standing::Waiting,
-            "a round begins while leases from before the restart may be valid"
+            "[restart-wait] a round begins while leases from before the restart may be valid"
         );
         let purpose = if self.standing == Standing::Counted {
             self.wanted_confirm(topology).map_or(Purpose::Renew, Purpose::Confirm)
@@ -161,9 +161,18 @@ impl Quorum {
         if confirmed {
             invariant!(
                 confirm.lineage >= self.lineage,
-                "the lineage falls from {} to {}",
+                "[tokens] the lineage falls from {} to {}",
                 self.lineage,
                 confirm.lineage
+            );
+            invariant!(
+                self.lease.grantees().all(|member| topology.view.has(member)) || sabotaged!(self.defect, ForgetGrants),
+                "[fence] a view is confirmed while an outsider's lease may last"
+            );
+            let mut marks = topology.partners().map(|peer| peer.mark_of(topology.view)).chain([self.marked]);
+            invariant!(
+                marks.all(|mark| mark.is_some_and(|mark| mark.ballot.min(tokens::MOST) < confirm.ballot)),
+                "[ballot] a view is confirmed without a ballot above all its marks"
             );
             self.lease.confirmed();
             (self.ballot, self.lineage) = (confirm.ballot, confirm.lineage);
@@ -255,7 +264,7 @@ impl Quorum {
         invariant!(
             !Answer { round, granted, mark, standing, known }.is_vote()
                 || (self.votes_for(to) && self.lease.grantees().any(|member| member == to)),
-            "a vote for {} that this node would not wait out",
+            "[vote] a vote for {} that this node would not wait out",
             to.node
         );
         step.send_first(to, HubMessage::LeaseGrant { round, granted, mark, standing, known });

@@ -29,7 +29,7 @@ impl Quorum {
             }
             (true, true) if sabotaged!(self.defect, NeverUnlock) && self.seen => None,
             (true, true) => {
-                invariant!(!self.must_confirm() || self.lease.is_held(now), "the hub unlocks without a lease");
+                invariant!(!self.must_confirm() || self.lease.is_held(now), "[lock] the hub unlocks without a lease");
                 self.locked = false;
                 Some(LockChange::Unlocked)
             }

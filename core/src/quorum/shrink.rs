@@ -148,7 +148,7 @@ impl Quorum {
         // left unfinished.
         let lowers = dropped.is_empty() && *stepped == Some((topology.view.epoch(), known.epoch));
         reached!(SizeLowered, if lowers);
-        invariant!(!lowers || names.len() < size as usize, "a step lowers the size below the number of names");
+        invariant!(!lowers || names.len() < size as usize, "[shrink] a step lowers the size below the number of names");
         self.take_step(step.now, topology, epoch, size - u32::from(lowers), names);
         self.memory.shrinking.stepped = Some((topology.view.epoch(), epoch));
         topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
@@ -176,7 +176,7 @@ impl Quorum {
     }
 
     fn take_step(&mut self, now: Time, topology: &Topology<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
-        invariant!(epoch > self.known().epoch, "a step does not begin a new epoch");
+        invariant!(epoch > self.known().epoch, "[shrink] a step does not begin a new epoch");
         self.memory.step_to(epoch, size, names);
         self.lease.discard_votes();
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a

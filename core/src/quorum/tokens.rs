@@ -76,7 +76,7 @@ impl Quorum {
             self.lineage = self.lineage.max(self.known().lineage);
         }
         let token = self.next_token()?;
-        invariant!(token > self.token, "fencing token {token} does not grow");
+        invariant!(token > self.token, "[tokens] fencing token {token} does not grow");
         self.token = token;
         Some(token)
     }

@@ -247,6 +247,7 @@ impl Registry {
 
     /// Stores a row that its member has sent. Returns the row that it replaces, and whether that one was hidden.
     pub(crate) fn merge_row(&mut self, key: &Key, row: &mut Row) -> (Option<Row>, bool) {
+        invariant!(row.host != ME && self.is_visible(row.host), "[own-rows] a row arrives outside its member's stream");
         let host = row.host;
         let older = self.older_row(key, host);
         let hidden = older.is_some_and(|older| !self.is_visible(older));

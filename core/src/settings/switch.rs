@@ -33,7 +33,7 @@ impl Settings {
     /// Makes `agreed` effective, with `config` as this node's configuration. `None` if peers need not learn of it.
     pub(crate) fn switch(&mut self, agreed: Agreement, config: &HubConfig) -> Option<Switched> {
         let before = core::mem::replace(&mut self.agreed, agreed);
-        invariant!(self.agreed.generation >= before.generation, "the settings go back a generation");
+        invariant!(self.agreed.generation >= before.generation, "[generation] the settings go back a generation");
         let wish_changed = self.follow_orders(config);
         let Agreement { generation, shared, orders, .. } = &self.agreed;
         if !(*generation > before.generation || *shared != before.shared || wish_changed || *orders != before.orders) {

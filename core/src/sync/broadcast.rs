@@ -157,6 +157,7 @@ impl Synchronizer {
         if !outbox.is_empty() {
             return;
         }
+        invariant!(outbox.batches() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
         for node in core::mem::take(&mut self.acks) {
             peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
         }

@@ -181,7 +181,7 @@ impl Channel {
 
     /// Advances the inbound stream past the batch at `position`, which the caller applies next.
     pub(crate) fn advance(&mut self, now: Time, position: (u32, u64), batch: &Batch) {
-        invariant!(self.inb.position() == Some(position), "a stream's batches are applied out of order");
+        invariant!(self.inb.position() == Some(position), "[in-order] a stream's batches are applied out of order");
         self.inb.applied(batch);
         self.advanced_at = now;
     }

@@ -43,8 +43,10 @@ impl View {
         let acted = |node: &NodeId| peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.pause.clone_from(pause);
+        let before = self.epoch;
         self.install(members, deadline);
         self.meet(self.marked(peers));
+        invariant!(self.epoch > before || before == LAST_EPOCH, "[epochs] a new view has an old epoch");
         if meets {
             reached!(SidesMeet);
             self.doubt(deadline);

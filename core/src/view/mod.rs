@@ -189,6 +189,7 @@ impl View {
     /// Installs the same set of members under a higher epoch. The view is incomplete until all members have announced
     /// that epoch.
     pub(crate) fn follow(&mut self, epoch: u64, deadline: Time) {
+        invariant!(epoch > self.epoch, "[epochs] a view is installed again under an old epoch");
         self.epoch = epoch.min(LAST_EPOCH);
         self.complete = false;
         self.barrier = Barrier::until(deadline);

@@ -1,5 +1,5 @@
 //! Checks the call chains that `docs/architecture.md` describes: each function is in the file named there, and calls
-//! the next one.
+//! the next one. Also checks that the pages on the algorithm name exactly the assertions that the core has.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -41,4 +41,26 @@ fn documented_walks_match_the_code() {
         let emits = |last: String| last.contains("Effect::") || last.contains("step.reply(");
         assert!(caller.is_some_and(emits), "no effect at the end of {files:?}");
     }
+}
+
+/// The names in square brackets that follow `quote`.
+fn names(text: &str, quote: char) -> BTreeSet<String> {
+    let after = text.split(quote).filter_map(|text| Some(text.strip_prefix('[')?.split_once(']')?.0));
+    let is_name = |name: &&str| !name.is_empty() && name.chars().all(|it| it.is_ascii_lowercase() || it == '-');
+    after.filter(is_name).map(str::to_owned).collect()
+}
+
+fn asserted(path: &Path) -> BTreeSet<String> {
+    if path.is_dir() {
+        return path.read_dir().unwrap().flat_map(|entry| asserted(&entry.unwrap().path())).collect();
+    }
+    let source = std::fs::read_to_string(path).unwrap();
+    source.split("invariant!(").skip(1).flat_map(|rest| names(rest.split(");").next().unwrap(), '"')).collect()
+}
+
+#[test]
+fn proofs_name_the_assertions_of_the_core() {
+    let named = names(&(read("../../docs/ALGORITHM.md") + &read("../../docs/placement.md")), '`');
+    assert!(named.contains("fence"));
+    assert_eq!(named, asserted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../src")));
 }
