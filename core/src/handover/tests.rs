@@ -6,6 +6,7 @@ use alloc::vec;
 
 use bytes::Bytes;
 
+use super::sources::Tally;
 use super::*;
 use crate::config::limits::{CHUNK, WAITING_MESSAGES};
 use crate::driver::QueuedMessage;

@@ -36,10 +36,10 @@ impl Hub {
         self.settings.note_terms(&mut self.peers, &self.quorum, from, terms.clone());
         // Pass an empty `WireMemory`, so that the quorum's memory (its record of the cluster's size and names)
         // keeps its epoch. A new epoch would reset the memory of a cluster that this node meets later.
-        self.switch(step, self.settings.count_votes(topology!(self)), Some(&WireMemory::default()));
+        self.switch_settings(step, self.settings.count_votes(topology!(self)), Some(&WireMemory::default()));
 
         let (switch, differences) = self.settings.meet(&self.config, topology!(self), hello, theirs, &terms, obeys);
-        self.switch(step, switch, Some(&hello.memory));
+        self.switch_settings(step, switch, Some(&hello.memory));
         if let Some(peer) =
             self.peers.get(from).filter(|peer| self.settings.has_my_rule(peer) && self.view.has(&peer.member))
             && !had_my_rule
@@ -52,7 +52,7 @@ impl Hub {
 
     /// Makes new settings effective, if there are any. `theirs` is the sending peer's record of the cluster's size and
     /// members, or `None` if this node wrote the settings itself.
-    pub(super) fn switch(&mut self, step: &mut Step<'_>, switch: Option<Switch>, theirs: Option<&WireMemory>) {
+    pub(super) fn switch_settings(&mut self, step: &mut Step<'_>, switch: Option<Switch>, theirs: Option<&WireMemory>) {
         let Some(Switch { agreed, config, pins_fallbacks }) = switch else { return };
         if pins_fallbacks {
             self.pin_fallbacks(step, &config);

@@ -58,11 +58,11 @@ impl Hub {
             Steer::Set { name, value } => self
                 .settings
                 .order_setting(&self.config, topology!(self), &self.quorum, &name, &value)
-                .map(|switch| self.switch(step, switch, None)),
+                .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Unset { name } => self
                 .settings
                 .withdraw_order(&self.config, topology!(self), &self.quorum, &name)
-                .map(|switch| self.switch(step, switch, None)),
+                .map(|switch| self.switch_settings(step, switch, None)),
             Steer::Forget { node } => {
                 let forgotten = self.presence.forget_name(topology!(self), &node);
                 if forgotten.is_ok() {

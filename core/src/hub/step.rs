@@ -258,7 +258,7 @@ impl Hub {
         if self.view.is_complete() {
             let switch =
                 self.settings.follow_wishes(&self.config, topology!(self), &self.quorum, self.readiness().is_ok());
-            self.switch(step, switch, None);
+            self.switch_settings(step, switch, None);
         }
         if self.disk.is_outdated() {
             self.persist(step);
@@ -348,10 +348,7 @@ impl Hub {
             }
             _ if !self.peers.get(&from.node).is_some_and(Peer::is_accepted) => (),
             _ if body.is_about_quorum()
-                && !self.peers.get(&from.node).is_some_and(|peer| self.settings.has_my_rule(peer)) =>
-            {
-                ()
-            }
+                && !self.peers.get(&from.node).is_some_and(|peer| self.settings.has_my_rule(peer)) => {}
             HubMessage::Batch { epoch, number, batch } => self.batch(step, &from.node, epoch, number, &batch),
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
             HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),

@@ -25,8 +25,7 @@ const NEXT_STEP: Duration = Duration::from_millis(1);
 
 impl Presence {
     /// Makes this node ready once it has received the hub's list of children (the declared set), or knows that no
-    /// member can send that list.
-    /// Returns whether it has announced that.
+    /// member can send that list. Returns whether it has announced that.
     pub(crate) fn try_join(
         &mut self,
         now: Time,

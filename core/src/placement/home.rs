@@ -188,7 +188,7 @@ impl Placement {
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }
 
-    pub(crate) fn wanted<'a>(&self, site: &Site<'a>, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'a> {
+    pub(super) fn wanted<'a>(&self, site: &Site<'a>, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'a> {
         let owners = site.view.owners(subject);
         let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
         let passed_over = self.passed_over(site, subject, &owners, claims);

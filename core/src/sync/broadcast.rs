@@ -32,6 +32,53 @@ pub(crate) struct Own<'a> {
 }
 
 impl Synchronizer {
+    /// Broadcasts the pending changes, continues sending this node's list of instances to members that lack it, and
+    /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
+    /// acknowledged batch caused here.
+    pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.pace.next() {
+            self.pace.record(step.now);
+            self.broadcast(step, own, peers, outbox);
+        }
+        if !outbox.is_empty() {
+            return;
+        }
+        invariant!(outbox.batches() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
+        for node in core::mem::take(&mut self.acks) {
+            peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
+        }
+    }
+
+    fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
+        if !outbox.is_empty() {
+            let gossip = own.config.synchronization.passes_on();
+            let batches = outbox.take();
+            let last = batches.len().saturating_sub(1);
+            for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
+                self.log += u64::from(gossip);
+                batch.log = self.log;
+                let op = if at == last { outbox.op() } else { 0 };
+                spread(step, own, peers, &Arc::new(batch), bytes, op);
+            }
+        }
+        for node in self.listing.clone() {
+            if let Some(peer) = peers.get_mut(&node) {
+                self.list_rows(step, own, peer, outbox.op());
+            }
+        }
+    }
+
+    /// The earliest time of the next broadcast.
+    pub(crate) fn broadcast_at(&self) -> Time {
+        self.pace.next()
+    }
+
+    /// Acknowledges a peer's batches up to `position` with the next flush.
+    pub(crate) fn acknowledge(&mut self, peer: &mut Peer, position: (u32, u64)) {
+        peer.channel.ack = Some(position);
+        self.acks.push(peer.member.node.clone());
+    }
+
     /// Replaces the stream to a peer with one of an epoch higher than `above`, which begins with `opening`.
     pub(crate) fn begin_stream(
         &mut self,
@@ -45,29 +92,14 @@ impl Synchronizer {
         // Cap `above`: a forged, very high epoch would leave no numbers for later epochs.
         self.epoch = self.epoch.max(above.min(u32::MAX / 2)) + 1;
         self.listing.insert(peer.member.node.clone());
-        self.restate(
-            own,
-            peer.channel.out.insert(Outbound::new(self.epoch, own.config.window(), step.now)),
-            opening,
-            (0, 0),
-        );
+        let out = peer.channel.out.insert(Outbound::new(self.epoch, own.config.window(), step.now));
+        self.restate(own, out, opening, (0, 0));
         self.open(step, own, &mut peer.channel, op);
-    }
-
-    /// Acknowledges a peer's batches up to `position` with the next flush.
-    pub(crate) fn acknowledge(&mut self, peer: &mut Peer, position: (u32, u64)) {
-        peer.channel.ack = Some(position);
-        self.acks.push(peer.member.node.clone());
-    }
-
-    /// The earliest time of the next broadcast.
-    pub(crate) fn broadcast_at(&self) -> Time {
-        self.pace.next()
     }
 
     /// Sends as much of a stream's opening (the changes of open requests) as the send window allows. The opening is
     /// sent in parts because it may be larger than any window.
-    pub(crate) fn open(&self, step: &mut Step<'_>, own: &Own<'_>, channel: &mut Channel, op: u64) {
+    fn open(&self, step: &mut Step<'_>, own: &Own<'_>, channel: &mut Channel, op: u64) {
         if let Some(out) = &mut channel.out
             && let Some(from) = out.restating_from()
         {
@@ -79,7 +111,7 @@ impl Synchronizer {
     }
 
     /// Queues `opening` for a stream, together with the next portion of the changes of open requests.
-    pub(crate) fn restate(&self, own: &Own<'_>, out: &mut Outbound, mut opening: Outbox, from: (Number, usize)) {
+    fn restate(&self, own: &Own<'_>, out: &mut Outbound, mut opening: Outbox, from: (Number, usize)) {
         let next = own.requests.list_changes(from, own.config.slice(), |change| match change {
             Change::Start(id, dot) => {
                 let key = Key::new(id);
@@ -90,11 +122,8 @@ impl Synchronizer {
             }
             Change::Stop(id, dots) => opening.stop(own.registry, id, dots),
         });
-        let batches = opening.take().into_iter();
-        out.open_with(
-            batches.map(|(batch, bytes)| (Arc::new(Batch { snapshot: Snapshot::Part, ..batch }), bytes)),
-            next,
-        );
+        let part = |(batch, bytes)| (Arc::new(Batch { snapshot: Snapshot::Part, ..batch }), bytes);
+        out.open_with(opening.take().into_iter().map(part), next);
     }
 
     /// Repeats the removal of a child's recent starts, ahead of a new start.
@@ -143,42 +172,6 @@ impl Synchronizer {
         }
         if complete {
             self.listing.remove(&peer.member.node);
-        }
-    }
-
-    /// Broadcasts the pending changes, continues sending this node's list of instances to members that lack it, and
-    /// then sends acknowledgements. This order ensures that an acknowledgement never overtakes the changes that the
-    /// acknowledged batch caused here.
-    pub(crate) fn flush(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
-        if (!outbox.is_empty() || self.has_rows_to_list(peers)) && step.now >= self.pace.next() {
-            self.pace.record(step.now);
-            self.broadcast(step, own, peers, outbox);
-        }
-        if !outbox.is_empty() {
-            return;
-        }
-        invariant!(outbox.batches() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
-        for node in core::mem::take(&mut self.acks) {
-            peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
-        }
-    }
-
-    pub(super) fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
-        if !outbox.is_empty() {
-            let gossip = own.config.synchronization.passes_on();
-            let batches = outbox.take();
-            let last = batches.len().saturating_sub(1);
-            for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
-                self.log += u64::from(gossip);
-                batch.log = self.log;
-                let op = if at == last { outbox.op() } else { 0 };
-                spread(step, own, peers, &Arc::new(batch), bytes, op);
-            }
-        }
-        for node in self.listing.clone() {
-            if let Some(peer) = peers.get_mut(&node) {
-                self.list_rows(step, own, peer, outbox.op());
-            }
         }
     }
 

@@ -4,20 +4,17 @@ use alloc::boxed::Box;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
-use crate::hub::Hub;
-use crate::id::Member;
-use crate::protocol::{Phase, WireContext};
-use crate::saved::{RestoreError, SavedPart};
-use crate::sync::whole_context;
-
-use super::*;
 use crate::config::{HubConfig, Partition};
 use crate::driver::{Effect, Effects, Packet, Reply, Request};
-use crate::hub::HubInput;
-use crate::id::{Boot, ChildId, HubId, Kind, NodeId, RequestId};
-use crate::protocol::{Attributes, Batch, Hello, HubMessage, Message, Snapshot, WireMemory, WireSeen};
+use crate::hub::{Hub, HubInput};
+use crate::id::{Boot, ChildId, HubId, Kind, Member, NodeId, RequestId};
+use crate::protocol::{
+    Attributes, Batch, Hello, HubMessage, Message, Phase, Snapshot, WireContext, WireMemory, WireSeen,
+};
 use crate::request::StartOptions;
+use crate::saved::{RestoreError, SavedPart};
 use crate::spec::ChildSpec;
+use crate::sync::whole_context;
 use crate::time::Time;
 
 fn hub(name: &str, boot: u64) -> Hub {

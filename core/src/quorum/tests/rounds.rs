@@ -1,7 +1,5 @@
 //! Tests of lease rounds on one node, `a`: inputs, and the exact messages that they cause.
 
-use alloc::collections::BTreeMap;
-
 use super::*;
 use crate::driver::{Effect, Effects, Packet};
 use crate::hub::Step;
