@@ -443,6 +443,11 @@ impl Act {
         if let Request::GetOrStart { spec, .. } = &request {
             world.count_race(host, &spec.id);
         }
+        if let Request::ResetClusterSize { size, .. } = request
+            && world.config.bounds.majority
+        {
+            world.lower_quorum(size as usize / 2 + 1);
+        }
         world.request(host, request);
     }
 
