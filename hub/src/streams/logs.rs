@@ -152,7 +152,10 @@ impl Log {
 
     /// The answer to a fetch; `None` if the log has nothing new for it.
     fn batch(&self, head: Position, after: Option<Position>) -> Option<Batch> {
-        let behind = match after.filter(|after| after.epoch == head.epoch) {
+        let behind = match after {
+            // The follower may learn this epoch from the store before the answer arrives. An answer without the events
+            // would then cause a gap.
+            Some(after) if after.epoch != head.epoch => usize::MAX,
             Some(after) if after.number >= head.number && !self.has_ended => return None,
             Some(after) => usize::try_from(head.number.saturating_sub(after.number)).unwrap_or(usize::MAX),
             None => 0,

@@ -88,6 +88,16 @@ fn a_replaced_record_is_a_gap_but_the_first_events_are_not() {
 }
 
 #[test]
+fn the_first_events_arrive_even_if_the_store_reports_them_before_their_node() {
+    let (mut logs, answers, follower) = (Logs::default(), &mut Answers::new(), &mut stored_at(at(0, 0)));
+    assert_eq!(logs.fetch(Time::ZERO, Address { node: node(), port: 9 }, room(), Some(at(0, 0))), None);
+    step(follower, 10_000, Input::Tick);
+    logs.append(Time::ZERO, room(), at(7, 0), events(2), answers);
+    assert_eq!(step(follower, 10_001, Input::Checked(Some(at(7, 2)))), []);
+    assert_eq!(step(follower, 10_002, Input::Batch(answers.remove(0).1)), [Output::Events(at(7, 0), events(2))]);
+}
+
+#[test]
 fn a_late_batch_repeats_nothing_after_a_return_to_an_instance() {
     let (follower, start) = (&mut InstanceFollower::new(), Position::start_of(&pid(1)));
     step(follower, 0, Input::Located(Some(pid(1))));
