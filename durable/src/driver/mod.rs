@@ -186,8 +186,13 @@ impl Node {
         machine.host.step(now, input, &mut effects);
         let tick_at = machine.host.deadline(now).filter(|at| machine.tick_at.is_none_or(|planned| *at < planned));
         machine.tick_at = tick_at.or(machine.tick_at);
-        for effect in effects.extract_if(.., |effect| matches!(effect, Effect::Answer(..) | Effect::Rows(..))) {
+        let needs_lock = |effect: &mut _| matches!(effect, Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..));
+        for effect in effects.extract_if(.., needs_lock) {
             match effect {
+                // Without the lock, another thread could publish the child's next events first, which causes a gap.
+                Effect::Publish(address, before, events) => {
+                    self.layer.publish(self.state.names[address.kind], address.id, before, events);
+                }
                 Effect::Answer(id, answer) => answers.extend(machine.responders.remove(&id).zip(Some(answer))),
                 Effect::Rows(ticket, page) => pages.extend(machine.lookups.remove(&ticket).zip(Some(page))),
                 _ => {}
@@ -206,10 +211,6 @@ impl Node {
         effects.retain_mut(|effect| {
             match effect {
                 Effect::Note(address, note) => self.state.reporter.note(now.time, address, note),
-                Effect::Publish(address, before, events) => {
-                    let kind = self.state.names[address.kind];
-                    self.layer.publish(kind, address.id.clone(), *before, std::mem::take(events));
-                }
                 Effect::Writing(version, turns) => {
                     self.state.observer.iter().for_each(|observer| observer.writing(*version, std::mem::take(turns)));
                 }
