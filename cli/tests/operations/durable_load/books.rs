@@ -1,4 +1,4 @@
-//! The checks on the program `bank`: its messages, rows and stored events agree with its sums.
+//! Checks that the children's messages, rows and events agree with their sums.
 
 use std::io::{BufRead, BufReader};
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -15,23 +15,14 @@ impl Run {
     /// Follows the events of `t0` through any node, resuming after the last one whenever its stream ends. Each event
     /// must come once and in order, without a gap. `seen` is the last event's value.
     pub(super) fn follow(&self, seen: &AtomicI64, is_over: impl Fn() -> bool) {
-        let agent =
-            ureq::Agent::config_builder().timeout_global(Some(Duration::from_secs(5))).proxy(None).build().new_agent();
         let (mut last, mut count) = ("0".to_owned(), 0);
         for node in (0..NAMES.len()).cycle().take_while(|_| !is_over()) {
-            thread::sleep(Duration::from_millis(20));
-            let url = format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]);
-            let Ok(response) = agent.get(url).header("last-event-id", &last).call() else { continue };
-            let mut lines = BufReader::new(response.into_body().into_reader()).lines().map_while(Result::ok);
-            while let Some(data) = lines.find_map(|line| Some(line.strip_prefix("data: ")?.to_owned())) {
-                // Only the empty line shows that the event has arrived whole.
-                let (Some(id), Some(_)) = (lines.next(), lines.next()) else { break };
-                let update: Value = serde_json::from_str(&data).unwrap();
+            for (update, id) in self.updates(node, Some(&last)) {
                 // A subscription that begins before the child's first event cannot rule out a gap.
                 if count == 0 && update["gap"] == true {
                     continue;
                 }
-                (last, count) = (id.strip_prefix("id: ").unwrap().to_owned(), count + 1);
+                (last, count) = (id.unwrap(), count + 1);
                 assert_eq!(update["number"], count, "{update}");
                 let value = update["event"]["value"].as_i64().unwrap();
                 assert!(seen.swap(value, Ordering::Relaxed) < value, "{update}");
@@ -40,8 +31,53 @@ impl Run {
         println!("the subscriber has {count} events");
     }
 
-    /// Each child's log adds up to its value, and so do the credits that it has sent.
-    pub(super) fn audit(&self, random: &mut ChaCha8Rng, seen: &AtomicI64) {
+    /// Follows the events of `t0` where they are not stored, and returns their numbers and values. A stream may skip
+    /// events only with a gap.
+    pub(super) fn follow_live(&self) -> Vec<(u64, i64)> {
+        let mut events = Vec::new();
+        for node in (0..NAMES.len()).cycle().take_while(|_| !self.is_over.load(Ordering::Relaxed)) {
+            let mut last = None;
+            for (update, _) in self.updates(node, None) {
+                let number = update["number"].as_u64();
+                assert!(last.zip(number).is_none_or(|(last, number)| number == last + 1), "{update} after {last:?}");
+                events.extend(number.zip(update["event"]["value"].as_i64()));
+                last = number;
+            }
+        }
+        events
+    }
+
+    /// Each event has the value that the addition with its number has returned.
+    pub(super) fn check_events(&self, events: &[(u64, i64)]) {
+        let history = &self.histories.lock().unwrap()[0];
+        let mut values: Vec<_> = history.iter().filter(|it| it.op.add > 0).map(|it| it.op.value).collect();
+        values.sort_unstable();
+        println!("the subscriber has {} of {} events", events.len(), values.len());
+        events.iter().for_each(|(number, value)| assert_eq!(values[*number as usize - 1], *value, "event {number}"));
+    }
+
+    /// The updates of `t0` that a node sends within five seconds, with their ids.
+    fn updates(&self, node: usize, after: Option<&str>) -> impl Iterator<Item = (Value, Option<String>)> + use<> {
+        thread::sleep(Duration::from_millis(20));
+        let config = ureq::Agent::config_builder().timeout_global(Some(Duration::from_secs(5))).proxy(None).build();
+        let request = config.new_agent().get(format!("{}{TALLY}/t0/events", self.admins.read().unwrap()[node]));
+        let response = after.iter().fold(request, |request, id| request.header("last-event-id", *id)).call();
+        let lines = response.into_iter().flat_map(|it| BufReader::new(it.into_body().into_reader()).lines());
+        let (mut data, mut id) = (None, None);
+        lines.map_while(Result::ok).filter_map(move |line| {
+            match line.split_once(": ") {
+                Some(("data", text)) => data = Some(text.to_owned()),
+                Some(("id", text)) => id = Some(text.to_owned()),
+                // Only the empty line shows that the event has arrived whole.
+                _ if line.is_empty() => return Some((serde_json::from_str(&data.take()?).unwrap(), id.take())),
+                _ => {}
+            }
+            None
+        })
+    }
+
+    /// Each child's log adds up to its value, and so do the credits that it has sent. Returns the value of `t0`.
+    pub(super) fn audit(&self, random: &mut ChaCha8Rng) -> i64 {
         let mut ask = |tally: usize, question: Value| self.ask(random, &format!("t{tally}/query"), "audit", &question);
         for tally in 0..TALLIES {
             let value = ask(tally, json!({"get": null}));
@@ -51,7 +87,6 @@ impl Run {
                 when(credits == value, credits)
             });
         }
-        let value = ask(0, json!({"get": null}));
-        until("the subscriber has the last event", || when(seen.load(Ordering::Relaxed) == value, ()));
+        ask(0, json!({"get": null}))
     }
 }

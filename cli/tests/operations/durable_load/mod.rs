@@ -25,6 +25,7 @@ use crate::support::{http, new_database, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const BANK: &str = env!("CARGO_BIN_EXE_bank");
+const PLAIN_BANK: &str = env!("CARGO_BIN_EXE_plain_bank");
 const CALLERS: u32 = 8;
 const TALLIES: usize = 12;
 const TALLY: &str = "/v1/hubs/demo/durable/tally";
@@ -314,6 +315,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
             let is_over = move || audit.try_recv() == Err(std::sync::mpsc::TryRecvError::Disconnected);
             scope.spawn(|| run.follow(&seen, is_over));
         }
+        let live = (old != BANK).then(|| scope.spawn(|| run.follow_live()));
         for number in (0..).take_while(|number| *number < faults || run.began.elapsed() < lasts) {
             if old != new && (1..=3).contains(&number) {
                 run.await_work();
@@ -338,8 +340,10 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
         run.await_work();
         drop(ending);
         callers.into_iter().for_each(|caller| caller.join().unwrap());
-        if old == BANK {
-            run.audit(&mut random, &seen);
+        let last = (new != PROGRAM).then(|| run.audit(&mut random));
+        match live {
+            Some(subscriber) => run.check_events(&subscriber.join().unwrap()),
+            None => until("the subscriber has the last event", || when(Some(seen.load(Ordering::Relaxed)) == last, ())),
         }
     });
     if !lasts.is_zero() {
@@ -385,4 +389,12 @@ fn histories_on_postgres_are_linearizable() {
 fn an_upgrade_on_postgres_is_linearizable() {
     let Some(store) = new_database("upgrade") else { return };
     under_load(&store, Some(&std::env::var("TEST_POSTGRES_CRASH").unwrap()), (&previous(), PROGRAM));
+}
+
+#[test]
+#[ignore = "long"]
+fn an_upgrade_on_postgres_loses_no_message() {
+    let Some(store) = new_database("transfers") else { return };
+    let old = std::env::var("PROGRAM_WITH_PROTOCOL_4").map_or(PLAIN_BANK.to_owned(), |program| program + "-bank");
+    under_load(&store, Some(&std::env::var("TEST_POSTGRES_CRASH").unwrap()), (&old, PLAIN_BANK));
 }

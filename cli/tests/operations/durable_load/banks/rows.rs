@@ -1,16 +1,18 @@
 //! A node for the load test. Its kind answers like the program's `tally`, and also sends each addition to another child,
 //! keeps a log and a map, and stores its events.
 
+mod node;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use clap::Parser;
 use process_hub::prelude::*;
 use process_hub_durable::prelude::*;
-use process_hub_durable::store::AnyStore;
-use process_hub_durable::{Budget, Log, Map, Rows};
+use process_hub_durable::{Log, Map, Rows};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use self::node::{Change, Question};
 
 const ADDED: Log<i64> = Log::new("added");
 const CREDITS: Map<String, i64> = Map::new("credits");
@@ -20,24 +22,6 @@ struct Account {
     value: i64,
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     later: BTreeMap<String, i64>,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Change {
-    Add(i64),
-    Later { add: i64, after_ms: u64 },
-    Credit { from: String, amount: i64 },
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-enum Question {
-    Get,
-    /// The sum of the log.
-    Added,
-    /// The sum of the credits from this child.
-    Credits(String),
 }
 
 impl Publisher for Account {
@@ -102,44 +86,6 @@ impl Durable for Account {
     }
 }
 
-/// The arguments that the tests give to `process-hub node`.
-#[derive(Parser)]
-struct Args {
-    _command: String,
-    #[arg(long)]
-    name: String,
-    #[arg(long)]
-    log: String,
-    #[arg(long)]
-    listen: String,
-    #[arg(long)]
-    admin: String,
-    #[arg(long)]
-    advertise: String,
-    #[arg(long)]
-    join: Vec<String>,
-    #[arg(long)]
-    awake_children: usize,
-    #[arg(long = "leave-timeout")]
-    _leave_timeout: String,
-}
-
-#[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (args, mut budget) = (Args::parse(), Budget::default());
-    budget.children = args.awake_children;
-    tracing_subscriber::fmt().with_env_filter(args.log).with_ansi(false).with_writer(std::io::stderr).init();
-    let node = process_hub_tcp::Node::builder(args.name).listen(args.listen).advertise(args.advertise);
-    let (node, store) =
-        (node.join(args.join).start().await?, AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?);
-    node.hub(HubConfig::new("demo".parse()?))
-        .state_store(store)
-        .durable_budget(budget)
-        .durable::<Account>()
-        .start()
-        .await?;
-    let listener = tokio::net::TcpListener::bind(args.admin).await?;
-    tracing::info!(listen = %node.listens_at(), admin = %format_args!("http://{}", listener.local_addr()?), "the node runs");
-    let _server = process_hub_admin::Admin::new(node.clone()).serve(listener)?;
-    Ok(process_hub_admin::leave_on_signal(&node).await?)
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    node::run::<Account>()
 }

@@ -1,0 +1,65 @@
+//! The messages and the node that both banks share.
+
+use std::error::Error;
+
+use clap::Parser;
+use process_hub::prelude::*;
+use process_hub_durable::Budget;
+use process_hub_durable::prelude::*;
+use process_hub_durable::store::AnyStore;
+use serde::{Deserialize, Serialize};
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Change {
+    Add(i64),
+    Later { add: i64, after_ms: u64 },
+    Credit { from: String, amount: i64 },
+}
+
+#[derive(Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Question {
+    Get,
+    /// The sum of the additions.
+    Added,
+    /// The sum of the credits from this child.
+    Credits(String),
+}
+
+/// The arguments that the tests give to `process-hub node`.
+#[derive(Parser)]
+struct Args {
+    _command: String,
+    #[arg(long)]
+    name: String,
+    #[arg(long)]
+    log: String,
+    #[arg(long)]
+    listen: String,
+    #[arg(long)]
+    admin: String,
+    #[arg(long)]
+    advertise: String,
+    #[arg(long)]
+    join: Vec<String>,
+    #[arg(long)]
+    awake_children: usize,
+    #[arg(long = "leave-timeout")]
+    _leave_timeout: String,
+}
+
+#[tokio::main]
+pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
+    let (args, mut budget) = (Args::parse(), Budget::default());
+    budget.children = args.awake_children;
+    tracing_subscriber::fmt().with_env_filter(args.log).with_ansi(false).with_writer(std::io::stderr).init();
+    let node = process_hub_tcp::Node::builder(args.name).listen(args.listen).advertise(args.advertise);
+    let (node, store) =
+        (node.join(args.join).start().await?, AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?);
+    node.hub(HubConfig::new("demo".parse()?)).state_store(store).durable_budget(budget).durable::<D>().start().await?;
+    let listener = tokio::net::TcpListener::bind(args.admin).await?;
+    tracing::info!(listen = %node.listens_at(), admin = %format_args!("http://{}", listener.local_addr()?), "the node runs");
+    let _server = process_hub_admin::Admin::new(node.clone()).serve(listener)?;
+    Ok(process_hub_admin::leave_on_signal(&node).await?)
+}
