@@ -1,6 +1,5 @@
 // The page of `examples/shop`: an order is paid and refunded, and another is cancelled during its payment.
 import { spawn } from 'node:child_process';
-import { once } from 'node:events';
 import { mkdtempSync, rmSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import path from 'node:path';
@@ -16,9 +15,10 @@ test('a clerk sells, refunds and cancels', { timeout: 240_000 }, async (t) => {
     await browser.close();
     rmSync(cwd, { recursive: true, force: true, maxRetries: 5 });
   });
-  const [line] = await once(createInterface(shop.stdout), 'line');
+  const lines = createInterface(shop.stdout)[Symbol.asyncIterator]();
+  const [link, admin] = [await lines.next(), await lines.next()].map((line) => String(line.value).replace(/.* /, ''));
   const page = await browser.newPage();
-  await page.goto(line.split(' ').pop());
+  await page.goto(link);
   const click = async (/** @type {string} */ button, /** @type {string} */ totals) => {
     await page.locator(button).click();
     await page.waitForFunction((text) => document.getElementById('totals')?.textContent === text, totals);
@@ -28,6 +28,10 @@ test('a clerk sells, refunds and cancels', { timeout: 240_000 }, async (t) => {
   await click('#order', '9 tins in stock, €2.50 taken.');
   await page.selectOption('#card', 'stuck');
   await click('#order', '8 tins in stock, €2.50 taken.');
+  const operator = await browser.newPage({ extraHTTPHeaders: { authorization: `Bearer ${link.split('#')[1]}` } });
+  await operator.goto(`${admin}/#hub=shop&tab=order&durable=order&child=${await page.locator('#open td').first().textContent()}`);
+  await operator.locator('#detail', { hasText: /Pending.*charge since/ }).waitFor();
+  if (process.env.SCREENSHOTS) await operator.screenshot({ path: path.join(process.env.SCREENSHOTS, 'order.png') });
   await click('#open button', '9 tins in stock, €2.50 taken.');
   if (process.env.SCREENSHOTS) await page.screenshot({ path: path.join(process.env.SCREENSHOTS, 'shop.png') });
   await click('#paid button', '10 tins in stock, €0.00 taken.');

@@ -9,7 +9,8 @@ use axum::response::Html;
 use axum::routing::get;
 use clap::Parser;
 use process_hub::prelude::*;
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
+use process_hub_admin::Admin;
+use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tokens, Verb};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::AnyStore;
 use process_hub_tcp::{Node, leave_on_signal};
@@ -65,6 +66,9 @@ async fn main() -> Result<()> {
         .route("/shop.js", get(([(CONTENT_TYPE, "text/javascript")], include_str!("../page/shop.js"))))
         .nest("/provider", provider::server(Arc::default(), Duration::from_secs(3)));
     println!("The shop is open: {url}/#{token}");
+    let operators = TcpListener::bind("127.0.0.1:0").await?;
+    println!("The operator's page takes the same token: http://{}", operators.local_addr()?);
+    let _admin = Admin::new(node.clone()).token(&token).serve(operators)?;
     tokio::select! {
         served = axum::serve(listener, app) => Ok(served?),
         left = leave_on_signal(&node) => Ok(left?),
@@ -76,7 +80,11 @@ fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
     let (tokens, kinds) = (Tokens::default(), [Order::KIND, Item::KIND, Ledger::KIND]);
     tokens.insert(token, kinds.iter().fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)))?;
     let orders = Exposed::<Order>::new().call("place", Step::Place).call("cancel", |()| Step::Cancel);
+    // The clerk is the only principal, so it may take all of the gateway.
+    let mut limits = Limits::default();
+    limits.per_principal = limits.streams;
     Ok(Gateway::new(hub)
+        .limits(limits)
         .expose(orders.query("show", |()| ()).search(["status", "cents"]).events())
         .expose(Exposed::<Item>::new().call("add", Stock::Add).query("show", |()| ()))
         .expose(Exposed::<Ledger>::new().query("show", |()| ()).events())
