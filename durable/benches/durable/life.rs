@@ -215,12 +215,16 @@ pub(super) async fn life(store: Store) {
 
 pub(super) async fn hot(store: Store) {
     let (_node, hub) = store.start().await;
-    let (child, mut rates) = (Arc::new(counter(&hub, "hot")), Vec::new());
+    let (child, mut random, mut ascending) = (Arc::new(counter(&hub, "hot")), Vec::new(), Vec::new());
     for round in 0..ROUNDS as u64 {
         let with_keys = rate(with!(child, |number| keyed(&child, round << 32 | number).await)).await;
-        rates.push((with_keys, rate(with!(child, |_number| child.call(Change::Add).await.unwrap())).await));
+        let without = rate(with!(child, |_number| child.call(Change::Add).await.unwrap())).await;
+        let key = move |number: u64| format!("{round:018}{number:018}");
+        random.push((with_keys, without));
+        ascending.push((rate(with!(child, |n| child.call_once(&key(n), Change::Add).await.unwrap())).await, without));
     }
-    report("one child, keyed calls a second beside calls without keys", &mut rates);
+    report("one child, calls a second with random keys beside calls without keys", &mut random);
+    report("the same with ascending keys", &mut ascending);
 }
 
 /// A child that can take ten calls a second gets twenty, for a minute.

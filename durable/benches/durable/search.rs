@@ -52,6 +52,8 @@ async fn filled(store: &str, size: u64) -> (Hub, NodeHandle, Store) {
         Store::Postgres(_, pool) => {
             let heads = rows("process_hub_children", "0, '', NULL, false, '', 1");
             pool.get().await.unwrap().batch_execute(&(heads + &values)).await.unwrap();
+            // Otherwise the first read of each page also writes it, and autovacuum runs beside the searches.
+            pool.get().await.unwrap().batch_execute("VACUUM ANALYZE").await.unwrap();
         }
     }
     (hub, node, store)
