@@ -71,6 +71,16 @@ fn open() -> Search {
 }
 
 #[tokio::test]
+async fn a_saved_file_with_an_index_opens() {
+    let fixture = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store-1-index.sqlite");
+    let dir = tempdir().unwrap();
+    std::fs::copy(fixture, dir.path().join("store.db")).unwrap();
+    let (_node, hub) = start::<1>(file(&dir), &[("c", "open", 1)]).await;
+    assert_eq!(find(&hub, open()).await.unwrap(), "a c");
+    assert_eq!(find(&hub, Search::range("total", ..10)).await.unwrap(), "b c a");
+}
+
+#[tokio::test]
 async fn searches_follow_calls_and_refuse_bad_input() {
     let dir = tempdir().unwrap();
     let earlier = [("a1", "new", 1), ("b2", "open", 5), ("x", "open", 1), ("x", "gone", 1)];
