@@ -18,7 +18,7 @@ use crate::driver::{AnyKind, Typed, lock, run};
 use crate::env::{Env, TestEnv};
 use crate::kind::Durable;
 use crate::machine::{Address, Changes, Job, Ran, Work};
-use crate::record::{Order, Pending, Receiver, Record, RequestId, State, millis};
+use crate::record::{Order, Pending, Receiver, Record, RequestId, SentMessage, State, millis};
 use crate::requests::{Activity, Failure};
 use crate::rows::Source;
 use crate::store::Entry;
@@ -150,6 +150,16 @@ impl<D: Durable> TestChild<D> {
     #[track_caller]
     pub fn finish<A: Activity>(&mut self, result: Result<A::Output, Failure>) -> D::Reply {
         self.end(A::NAME, false, result.map(|output| encode(&output)))
+    }
+
+    /// Parks the oldest message to the kind `R` that [`TestChild::sent`] has not taken, and runs
+    /// [`Durable::undelivered`].
+    #[track_caller]
+    pub fn park<R: Durable>(&mut self, may_have_taken_effect: bool) {
+        let oldest = self.record.outbox.messages.extract_if(.., |_, sent| sent.to.kind == R::KIND).next();
+        let (number, sent) = or_panic(oldest.ok_or_else(|| format!("{self:?} has no message to `{}`", R::KIND)));
+        let message = SentMessage { may_have_taken_effect, ..SentMessage::new(number, &sent, true) };
+        self.turn(Work::Report(Box::new(message)));
     }
 
     /// Moves the clock on. Alarms fire and asks time out, each at its own time. Activities wait for
