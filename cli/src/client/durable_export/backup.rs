@@ -161,7 +161,7 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         held.hold(Reason::Moved)?;
         wait(&runtime, archive.finish_move()).map(|()| children)
     });
-    let children = moved.map_err(|failure| failure.after("the move has not finished, and can be repeated"))?;
+    let children = moved.map_err(|failure| failure.after("the move has not finished"))?;
     let text = format!("{children} children have moved: restart each node with the new store; calls wait until then");
     report(args, &json!({ "moved": children }), text);
     Ok(())
