@@ -93,6 +93,10 @@ pub struct NodeBuilder {
     busy_poll: Duration,
 }
 
+// A custom store or sink would take these away from every builder. The builder never calls either before it is consumed.
+impl std::panic::UnwindSafe for NodeBuilder {}
+impl std::panic::RefUnwindSafe for NodeBuilder {}
+
 /// Where the node records its inputs.
 #[derive(Debug)]
 enum Record {
