@@ -5,6 +5,7 @@ use std::time::Duration;
 use process_hub::core::Time;
 use smol_str::{SmolStr, format_smolstr};
 
+use super::control::SLACK;
 use super::{Address, Now};
 use crate::record::millis;
 use crate::sabotage::Sabotage;
@@ -111,6 +112,12 @@ impl Settings {
     pub(crate) fn expiry_ms(&self, now: Now) -> u64 {
         let latest = |(clock_ms, at): (u64, Time)| clock_ms.saturating_add(millis(now.time.since(at) * 2));
         self.clock.map_or(now.wall_ms, |clock| latest(clock).min(now.wall_ms))
+    }
+
+    /// The time from which a new key or event is kept. A node whose clock jumps back takes the store's clock back only
+    /// with its next probe, and may crash before that. Its own time would then make them expire at once.
+    pub(crate) fn kept_from_ms(&self, now: Now) -> u64 {
+        self.clock.map_or(0, |(clock_ms, _)| clock_ms.saturating_sub(millis(SLACK))).max(now.wall_ms)
     }
 
     pub(crate) fn keep_keys(&self, config: &Config, kind: usize) -> Duration {

@@ -15,7 +15,7 @@ use crate::store::{Key, Loaded, Read, Row, Version, Write};
 /// How often one of the nodes stores the time.
 const BEAT_EVERY: Duration = Duration::from_secs(60);
 /// How far the stored time may be behind without delaying expiry. It covers the time until a node reads it.
-const SLACK: Duration = Duration::from_secs(10);
+pub(super) const SLACK: Duration = Duration::from_secs(10);
 /// A clock that differs from the stored time by more than this is reported.
 const SUSPECT: Duration = Duration::from_secs(600);
 /// After this long, the nodes believe a clock that is ahead of the stored time.

@@ -336,7 +336,7 @@ impl Draft {
             Order::Publish { event, .. } => {
                 let keep_ms = millis(step.kind().keep_events);
                 if keep_ms > 0 && self.may_use_rows(step) {
-                    let expires_ms = Some(step.now.wall_ms.saturating_add(keep_ms));
+                    let expires_ms = Some(step.kept_until_ms(keep_ms));
                     self.put(Entry::new(rows::event_key(self.record.position()), event.clone(), expires_ms), step);
                 }
                 self.events.push(event);

@@ -25,7 +25,7 @@ impl Call {
             (Some(_), None) => millis(SENDER_KEPT),
             (None, _) => 0,
         };
-        step.key_expiry_ms().max(step.now.wall_ms.saturating_add(keep_ms))
+        step.key_expiry_ms().max(step.kept_until_ms(keep_ms))
     }
 }
 

@@ -63,9 +63,14 @@ impl Step<'_> {
         self.now.wall_ms - self.expiry_ms()
     }
 
+    /// When something expires that is stored now, and kept for this long.
+    pub(super) fn kept_until_ms(&self, keep_ms: u64) -> u64 {
+        self.shared.settings.kept_from_ms(self.now).saturating_add(keep_ms)
+    }
+
     /// When a key expires that is stored now.
     pub(super) fn key_expiry_ms(&self) -> u64 {
-        self.now.wall_ms.saturating_add(millis(self.kind().keep_keys))
+        self.kept_until_ms(millis(self.kind().keep_keys))
     }
 
     /// By how much an operator has lowered the retention of named keys.

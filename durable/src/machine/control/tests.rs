@@ -64,3 +64,10 @@ fn a_control_record_keeps_its_bytes() {
     }
     assert_eq!(decode_value(&std::fs::read(path).unwrap()), Ok(control));
 }
+
+#[test]
+fn a_clock_that_has_jumped_back_keeps_new_keys_from_the_stored_time() {
+    let settings = Settings { clock: Some((9_000_000 + millis(SLACK), Time::ZERO)), ..Settings::default() };
+    let kept_from = |wall_ms| settings.kept_from_ms(Now { time: Time::ZERO, wall_ms });
+    assert_eq!([1_000, 9_000_001].map(kept_from), [9_000_000, 9_000_001]);
+}
