@@ -75,7 +75,10 @@ async fn orders(cluster: Arc<Cluster>) {
         stock + paid.len() as u64 == TEA.stock && cents == 250 * paid.len() as i64
     };
     cluster.until_async("the stock of \"tea\" and the ledger add up", adds_up).await;
-    let found = cluster.hub(0).durables().search("order", &Search::equal("status", "paid")).await.unwrap();
+    // A node that has restarted without its store opens it a moment after the last fault. Searches are not retried.
+    let search = async || cluster.hub(0).durables().search("order", &Search::equal("status", "paid")).await;
+    cluster.until_async("a search is answered", async || search().await.is_ok()).await;
+    let found = search().await.unwrap();
     paid.sort_unstable();
     assert_eq!(found.hits.iter().map(|hit| hit.id.as_str()).collect::<Vec<_>>(), paid);
 }
