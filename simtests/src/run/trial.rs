@@ -206,16 +206,19 @@ impl Run {
         }
         // If all nodes are cordoned, uncordon one. Cordons are saved on disk and survive the restart, and a new child
         // cannot start while all nodes are cordoned.
-        let is_cordoned = |host: &HostId| {
-            let steering = self.world.hub(*host).map(process_hub_core::Hub::steering);
-            steering.is_some_and(|steering| steering.nodes.get(&node_name(*host)).is_some_and(|node| node.cordoned))
+        let is_cordoned = |world: &World, host: HostId| {
+            let steering = world.hub(host).map(process_hub_core::Hub::steering);
+            steering.is_some_and(|steering| steering.nodes.get(&node_name(host)).is_some_and(|node| node.cordoned))
         };
-        if core.iter().all(is_cordoned) {
+        if !self.world.can_meet(core) {
+            return;
+        }
+        // A node shows its cordon only once it has joined.
+        self.wait_until_idle(core);
+        if core.iter().all(|host| is_cordoned(&self.world, *host)) {
             self.world.steer(core[0], Steer::Uncordon);
         }
-        if self.world.can_meet(core) {
-            self.recovers(core, random);
-        }
+        self.recovers(core, random);
     }
 
     /// Restarts the nodes one by one, each as soon as the previous one reports ready. No declared child may be lost,
