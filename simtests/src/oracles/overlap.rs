@@ -21,15 +21,17 @@ fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> 
     let settled = truth.settled_together(one.0.0, other.0.0)?;
     // If the old copy serves until the new one is up, a slow start does not count as overlap.
     let there = |copy: &Instance| copy.up.filter(|_| truth.bounds.overlaps).unwrap_or(copy.asked);
-    Some(settled.max(there(one.1)).max(there(other.1)).max(fence_ends(truth, one.0.0).min(truth.now)))
+    let on_purpose = truth.bounds.overlaps || [one, other].iter().any(|(_, copy)| copy.standby && copy.up.is_none());
+    let fenced = if on_purpose { fence_ends(truth, one.0.0).min(truth.now) } else { 0 };
+    Some(settled.max(there(one.1)).max(there(other.1)).max(fenced))
 }
 
 /// The time until which the leases of a lost or restarted node may keep the view of `host` incomplete (rule V2 in
-/// `docs/placement.md`). No home can end a copy before then. Zero if copies never overlap on purpose.
+/// `docs/placement.md`). No home can end a copy, or go on with its move, before then.
 fn fence_ends(truth: &Truth, host: HostId) -> u64 {
     let in_view = |other: &&HostTruth| other.member.as_ref().is_some_and(|it| truth.hosts[host].view.contains(it));
     let last = truth.hosts.iter().filter(in_view).map(|other| other.shrank.max(other.restarted)).max();
-    last.filter(|last| *last > 0 && truth.bounds.overlaps).map_or(0, |last| last + truth.bounds.fence)
+    last.filter(|last| *last > 0).map_or(0, |last| last + truth.bounds.fence)
 }
 
 /// S2: no surplus copy comes up among nodes that have been connected and agreed on the membership for longer than the
