@@ -207,6 +207,7 @@ impl Migrations {
     /// by all members).
     pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
         self.follow_outage(step.now, site, work);
+        self.follow_epoch(site);
         if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum.is_locked() {
             self.proof.inquiry = None;
             return;
@@ -223,6 +224,17 @@ impl Migrations {
             }
         }
         self.proof.inquiry = Some(inquiry);
+    }
+
+    /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
+    /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
+    fn follow_epoch(&mut self, site: &Site<'_>) {
+        if let Some(last) = self.proof.last.as_mut().filter(|last| last.rule.epoch != site.quorum.known().epoch)
+            && let Some(rule) = leased_rule(site.quorum)
+            && site.quorum.is_view_in_epoch(site)
+        {
+            last.rule = rule;
+        }
     }
 
     /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if

@@ -180,6 +180,12 @@ impl Quorum {
         confirmed
     }
 
+    /// Whether the view is complete, all members have answered from within it, and a quorum has recorded this epoch.
+    pub(crate) fn is_view_in_epoch(&self, topology: &Topology<'_>) -> bool {
+        let epoch = self.known().epoch;
+        !self.locked && topology.view.is_complete() && self.view_knows(topology, |known| known.epoch == epoch)
+    }
+
     /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that
     /// satisfies `has_recorded`.
     pub(super) fn view_knows(&self, topology: &Topology<'_>, has_recorded: impl Fn(Known) -> bool) -> bool {
