@@ -7,5 +7,5 @@
 pub use crate::hub::HubInput;
 pub use crate::protocol::*;
 #[cfg(feature = "buggify")]
-pub use crate::rare::branches::rare_branches;
+pub use crate::rare::branches::{RARE_BRANCHES, take_rare_branches};
 pub use crate::wire::codec::{decode, encode, encode_frame, encode_in};

@@ -189,6 +189,8 @@ struct Acts<'d, 'a> {
     draw: &'d mut Draw<'a>,
     nodes: usize,
     leased: bool,
+    /// Whether there is one hub, and every node has all others as join addresses.
+    is_plain: bool,
     /// Under guided distribution (where the caller chooses the nodes), how many nodes a start request names for each
     /// child. 0 under any other distribution.
     mapped: usize,
@@ -213,7 +215,9 @@ impl<'d, 'a> Acts<'d, 'a> {
             2
         };
         let paused = vec![0; setup.nodes];
-        let mut acts = Self { draw, nodes: setup.nodes, leased, mapped, at: 0, last: 0, paused, done: vec![] };
+        let is_plain = setup.seeds == 0 && !setup.neighbour;
+        let mut acts =
+            Self { draw, nodes: setup.nodes, leased, is_plain, mapped, at: 0, last: 0, paused, done: vec![] };
         for host in 0..setup.nodes {
             acts.at += acts.draw.one(&[1_000, 1, 300_000]);
             acts.push(Act::Boot { host, lower: false });
@@ -258,7 +262,7 @@ impl<'d, 'a> Acts<'d, 'a> {
                 let all = [Operation::Cordon, Operation::Uncordon, Operation::Undrain, Operation::Pause];
                 Act::Operate { host, what: self.draw.one(&all) }
             }
-            18 => Act::Operate { host, what: Operation::Resume },
+            18 => self.operation(host, to, timeout),
             19 => Act::Crash { host, silent: self.draw.coin() },
             20 | 21 => Act::Boot { host, lower: self.draw.below(4) == 0 },
             22 => Act::Leave { host, deadline: timeout, hub_only: self.draw.below(4) == 0 },
@@ -275,6 +279,23 @@ impl<'d, 'a> Acts<'d, 'a> {
             | Act::Disconnect { from, to } if from == to);
         if !to_itself {
             self.push(act);
+        }
+    }
+
+    /// One of an operator's rarer acts.
+    fn operation(&mut self, host: usize, other: usize, timeout: u64) -> Act {
+        match self.draw.below(10) {
+            1 | 2 if self.is_plain => Act::Forget { host, gone: other },
+            3 => Act::ResetSize { host, size: self.nodes as u32 },
+            4 => Act::BackUp { host },
+            5 => Act::RestoreBackup { host },
+            6 => Act::TryLeave { host, deadline: timeout },
+            7 => Act::Labels { host, labels: other },
+            8 if self.is_plain => {
+                let value = self.draw.one(&["pubsub", "gossip"]).to_owned();
+                Act::Set { host, field: "synchronization".to_owned(), value }
+            }
+            _ => Act::Operate { host, what: Operation::Resume },
         }
     }
 

@@ -25,14 +25,16 @@ mod world;
 
 pub use base::HostId;
 pub use oracles::seen::Violation;
+pub use plan::branch::Branch;
 pub use plan::drill::Drill;
 pub use plan::focus::Focus;
 pub use plan::profile::Profile;
-pub use plan::{Options, decisions};
+pub use plan::{Options, decisions, repeat};
 pub use process_hub_viewer::History;
 pub use run::golden::{GOLDEN_SEEDS, golden_traces};
 pub use run::panics::remember_panics;
 pub use run::partition_table::partition_table;
 pub use run::sweep::{Summary, oracles, sweep};
-pub use run::{Report, beside, record, repeat, replay, replay_with_history, run, run_with_history, scenario, story};
+pub use run::{Report, beside, record, replay, replay_with_history, run, run_with_history, scenario, story};
 pub use shrink::{Shrunk, shrink};
+pub use world::moment::Reached;

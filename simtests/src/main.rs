@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 use process_hub_simtests::decisions::Decisions;
 use process_hub_simtests::{
-    Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
+    Branch, Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
     replay_with_history, run, run_with_history, shrink, story, sweep,
 };
 use process_hub_viewer::About;
@@ -114,6 +114,9 @@ enum Command {
     },
     /// Runs a range of seeds and adds up what happened.
     ///
+    /// Unless an option fixes something, each seed also gets two runs of the profile `small`, and some of those are
+    /// repeated with each single fault at a rare state.
+    ///
     /// A sweep of 200 seeds or more also fails when an oracle had nothing to check or a fault never happened; one of
     /// 1000 when two strategies were never drawn together; one of 5000 when one of the rarest faults never happened.
     /// With `--with`, strategy pairs and strategy-specific faults are not required; oracles still are.
@@ -143,7 +146,7 @@ struct Fixed {
     /// How long the faults last, in simulated seconds. Default: drawn from the seed.
     #[arg(long, value_parser = clap::value_parser!(u64).range(1..=86_400))]
     seconds: Option<u64>,
-    /// The fault profile: calm, swarm, hell, permanent, production or insider.
+    /// The fault profile: calm, swarm, hell, permanent, production, insider or small.
     #[arg(long, default_value_t)]
     profile: Profile,
     /// The topic that the runs focus on. Default: drawn for most seeds, but never under `calm`, `production` or
@@ -153,6 +156,9 @@ struct Fixed {
     /// The drill that the runs end with, where it fits the cluster. Default: drawn for some seeds of `swarm`.
     #[arg(long, value_enum)]
     drill: Option<Drill>,
+    /// One more fault at an exact time, as MICROSECONDS:NODE:FAULT. A sweep tries these by itself.
+    #[arg(long)]
+    branch: Option<Branch>,
     /// A strategy that the hub must have, such as `pubsub`; may be given several times. Default: all drawn from the
     /// seed.
     #[arg(long = "with", value_name = "STRATEGY")]
@@ -211,6 +217,7 @@ impl Fixed {
             profile: self.profile,
             focus: self.focus,
             drill: self.drill,
+            branch: self.branch,
             #[cfg(feature = "sabotage")]
             sabotage: self.sabotage,
             ..Options::default()
@@ -479,8 +486,9 @@ fn many(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -
 
 fn print_summary(summary: &Summary, commit: Option<&str>) {
     println!(
-        "{} seeds, {} failed, {} inputs, {} simulated seconds",
+        "{} seeds, {} runs, {} failed, {} inputs, {} simulated seconds",
         summary.seeds,
+        summary.runs,
         summary.failed.len(),
         summary.inputs,
         summary.simulated / 1_000_000

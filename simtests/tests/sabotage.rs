@@ -16,6 +16,9 @@ const STRATEGIES: [&str; 5] = ["consistent-hashing", "singularity", "cold-swap",
 /// failing run.
 const OF_RELEASE: [&str; 4] = ["CUT", "KEPT", "LOCK", "READY"];
 
+/// The other oracles without a defect. They check steps of a proof, and hand-made traces show that they fire.
+const OF_PROOFS: [&str; 2] = ["BALLOT", "VOTE"];
+
 /// The oracles (invariant checks) that must report a defect.
 enum By {
     /// Each of these oracles finds it.
@@ -108,7 +111,7 @@ defects! {
     full_registry_scan_is_caught: LookAround, "a tick scans the whole registry for each member", "", Each(&["S27"]);
     reapplied_batch_is_caught: ApplyAgain, "a duplicate batch is applied again", "", Each(&["S9"]);
     grants_that_are_forgotten_are_caught: ForgetGrants, "leases granted to lost members are forgotten at once", "static-quorum",
-        AnyOf(&["S4", "S5"]);
+        Each(&["FENCE"]);
     ignored_lease_expiry_is_caught: NeverLock, "children keep running after the lease has expired", "static-quorum",
         Each(&["S4"]);
     leftover_standby_is_caught: KeepStandby, "a copy that stands by goes on doing so although its move was given up",
@@ -132,13 +135,13 @@ defects! {
     a_node_that_is_not_emptied_is_caught: KeepDrained, "a node that drains keeps its children", "", Each(&["L2"]);
     ignored_cordon_is_caught: IgnoreCordon, "a cordoned node starts new children", "", Each(&["PROMPT"]);
     shortened_lease_is_caught: ShortLease, "the fence omits a fifth of the lease", "majority-quorum",
-        Each(&["S4"]);
+        Each(&["FENCE"]);
     shortened_stop_timeout_is_caught: ShortStop, "the fence omits a fifth of the stop timeout",
-        "majority-quorum", Each(&["S4"]);
+        "majority-quorum", Each(&["FENCE"]);
     shortened_pause_bound_is_caught: ShortPause, "the fence omits a fifth of the pause bound",
-        "majority-quorum", Each(&["S4"]);
+        "majority-quorum", Each(&["FENCE"]);
     ignored_clock_drift_is_caught: IgnoreDrift, "the fence ignores clock drift", "majority-quorum",
-        Each(&["S4"]);
+        Each(&["FENCE"]);
     unforwarded_answers_are_caught: KeepAnswers, "answers of children are not passed on for others", "", Each(&["PROMPT"]);
     unreplaced_leader_is_caught: MissLeader, "where the load balancer's leader is gone there is none until the next change",
         "load-balancer", Each(&["L2"]);
@@ -181,7 +184,8 @@ fn table() -> String {
          shows each, and holds this page to its table; `process-hub-sim sweep --seeds 0..100 --sabotage NAME`, built with that\n\
          feature, does it by hand. Beside that each oracle fires on a trace that was made by hand (`simtests/src/oracles/tests`; S28, which compares\n\
          two runs, in `simtests/src/run/sweep.rs`). What they ask is in [the README](README.md#what-is-checked).\n\n\
-         CUT, KEPT, LOCK and READY have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\n\
+         CUT, KEPT, LOCK and READY have no line here. Each has found a real defect, which `simtests/tests/regressions` keeps.\n\
+         BALLOT and VOTE have none either.\n\n\
          | defect | what is wrong | strategy | found by |\n|---|---|---|---|\n",
     );
     for (defect, words, strategy, by) in DEFECTS.iter() {
@@ -204,7 +208,7 @@ fn table_covers_all_defects_and_oracles() {
         AnyOf(_) => Vec::new(),
     });
     let shown: BTreeSet<&str> = certain.flatten().collect();
-    let is_shown = |oracle: &str| shown.contains(oracle) || OF_RELEASE.contains(&oracle);
+    let is_shown = |oracle: &str| shown.contains(oracle) || OF_RELEASE.contains(&oracle) || OF_PROOFS.contains(&oracle);
     let missing: Vec<_> = oracles().into_iter().filter(|oracle| !is_shown(oracle)).collect();
     assert!(missing.is_empty(), "no defect, and no reason: {missing:?}");
 }

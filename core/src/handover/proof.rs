@@ -248,6 +248,7 @@ impl Migrations {
             return Some(Finding::of(basis, rule, &core::mem::take(&mut inquiry.reports)));
         }
         if inquiry.ask_at <= step.now {
+            reached!(HistoryAsked);
             inquiry.ask_at = step.now + REPEAT;
             for peer in silent.iter().filter_map(|member| site.peers.get(&member.node)) {
                 step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });

@@ -108,6 +108,7 @@ impl Migrations {
         let (to, handover) = (sending.to.clone(), sending.why == StateUse::Handover);
         match result {
             Ok(()) if handover => {
+                reached!(CommitSent);
                 (sending.committed, sending.repeat_at) = (true, step.now + REPEAT);
                 if source.stage == Stage::Frozen {
                     source.until = site.way(&key).retention.map(|retention| step.now + retention);

@@ -48,6 +48,7 @@ impl Hub {
     /// part of a view's hash, so that all members install and announce a new view. That is needed because this node's
     /// record of their instances may be stale by the time it serves again.
     fn lock(&mut self, step: &mut Step<'_>) {
+        reached!(Locked);
         self.migrations.suspend(site!(self));
         self.abandon_starts(step);
         step.hook(HookEvent::QuorumLost { members: self.quorum.connected(), needed: self.quorum.needed() });

@@ -88,6 +88,8 @@ pub(super) fn decide(claims: &[Claim<'_>], targets: &[&NodeId], how: How) -> Sev
         how.autonomous || new(Act::Run) <= targets.len().saturating_sub(claims.len()),
         "[copies] a home grants a copy too many"
     );
+    let is_repeated = |(at, grant): (usize, &Grant)| child.grants[..at].iter().any(|other| other.to == grant.to);
+    invariant!(!child.grants.iter().enumerate().any(is_repeated), "[one-grant] a member gets two grants at once");
     let promoted = || child.grants.iter().filter(|grant| grant.act == Act::Promote).count();
     let has_none_active = || claims.iter().all(|claim| claim.stamp.role == Role::Passive);
     invariant!(

@@ -50,6 +50,15 @@ pub(crate) struct Promises {
     forgotten: Vec<NodeId>,
 }
 
+#[cfg(feature = "internals")]
+impl crate::saved::SavedState {
+    /// The ballot in the saved promises, and the members whose leases the node would wait out after a restart.
+    #[must_use]
+    pub fn promised(&self) -> (u64, &[Member]) {
+        self.sections().quorum.as_ref().map_or((0, &[]), |promises| (promises.known.ballot, &promises.grantees))
+    }
+}
+
 /// Tracks which promises the disk holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Writes {
@@ -178,6 +187,11 @@ impl Quorum {
             _ => {}
         }
         self.writes.latest = has_any.then(|| self.describe(me));
+        if !has_any {
+            // This write erases the promises, and may reach the disk at any moment.
+            self.writes.held = None;
+            self.writes.pending.clear();
+        }
         true
     }
 

@@ -1,7 +1,9 @@
-//! The rarely taken branches of the protocol, and how often each was taken. The counters are global to the process, so
-//! they are not part of any node's state.
+//! The rarely taken branches of the protocol. The record of those taken belongs to the thread, so it is not part of any
+//! node's state.
 
-use core::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+extern crate std;
+
+use core::cell::Cell;
 
 macro_rules! branches {
     ($($(#[$doc:meta])* $name:ident,)*) => {
@@ -10,12 +12,15 @@ macro_rules! branches {
             $($(#[$doc])* $name,)*
         }
 
-        const NAMES: &[&str] = &[$(stringify!($name),)*];
+        /// The names of all rare branches.
+        pub const RARE_BRANCHES: &[&str] = &[$(stringify!($name),)*];
     };
 }
 
 branches! {
     // Quorum
+    /// The hub loses its quorum.
+    Locked,
     /// Locking the hub takes several steps, because there are more instances to end than one step handles.
     LockInSlices,
     /// A lease expires although the view still holds a quorum.
@@ -63,6 +68,10 @@ branches! {
     /// A member runs a child whose start has not yet reached the child's home (the member that decides where it runs).
     StartUnseenByHome,
     // Handover
+    /// A standby has taken a state, and its source sends `Commit`.
+    CommitSent,
+    /// A node that kept states through a lock asks the members what they started meanwhile.
+    HistoryAsked,
     /// A handover is aborted because the standby copy chosen to take over may hold an older state.
     StandbyAborted,
     /// A snapshot arrives after its move was given up.
@@ -118,15 +127,25 @@ branches! {
     GetterCancelled,
 }
 
-static COUNTS: [AtomicUsize; NAMES.len()] = [const { AtomicUsize::new(0) }; NAMES.len()];
+const _: () = assert!(RARE_BRANCHES.len() <= u128::BITS as usize);
 
-pub(crate) fn count<const N: usize>(branch: Branch, conditions: [bool; N]) {
+std::thread_local! {
+    /// One bit for each branch.
+    static TAKEN: Cell<u128> = const { Cell::new(0) };
+}
+
+pub(crate) fn record<const N: usize>(branch: Branch, conditions: [bool; N]) {
     if !conditions.contains(&false) {
-        COUNTS[branch as usize].fetch_add(1, Relaxed);
+        TAKEN.set(TAKEN.get() | 1 << branch as u32);
     }
 }
 
-/// The name of each rare branch, and how often the nodes of this process have taken it.
-pub fn rare_branches() -> impl Iterator<Item = (&'static str, usize)> {
-    NAMES.iter().copied().zip(COUNTS.iter().map(|count| count.load(Relaxed)))
+/// The rare branches that nodes on this thread have taken since the last call.
+pub fn take_rare_branches() -> impl Iterator<Item = &'static str> {
+    let mut taken = TAKEN.take();
+    core::iter::from_fn(move || {
+        let name = RARE_BRANCHES.get(taken.trailing_zeros() as usize)?;
+        taken &= taken - 1;
+        Some(*name)
+    })
 }

@@ -62,6 +62,10 @@ pub(crate) enum Stream {
     Releases = keyed(Purpose::Faults, u64::MAX - 20),
     /// Whether and how often the answer to a step of a state handover is lost.
     Receipts = keyed(Purpose::Faults, u64::MAX - 21),
+    /// Whether operators forget nodes, reset the size or restore backups during the faults.
+    Operations = keyed(Purpose::Faults, u64::MAX - 40),
+    /// The strategies and steps of a small run.
+    Small = keyed(Purpose::Faults, u64::MAX - 41),
     /// The hub's restart and recovery settings.
     Recovery = keyed(Purpose::Strategies, u64::MAX),
     /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.

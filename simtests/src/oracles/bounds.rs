@@ -118,6 +118,7 @@ pub(crate) fn bounds(
         sync,
         lease: if leased { micros(hub.lease) / 8 } else { 0 },
         fence: if leased { fence } else { 0 },
+        after_lease: micros(hub.pause_bound) + stop,
         quorum,
         majority: matches!(hub.partition, Partition::MajorityQuorum { .. }),
         rides_out: if leased { rides_out(hub, membership, delay) } else { 0 },

@@ -11,6 +11,7 @@ mod get_or_start;
 mod handover;
 mod homes;
 mod hooks;
+mod leases;
 pub(crate) mod ledger;
 mod liveness;
 mod moves;
@@ -128,6 +129,9 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(needless_loss::KeepsState::default()),
         Box::new(needless_lock::MajorityServes::default()),
         Box::new(readiness::Joined::default()),
+        Box::new(leases::Fence::default()),
+        Box::new(leases::Ballots::default()),
+        Box::new(leases::Votes::default()),
     ]
 }
 

@@ -37,6 +37,16 @@ pub(crate) enum Seen<'a> {
     Saving { host: HostId },
     /// The save is complete: the disk holds the children that were declared when the save began.
     Saved { host: HostId },
+    /// An operator has copied the host's disk.
+    BackedUp { host: HostId },
+    /// The host's disk is its backup again.
+    BackupRestored { host: HostId },
+    /// A write of the host's state file is complete. The file now has this ballot, and names these holders of leases.
+    Promised { host: HostId, ballot: u64, grantees: &'a [Member] },
+    /// A node's lease now lasts until this true time.
+    Leased { host: HostId, until: u64 },
+    /// A quorum has confirmed a node's view under this lineage and ballot.
+    Confirmed { host: HostId, ballot: (u32, u64) },
     /// A node that has just booted has read its disk, if it has one. `all` is true if the disk holds everything that
     /// the node knew before it went down.
     Recalled { host: HostId, all: bool },
@@ -108,7 +118,8 @@ pub(crate) mod kind {
     pub(crate) const PHASE: u32 = 1 << 20;
     pub(crate) const MOVE: u32 = 1 << 21;
     pub(crate) const AUDITED: u32 = 1 << 22;
-    pub(crate) const COUNT: usize = 23;
+    pub(crate) const LEASE: u32 = 1 << 23;
+    pub(crate) const COUNT: usize = 24;
 
     /// The kind of an input.
     pub(super) fn of_input(input: &super::Input) -> u32 {
@@ -142,6 +153,8 @@ impl Seen<'_> {
     pub(crate) fn kind(&self) -> u32 {
         match self {
             Seen::Booted { .. } | Seen::Saving { .. } | Seen::Saved { .. } | Seen::Recalled { .. } => kind::BOOTED,
+            Seen::BackedUp { .. } | Seen::BackupRestored { .. } => kind::BOOTED,
+            Seen::Promised { .. } | Seen::Leased { .. } | Seen::Confirmed { .. } => kind::LEASE,
             Seen::Died { .. } => kind::DIED,
             Seen::Stalled { .. } | Seen::Cut { .. } | Seen::Disturbed { .. } | Seen::Speaks { .. } => kind::FAULT,
             Seen::Input { input, .. } => kind::of_input(input),

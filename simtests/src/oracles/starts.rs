@@ -37,9 +37,10 @@ pub(super) struct NoResurrection {
     /// For each host, the starts that its registry shows and those that it knows to be stopped.
     hosts: BTreeMap<usize, Known>,
     /// The starts that each host knew to be stopped when its current save began. `saved` holds the same for the host's
-    /// last complete save.
+    /// last complete save, and `backups` for the copy of its disk.
     saving: BTreeMap<usize, BTreeSet<u64>>,
     saved: BTreeMap<usize, BTreeSet<u64>>,
+    backups: BTreeMap<usize, BTreeSet<u64>>,
     names: Names,
 }
 
@@ -136,6 +137,12 @@ impl Oracle for NoResurrection {
             Seen::Saved { host } => {
                 let gone = self.saving.remove(&host).unwrap_or_default();
                 self.saved.insert(host, gone);
+            }
+            Seen::BackedUp { host } => {
+                drop(self.backups.insert(host, self.saved.get(&host).cloned().unwrap_or_default()))
+            }
+            Seen::BackupRestored { host } => {
+                drop(self.saved.insert(host, self.backups.remove(&host).unwrap_or_default()))
             }
             // Once the last part of the save is restored, the host must again know of all stops that it had saved.
             Seen::Input { host, input: Input::Request { request: Request::Restore { part, .. }, .. } }

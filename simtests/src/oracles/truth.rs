@@ -59,6 +59,8 @@ pub(crate) struct Bounds {
     pub(crate) lease: u64,
     /// How long the members wait for the lease of a lost node to end; zero without leases.
     pub(crate) fence: u64,
+    /// How long instances may outlast their node's lease.
+    pub(crate) after_lease: u64,
     /// How many members one side of a partition needs in order to serve; zero if there is no fixed quorum.
     pub(crate) quorum: usize,
     /// Whether the quorum is a majority of the known nodes, and so grows and shrinks with their number.

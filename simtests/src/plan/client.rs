@@ -48,7 +48,7 @@ impl Client {
     pub(crate) fn new(plan: &Plan) -> Self {
         let seed = plan.world.seed;
         let mut random = Random::new(seed, Stream::Clients);
-        let next = random.log_between(1, 3_000_000);
+        let next = plan.client.opening.unwrap_or_else(|| random.log_between(1, 3_000_000));
         let nodes = plan.world.nodes.len();
         let guided = plan.world.hub.distribution == Distribution::Guided;
         let mapped = if guided { plan.world.hub.redundancy.copies(nodes) } else { 0 };
@@ -102,6 +102,9 @@ impl Client {
             return self.one(&[host]).into_iter().filter(|_| world.is_up(host)).collect();
         }
         self.next += self.random.wait(self.plan.every);
+        if self.plan.opening.take().is_some() {
+            return self.random.pick(&world.up()).map(|host| self.start_all(host)).into_iter().collect();
+        }
         self.flurry(world);
         let mut random = Random::keyed(self.seed, Purpose::Clients, [self.drawn, 0]);
         if self.aims && self.awaits.is_none() && random.chance(AIMED) {
@@ -129,6 +132,12 @@ impl Client {
         if self.flurry.1 > 0 {
             self.next = self.next.min(world.now + random.log_between(1, 200_000));
         }
+    }
+
+    fn start_all(&mut self, host: HostId) -> Act {
+        let children = (0..self.children).map(|child| self.declared(child)).collect();
+        let (timeout, mapped) = (self.plan.timeout, self.mapped);
+        Act::Start { host, children, wait: true, timeout, check_existing: false, rollback: false, mapped }
     }
 
     fn begin(&mut self) {

@@ -41,6 +41,9 @@ impl Plan {
         if options.profile == Profile::Production {
             return Plan::production(options);
         }
+        if options.profile == Profile::Small {
+            return Plan::small(options);
+        }
         let mut options = *options;
         if options.profile == Profile::Insider {
             // Use no quorum with a malicious member: it could inflate the cluster size, and so lock the hub until an
@@ -54,10 +57,11 @@ impl Plan {
             plan.draw_settings();
         }
         plan.draw_drill(&options);
+        plan.draw_operations();
         plan
     }
 
-    fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>) -> Plan {
+    pub(super) fn draw_with(options: &Options, mut focus: Option<(Focus, Random)>) -> Plan {
         let mut random = Random::new(options.seed, Stream::Cluster);
         let nodes = random.between(3, 7) as usize;
         let children = random.log_between(1, 60) as usize;
@@ -68,6 +72,9 @@ impl Plan {
         let (mut hub, strategies) = draw_hub(&mut random, options, nodes);
         if let Some((focus, random)) = &mut focus {
             focus.shape_hub(&mut hub, nodes, random);
+        }
+        if options.profile == Profile::Small {
+            super::small::shape_hub(&mut hub, nodes);
         }
         let membership = MembershipConfig::default();
         let delay = random.log_between(100, 10_000);
@@ -93,6 +100,8 @@ impl Plan {
             net: NetFaults { jitter, codec: random.chance(300_000), ..NetFaults::default() },
             child_faults: ChildFaults::default(),
             families: BTreeMap::new(),
+            steps: Vec::new(),
+            branch: options.branch,
             aim: 0,
             target: None,
             sequels: 0,
@@ -467,6 +476,7 @@ fn draw_hub(random: &mut Random, options: &Options, nodes: usize) -> (HubConfig,
 
 fn draw_client(random: &mut Random, bounds: &Bounds) -> ClientPlan {
     ClientPlan {
+        opening: None,
         every: random.log_between(SECOND / 100, 2 * SECOND),
         batch: random.log_between(1, 20) as usize,
         weights: [random.between(1, 10), random.between(0, 10), random.between(0, 10), random.between(0, 3)],

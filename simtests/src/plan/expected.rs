@@ -118,7 +118,10 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 17] = [
 ];
 
 /// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
-pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 28] = [
+pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 31] = [
+    "backup_restored",
+    "backup_with_state",
+    "request_forget",
     "alter_handler_hangs",
     "call_fails",
     "child_altered_badly",

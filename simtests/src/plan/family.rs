@@ -52,6 +52,14 @@ pub(crate) enum Family {
     LookUps,
     /// The target of a handover is lost while the `Commit` message is in transit.
     Successor,
+    /// A host is cut off from all others.
+    Isolate,
+    /// An operator forgets a node that is down, cut off or healthy. The node returns later.
+    Forget,
+    /// An operator resets the cluster to its true size.
+    Reset,
+    /// A host's data directory is copied, and the host later restarts from that copy.
+    Backup,
 }
 
 impl Family {

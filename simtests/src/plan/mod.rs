@@ -1,5 +1,6 @@
 //! The plan of a run: its options, everything that is drawn from the seed, and recorded or scripted decisions.
 
+pub(crate) mod branch;
 pub(crate) mod client;
 pub mod decisions;
 mod draw;
@@ -11,16 +12,18 @@ pub(crate) mod focus;
 mod getters;
 mod options;
 pub(crate) mod profile;
+pub(crate) mod small;
 pub(crate) mod strategies;
 
 use std::collections::BTreeMap;
 
 use process_hub_core::config::{HubConfig, MembershipConfig, NodeConfig};
 
+use self::branch::Branch;
 use self::drill::Drill;
 pub(crate) use self::family::Family;
 use self::focus::Focus;
-pub use self::options::Options;
+pub use self::options::{Options, repeat};
 use self::strategies::Names;
 use crate::base::names::{address, node_name};
 use crate::base::{SECOND, micros};
@@ -59,6 +62,8 @@ pub(crate) struct Conditions {
 /// The rates and the mix of the callers' requests.
 #[derive(Clone, Debug)]
 pub(crate) struct ClientPlan {
+    /// The time of a first request that starts all children, if there is one.
+    pub(crate) opening: Option<u64>,
     /// The mean wait between two requests, in microseconds.
     pub(crate) every: u64,
     /// The most children in one start or stop.
@@ -95,6 +100,9 @@ pub(crate) struct Plan {
     pub(crate) child_faults: ChildFaults,
     /// The families that are on, with the mean wait between two faults in microseconds.
     pub(crate) families: BTreeMap<Family, u64>,
+    /// The steps of a small run: their times, and the fault that each begins, if any.
+    pub(crate) steps: Vec<(u64, Option<Family>)>,
+    pub(crate) branch: Option<Branch>,
     /// The share of faults that are timed to hit a protocol step, such as a handover, in millionths.
     pub(crate) aim: u32,
     /// The protocol step that all faults are timed to hit, if the run concentrates on a single step.

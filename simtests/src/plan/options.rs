@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::config::HubConfig;
 
+use super::branch::Branch;
 use super::drill::Drill;
 use super::focus::Focus;
 use super::profile::Profile;
@@ -28,6 +29,8 @@ pub struct Options {
     /// The drill (a scripted procedure) that the run ends with, if it fits the cluster. If `None`, one seed in five
     /// draws a drill.
     pub drill: Option<Drill>,
+    /// One more fault at an exact time.
+    pub branch: Option<Branch>,
     /// Strategies that the hub must have, at most one of each kind (such as distribution); see [`Options::with`].
     pub wanted: Wanted,
     /// A deliberate defect of every hub, to show that an oracle catches it.
@@ -48,8 +51,52 @@ impl Options {
         Ok(self)
     }
 
+    /// Whether everything about the cluster and its faults is left to the seed.
+    pub(crate) fn are_free(&self) -> bool {
+        let free = Options {
+            seed: self.seed,
+            #[cfg(feature = "sabotage")]
+            sabotage: self.sabotage,
+            ..Options::default()
+        };
+        *self == free
+    }
+
     /// The names of the strategies that the caller has chosen, and that are therefore not drawn.
     pub(crate) fn fixed(&self) -> impl Iterator<Item = &'static str> {
         self.wanted.into_iter().flatten()
     }
+}
+
+/// The command that repeats a run.
+#[must_use]
+pub fn repeat(options: &Options) -> String {
+    let mut line = format!("process-hub-sim run --seed {}", options.seed);
+    if options.profile != Profile::default() {
+        line += &format!(" --profile {}", options.profile);
+    }
+    if let Some(nodes) = options.nodes {
+        line += &format!(" --nodes {nodes}");
+    }
+    if let Some(children) = options.children {
+        line += &format!(" --children {children}");
+    }
+    if let Some(seconds) = options.seconds {
+        line += &format!(" --seconds {seconds}");
+    }
+    if let Some(focus) = options.focus {
+        line += &format!(" --focus {}", format!("{focus:?}").to_lowercase());
+    }
+    if let Some(drill) = options.drill.and_then(|drill| clap::ValueEnum::to_possible_value(&drill)) {
+        line += &format!(" --drill {}", drill.get_name());
+    }
+    if let Some(branch) = options.branch {
+        line += &format!(" --branch {branch}");
+    }
+    options.fixed().for_each(|strategy| line += &format!(" --with {strategy}"));
+    #[cfg(feature = "sabotage")]
+    if let Some(defect) = options.sabotage {
+        line += &format!(" --sabotage {defect:?}");
+    }
+    line
 }

@@ -24,12 +24,21 @@ pub enum Profile {
     /// Like `Swarm`, and one member forges messages. The others must keep the guarantees that do not depend on that
     /// member, and converge once it is removed.
     Insider,
+    /// Three nodes, six children and twelve steps, mostly under a quorum.
+    Small,
 }
 
 impl Profile {
     /// All profiles.
-    pub const ALL: [Profile; 6] =
-        [Profile::Calm, Profile::Swarm, Profile::Hell, Profile::Permanent, Profile::Production, Profile::Insider];
+    pub const ALL: [Profile; 7] = [
+        Profile::Calm,
+        Profile::Swarm,
+        Profile::Hell,
+        Profile::Permanent,
+        Profile::Production,
+        Profile::Insider,
+        Profile::Small,
+    ];
 
     /// The profile's name on the command line.
     #[must_use]
@@ -41,6 +50,7 @@ impl Profile {
             Profile::Permanent => "permanent",
             Profile::Production => "production",
             Profile::Insider => "insider",
+            Profile::Small => "small",
         }
     }
 
@@ -129,6 +139,8 @@ impl Profile {
             }
             // With a member that forges messages, only the oracles in these two lists apply.
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),
+            // The steps of a small run are there for the oracles of quorums and handovers.
+            Profile::Small => ["S4", "S5", "S6", "S16", "L5", "request_forget"].contains(&oracle_or_fault),
             // Only the default strategies and the common faults occur.
             Profile::Production => USUAL.contains(&oracle_or_fault),
         }
@@ -137,7 +149,7 @@ impl Profile {
     /// Whether this profile draws the hub's strategies at random.
     #[must_use]
     pub(crate) fn draws_strategies(self) -> bool {
-        !matches!(self, Profile::Production | Profile::Insider)
+        !matches!(self, Profile::Production | Profile::Insider | Profile::Small)
     }
 
     /// Whether only a sample of the seeds has the long quiet stage after convergence, which takes half of a run's time.

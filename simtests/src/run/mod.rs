@@ -13,11 +13,11 @@ use crate::oracles::truth::Bounds;
 use crate::plan::client::Client;
 use crate::plan::decisions::{Decisions, Setup};
 use crate::plan::faults::Chaos;
-use crate::plan::profile::Profile;
-use crate::plan::{Options, Plan};
+use crate::plan::{Options, Plan, repeat};
 use crate::world::act::{Act, Decision, PARTED_FOR_GOOD};
 use crate::world::dice::Dice;
 use crate::world::history::Tap;
+use crate::world::moment::Reached;
 use crate::world::story::Story;
 use crate::world::{World, WorldConfig};
 
@@ -25,6 +25,7 @@ mod drills;
 pub(crate) mod golden;
 mod heal;
 mod join;
+mod mix;
 mod nearest_pass;
 pub(crate) mod panics;
 pub(crate) mod partition_table;
@@ -69,6 +70,8 @@ pub struct Report {
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
+    /// The rare branches of the core that the nodes took.
+    pub branches: BTreeMap<&'static str, Reached>,
     /// The violations that the oracles found.
     pub violations: Vec<Violation>,
 }
@@ -202,36 +205,6 @@ pub fn story(options: &Options, violation: &Violation) -> Vec<String> {
     run.world.trace.story = Some(Story::new(violation));
     run.through();
     run.world.trace.story.unwrap_or_default().into_lines()
-}
-
-/// The command that repeats a run.
-#[must_use]
-pub fn repeat(options: &Options) -> String {
-    let mut line = format!("process-hub-sim run --seed {}", options.seed);
-    if options.profile != Profile::default() {
-        line += &format!(" --profile {}", options.profile);
-    }
-    if let Some(nodes) = options.nodes {
-        line += &format!(" --nodes {nodes}");
-    }
-    if let Some(children) = options.children {
-        line += &format!(" --children {children}");
-    }
-    if let Some(seconds) = options.seconds {
-        line += &format!(" --seconds {seconds}");
-    }
-    if let Some(focus) = options.focus {
-        line += &format!(" --focus {}", format!("{focus:?}").to_lowercase());
-    }
-    if let Some(drill) = options.drill.and_then(|drill| clap::ValueEnum::to_possible_value(&drill)) {
-        line += &format!(" --drill {}", drill.get_name());
-    }
-    options.fixed().for_each(|strategy| line += &format!(" --with {strategy}"));
-    #[cfg(feature = "sabotage")]
-    if let Some(defect) = options.sabotage {
-        line += &format!(" --sabotage {defect:?}");
-    }
-    line
 }
 
 impl Run {
@@ -575,6 +548,7 @@ impl Run {
             converged_after: self.converged_after,
             checked: self.world.watch.checked().into_iter().collect(),
             faults: self.world.counts.clone().into_iter().collect(),
+            branches: self.world.reached,
             violations: self.world.watch.violations,
         };
         (report, decisions)

@@ -5,8 +5,9 @@ use std::ops::Range;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use process_hub_core::internals::rare_branches;
+use process_hub_core::internals::RARE_BRANCHES;
 
+use super::mix::runs_of;
 use super::{Report, run, run_unhashed};
 use crate::oracles::Watch;
 use crate::plan::expected::{
@@ -48,6 +49,8 @@ const TWICE: u64 = 64;
 pub struct Summary {
     /// How many seeds ran.
     pub seeds: u64,
+    /// How many runs they made.
+    pub runs: u64,
     /// The total number of inputs that nodes handled.
     pub inputs: u64,
     /// The total simulated time, in microseconds.
@@ -56,9 +59,8 @@ pub struct Summary {
     pub checked: BTreeMap<&'static str, u64>,
     /// How often each fault really happened.
     pub faults: BTreeMap<&'static str, u64>,
-    /// How often the core took each of its rare branches. The counters are global to the process, so they include any
-    /// other runs that took place during the sweep.
-    pub branches: BTreeMap<&'static str, usize>,
+    /// How many steps of the core took each of its rare branches.
+    pub branches: BTreeMap<&'static str, u64>,
     /// How often each pair of strategies was drawn.
     pub pairs: BTreeMap<String, u64>,
     /// The slowest convergence, as a percentage of the time allowed for it, and the seed in which it occurred.
@@ -81,11 +83,12 @@ pub fn oracles() -> Vec<&'static str> {
     oracles
 }
 
-/// Runs `seeds` with the given options on `jobs` threads. Calls `done` with each report, in no particular order.
+/// Runs `seeds` with the given options on `jobs` threads. Calls `done` with the last report of each seed, which is
+/// its failure if it has one, in no particular order.
 pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&Report) + Sync) -> Summary {
     let next = AtomicU64::new(seeds.start);
-    let summary = Mutex::new(Summary::default());
-    let before: Vec<_> = rare_branches().collect();
+    let branches = RARE_BRANCHES.iter().map(|branch| (*branch, 0)).collect();
+    let summary = Mutex::new(Summary { branches, ..Summary::default() });
     std::thread::scope(|scope| {
         for _ in 0..jobs.max(1) {
             scope.spawn(|| {
@@ -94,21 +97,22 @@ pub fn sweep(seeds: Range<u64>, options: &Options, jobs: usize, done: impl Fn(&R
                     if seed >= seeds.end {
                         return;
                     }
-                    let report = one(&Options { seed, ..*options });
-                    done(&report);
+                    let reports = runs_of(&Options { seed, ..*options });
+                    done(reports.last().unwrap_or(&Report::default()));
                     let mut summary = summary.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-                    summary.add(report);
+                    summary.seeds += 1;
+                    reports.into_iter().for_each(|report| summary.add(report));
                 }
             });
         }
     });
     let mut summary = summary.into_inner().unwrap_or_else(std::sync::PoisonError::into_inner);
-    summary.branches = rare_branches().zip(before).map(|((name, count), (_, before))| (name, count - before)).collect();
     summary.finish(options);
     summary
 }
 
-fn one(options: &Options) -> Report {
+/// Runs one seed, and for some seeds checks that a second run gives the same trace.
+pub(super) fn one(options: &Options) -> Report {
     if !options.seed.is_multiple_of(TWICE) {
         return run_unhashed(options);
     }
@@ -129,7 +133,10 @@ fn check_same_trace(report: &mut Report, again: &Report) {
 
 impl Summary {
     fn add(&mut self, report: Report) {
-        self.seeds += 1;
+        self.runs += 1;
+        for (branch, reached) in &report.branches {
+            *self.branches.entry(branch).or_default() += reached.steps;
+        }
         self.inputs += report.inputs;
         self.simulated += report.simulated;
         for (oracle, checked) in &report.checked {

@@ -54,6 +54,7 @@ impl Run {
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.tell(&Seen::Healed { core });
         self.ask(core, &mut random);
+        self.move_some(core, &mut random);
         if random.chance(250_000) {
             (self.world.child_faults.state_refused, self.world.child_faults.take_refused) = (REFUSED, REFUSED);
         }

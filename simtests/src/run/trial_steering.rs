@@ -1,27 +1,48 @@
-//! Checks that the cluster converges while drains, cordons and pauses last, and again after they are undone.
+//! Checks that operators' moves succeed, and that the cluster converges while drains, cordons and pauses last,
+//! and again after they are undone.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use process_hub_core::config::Distribution;
-use process_hub_core::driver::Reply;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::NodeId;
 use process_hub_core::request::{StartOutcome, Status};
-use process_hub_core::steering::Steer;
+use process_hub_core::steering::{Steer, SteerError, Steered};
 
 use super::join::NEW_CHILD;
 use super::trial::TRIAL_TIMEOUT;
 use super::{PROBE, Run};
+use crate::base::names::node_name;
 use crate::base::random::{Random, Stream};
 use crate::base::{HostId, SECOND};
 use crate::oracles::seen::Seen;
 
 /// How many children are started while nodes are cordoned or draining.
 const STARTED: usize = 4;
+/// The most children that a trial moves.
+const MOVED: u64 = 4;
 /// The deadline of a drain.
 const DRAINED_WITHIN: Duration = Duration::from_secs(5);
 
 impl Run {
+    /// Moves a few children, each to a random host. A move must succeed promptly, unless the child belongs there already.
+    pub(super) fn move_some(&mut self, core: &[HostId], random: &mut Random) {
+        // Move each child only once: a second move through a node that missed the first could return `Superseded`.
+        for id in self.some_children(core[0], MOVED, random) {
+            let (Some(by), Some(to)) = (random.pick(core), random.pick(core).filter(|_| !self.is_over())) else {
+                return;
+            };
+            let (hub, to) = (self.world.hub_id().clone(), node_name(to));
+            let is_there = self.world.hub(by).is_some_and(|hub| hub.owner(&id) == Some(&to));
+            let act = Steer::Migrate { id, to, timeout: TRIAL_TIMEOUT };
+            self.answered(by, "a move", Request::Steer { hub, act }, |reply| match reply {
+                Reply::Steered(Err(SteerError::SameNode { .. })) => is_there,
+                reply => matches!(reply, Reply::Steered(Ok(Steered::Migrated(_)))),
+            });
+        }
+    }
+
     /// Runs after `core` has converged with operators' commands still in effect. Issues more commands and waits for
     /// convergence, then checks that new children start only on eligible nodes. Finally undoes all commands and checks
     /// that every child is where the strategies place it.

@@ -10,9 +10,9 @@ use process_hub_core::spec::{ChildSpec, Metadata, Restart};
 use process_hub_core::steering::{Change, Steer};
 use serde::{Deserialize, Serialize};
 
-use super::child::ChildFaults;
+use super::World;
+use super::heal::heal;
 use super::observe::AFTERMATH;
-use super::{NetFaults, World};
 use crate::base::names::{child_id, counter, node_name};
 use crate::base::{HostId, host_name};
 use crate::oracles::ledger;
@@ -188,6 +188,23 @@ pub enum Act {
         #[serde(with = "host_name")]
         host: HostId,
         size: u32,
+    },
+    /// An operator asks a host to forget a node.
+    Forget {
+        #[serde(with = "host_name")]
+        host: HostId,
+        #[serde(with = "host_name")]
+        gone: HostId,
+    },
+    /// An operator copies a host's data directory.
+    BackUp {
+        #[serde(with = "host_name")]
+        host: HostId,
+    },
+    /// A host crashes and restarts at once from the copy of its data directory, if it has one.
+    RestoreBackup {
+        #[serde(with = "host_name")]
+        host: HostId,
     },
     /// A caller starts children.
     Start {
@@ -419,6 +436,10 @@ impl Act {
             Act::Congest { from, to, span } => world.congest(from, to, world.now + span),
             Act::Heal { ref core, ref crashed, ref silenced } => heal(world, core, crashed, silenced),
             Act::LoseNameServer { host, span } => world.lose_name_server(host, span),
+            Act::Forget { host, gone } => world.forget(host, gone),
+            Act::ResetSize { host, size } => world.reset_size(host, size),
+            Act::BackUp { host } => world.back_up(host),
+            Act::RestoreBackup { host } => world.restore_backup(host),
             Act::Cancel { host, child } => world.cancel_getter(host, &child_id(child)),
             _ => self.ask(world),
         }
@@ -436,17 +457,11 @@ impl Act {
             Request::Stop { .. } => "request_stop",
             Request::Call { .. } => "request_call",
             Request::Steer { .. } => "request_steer",
-            Request::ResetClusterSize { .. } => "reset_size",
             Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. } => "leave",
             _ => "request_other",
         });
         if let Request::GetOrStart { spec, .. } = &request {
             world.count_race(host, &spec.id);
-        }
-        if let Request::ResetClusterSize { size, .. } = request
-            && world.config.bounds.majority
-        {
-            world.lower_quorum(size as usize / 2 + 1);
         }
         world.request(host, request);
     }
@@ -463,7 +478,6 @@ impl Act {
             Act::TryLeave { host, deadline } => {
                 (host, Request::TryLeave { hub: None, deadline: span(deadline), guards_last_copies: false })
             }
-            Act::ResetSize { host, size } => (host, Request::ResetClusterSize { hub, size }),
             Act::Start { host, ref children, wait, timeout, check_existing, rollback, mapped } => {
                 let on_failure = if rollback { OnFailure::Rollback } else { OnFailure::Continue };
                 let child_mapping = mapping(world, children, mapped);
@@ -531,62 +545,4 @@ fn boot(world: &mut World, host: HostId, lower: bool) {
         world.count("restart_with_lower_boot");
     }
     world.boot(host, lower);
-}
-
-/// Ends all faults. The `core` hosts are up and connected from now on; the others stay dead or cut off.
-fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
-    world.healed = true;
-    world.note_mishap();
-    world.watch.truth.troubled_until = world.watch.truth.troubled_until.min(world.now);
-    world.rollout = None;
-    world.two_releases &= !world.may_have_other_settings();
-    world.want_moments = false;
-    world.child_faults = ChildFaults::default();
-    world.net_faults =
-        NetFaults { jitter: world.net_faults.jitter, codec: world.net_faults.codec, ..NetFaults::default() };
-    let astray: Vec<_> = world.late.iter_mut().filter_map(Option::take).collect();
-    astray.iter().for_each(|(.., letter)| world.lose(letter.number, "it went astray"));
-    let (hosts, encoding) = (world.hosts.len(), world.common_encoding());
-    for host in 0..hosts {
-        world.hosts[host].service = 0;
-        world.hosts[host].busy_until = world.hosts[host].busy_until.min(world.now);
-        world.wake_at(host, world.now);
-        world.end_hangs(host);
-        if world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some()) {
-            world.crash(host, false);
-        }
-        if world.hosts[host].skewed || world.is_retyped(host) || world.is_held_back(host) {
-            world.crash(host, false);
-        }
-        world.speak(host, encoding);
-        if crashed.contains(&host) || silenced.contains(&host) {
-            world.crash(host, silenced.contains(&host));
-        }
-        if core.contains(&host) && !world.is_up(host) {
-            world.boot(host, false);
-        }
-    }
-    // The final checks need a single set of settings, so crash the hosts outside the core.
-    if world.settings_differ() {
-        (0..hosts).filter(|host| !core.contains(host)).for_each(|host| world.crash(host, false));
-    }
-    for from in 0..hosts {
-        for to in 0..hosts {
-            world.net.set_slow(from, to, 1);
-            if core.contains(&from) && core.contains(&to) {
-                world.mend(from, to);
-            } else if from != to {
-                world.cut(from, to);
-            }
-        }
-    }
-    let links: Vec<u32> = world.net.links.keys().copied().collect();
-    for link in links {
-        (0..2).for_each(|dir| world.drain(link, dir));
-    }
-    if !world.steered {
-        world.undo_steering(core);
-    }
-    core.iter().for_each(|host| world.start_neighbours_children(*host));
-    world.tell(&Seen::Healed { core });
 }

@@ -25,9 +25,11 @@ impl World {
         encodings.max_by_key(|encoding| (speakers(*encoding), *encoding)).unwrap_or_default()
     }
 
-    /// Whether a host restarts when the faults end, because its settings, release, child types or encoding differ.
+    /// Whether a host restarts when the faults end, because it was forgotten, or its settings, release, child types or
+    /// encoding differ.
     pub(crate) fn is_odd(&self, host: HostId) -> bool {
         self.hosts[host].skewed
+            || self.is_forgotten(host)
             || self.is_held_back(host)
             || self.is_retyped(host)
             || self.hosts[host].encoding != self.common_encoding()

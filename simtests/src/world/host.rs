@@ -180,6 +180,9 @@ pub(crate) struct Life {
     pub(crate) instances: BTreeMap<u64, Running>,
     /// The cluster size that the hub last reported.
     pub(crate) size: u32,
+    /// The end of the lease, and the lineage and ballot, that the hub last reported.
+    pub(crate) lease: Option<Time>,
+    pub(crate) ballot: Option<(u32, u64)>,
     /// For each instance whose alter handler (user code that may change a spec before the start) is still running, the
     /// spec that the handler will return.
     pub(crate) altering: BTreeMap<u64, std::sync::Arc<process_hub_core::spec::ChildSpec>>,
@@ -232,6 +235,11 @@ pub(crate) struct Host {
     /// The save in progress.
     pub(crate) unfinished: Option<Unfinished>,
     pub(crate) state: StateFile,
+    pub(crate) backup: Option<super::backup::Backup>,
+    /// The last incarnation that started from a backup.
+    pub(crate) restored: Option<u32>,
+    /// The last incarnation that an operator has tried to forget.
+    pub(crate) forgotten: Option<u32>,
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
@@ -258,6 +266,9 @@ impl Host {
             encoding: 0,
             protocols: Vec::new(),
             retyped: None,
+            backup: None,
+            restored: None,
+            forgotten: None,
             resolves_from: None,
             starts_fail: false,
             boots: Vec::new(),

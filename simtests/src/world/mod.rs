@@ -1,6 +1,7 @@
 //! The simulated world: hosts, the network between them, virtual time, and the event loop.
 
 pub(crate) mod act;
+mod backup;
 pub(crate) mod child;
 mod codec;
 mod delays;
@@ -11,6 +12,7 @@ mod encodings;
 mod event;
 mod get_or_start;
 mod handover;
+mod heal;
 pub(crate) mod history;
 mod hook_requests;
 pub(crate) mod host;
@@ -26,6 +28,7 @@ mod observe;
 mod process;
 mod release;
 mod rollout;
+mod roster;
 mod second_hub;
 mod settings;
 mod state_file;
@@ -40,7 +43,7 @@ use process_hub_core::config::{HubConfig, NodeConfig, limits};
 use process_hub_core::driver::{Effects, Input, Reply, Request};
 use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{HubId, Member, NodeId, RequestId};
-use process_hub_core::internals::HubMessage;
+use process_hub_core::internals::{HubMessage, take_rare_branches};
 use process_hub_core::{Hub, Node};
 
 use self::child::ChildFaults;
@@ -48,7 +51,7 @@ use self::dice::{Dice, Occasion, Oddity};
 use self::event::{Event, Queue};
 use self::history::Tap;
 use self::host::{Arrival, Clock, Host};
-use self::moment::Moment;
+use self::moment::{Moment, Reached};
 use self::net::{Letter, Net};
 use self::rollout::Rollout;
 use self::settings::Settings;
@@ -153,6 +156,8 @@ pub(crate) struct World {
     /// Recent protocol steps that a fault may be timed to hit. The fault injector drains them.
     pub(crate) moments: Vec<(HostId, Moment)>,
     pub(crate) want_moments: bool,
+    /// The rare branches that the nodes have taken.
+    pub(crate) reached: BTreeMap<&'static str, Reached>,
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) sent: Vec<u64>,
     pub(crate) batches: u64,
@@ -169,6 +174,8 @@ pub(crate) struct World {
 impl World {
     pub(crate) fn new(config: WorldConfig, mut watch: Watch) -> Self {
         watch.truth.slices = config.hub.slice.map_or(limits::SLICE + limits::PASS, |slice| 2 * slice);
+        // An earlier run on this thread may have ended in a panic.
+        take_rare_branches().for_each(drop);
         let seed = config.seed;
         let count = config.nodes.len();
         let hosts = config.nodes.iter().zip(&config.clocks).map(|(node, clock)| Host::new(node.clone(), *clock));
@@ -205,6 +212,7 @@ impl World {
             hooks: Vec::new(),
             moments: Vec::new(),
             want_moments: false,
+            reached: BTreeMap::new(),
             counts: BTreeMap::new(),
             sent: vec![0; count],
             batches: 0,
@@ -449,6 +457,9 @@ impl World {
         let lister = multipart::lister(&input).filter(|_| self.want_moments);
         let Some(life) = self.hosts[host].life.as_mut() else { return };
         life.node.step(time, input, &mut effects);
+        for branch in take_rare_branches() {
+            self.reached.entry(branch).or_default().add((!self.healed).then_some(self.now));
+        }
         if self.want_moments {
             self.look_for_parts(host, lister.as_ref(), &effects);
         }
@@ -456,6 +467,7 @@ impl World {
         let mut tells = 0;
         let count = effects.len();
         let viewed = self.look_at_view(host);
+        self.look_at_lease(host);
         let mut changed = Vec::new();
         for effect in effects.drain() {
             self.trace.effect(host, &effect);

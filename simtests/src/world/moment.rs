@@ -49,3 +49,19 @@ impl Moment {
         }
     }
 }
+
+/// How often a run has taken one of the core's rare branches.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
+#[non_exhaustive]
+pub struct Reached {
+    /// How many steps took it.
+    pub steps: u64,
+    /// The time of the last such step before the faults ended, in microseconds.
+    pub last: Option<u64>,
+}
+
+impl Reached {
+    pub(super) fn add(&mut self, time: Option<u64>) {
+        (self.steps, self.last) = (self.steps + 1, time.or(self.last));
+    }
+}

@@ -70,6 +70,20 @@ impl World {
         viewed
     }
 
+    /// Shows the oracles a lease that a step has renewed, and a view that it has confirmed.
+    pub(super) fn look_at_lease(&mut self, host: HostId) {
+        let Some((lease, ballot)) = self.hub(host).map(|hub| (hub.leased_until(), hub.epoch())) else { return };
+        let this = &mut self.hosts[host];
+        let Some(life) = this.life.as_mut() else { return };
+        if let Some(until) = lease.filter(|_| std::mem::replace(&mut life.lease, lease) != lease) {
+            self.watch.see(self.now, &Seen::Leased { host, until: this.clock.when(until) });
+        }
+        let before = std::mem::replace(&mut life.ballot, ballot);
+        if let Some(ballot) = ballot.filter(|now| before.is_some_and(|before| before != *now)) {
+            self.watch.see(self.now, &Seen::Confirmed { host, ballot });
+        }
+    }
+
     /// Shows the oracles which starts of these children a node knows when it receives a stop request.
     pub(super) fn look_at_starts(&mut self, host: HostId, id: RequestId, ids: &[ChildId]) {
         let Some(hub) = self.hub(host) else { return };

@@ -65,6 +65,8 @@ impl World {
             node,
             instances,
             size: 0,
+            lease: None,
+            ballot: None,
             altering,
             view_hash: 0,
             phase: None,
@@ -97,6 +99,7 @@ impl World {
         }
         self.open_neighbour(host, second, options);
         let has_all = self.disks && !self.disks_lag && !self.watch.truth.older_release;
+        let has_all = has_all && self.hosts[host].restored != Some(self.hosts[host].lives);
         self.restore(host);
         // Look at the disk only after `restore`, which empties a disk that has failed.
         self.tell(&Seen::Recalled { host, all: has_all && !self.hosts[host].disk.is_empty() });

@@ -10,6 +10,7 @@ use super::event::Event;
 use super::host::Arrival;
 use super::moment::Moment;
 use crate::base::HostId;
+use crate::oracles::seen::Seen;
 
 /// The range of times for a write, in microseconds, on a normal and on a slow disk.
 const WRITES: (u64, u64) = (200, 10_000);
@@ -31,6 +32,10 @@ pub(crate) struct StateFile {
     next: Option<(u64, Vec<u8>)>,
 }
 
+fn decoded(bytes: &[u8]) -> SavedState {
+    SavedState::decode(bytes).unwrap_or_else(|error| unreachable!("an encoded state decodes: {error}"))
+}
+
 impl World {
     /// Passes the state that is stored on the host's disk, if any, to a node that is about to open its hub. Does
     /// nothing in runs without disks.
@@ -39,10 +44,7 @@ impl World {
         if !self.disks {
             return;
         }
-        let last = self.hosts[host].state.stored.as_deref().map(|bytes| match SavedState::decode(bytes) {
-            Ok(state) => Box::new(state),
-            Err(error) => unreachable!("an encoded state decodes: {error}"),
-        });
+        let last = self.hosts[host].state.stored.as_deref().map(|bytes| Box::new(decoded(bytes)));
         self.step(host, Input::Disk { hub: self.hub_id().clone(), last });
     }
 
@@ -82,6 +84,9 @@ impl World {
             return self.begin_write(host, RETRY_DELAY);
         }
         let Some((number, bytes)) = self.hosts[host].state.writing.take() else { return };
+        let state = decoded(&bytes);
+        let (ballot, grantees) = state.promised();
+        self.tell(&Seen::Promised { host, ballot, grantees });
         self.hosts[host].state.stored = Some(bytes);
         self.count("state_written");
         self.begin_write(host, 0);

@@ -7,6 +7,7 @@ mod get_or_start;
 mod guided;
 mod handover;
 mod hooks;
+mod leases;
 mod needless;
 mod outcome;
 mod quorum;
@@ -66,6 +67,7 @@ fn bounds() -> Bounds {
         sync: SECOND,
         lease: 0,
         fence: 0,
+        after_lease: SECOND,
         quorum: 0,
         majority: false,
         rides_out: 0,
@@ -287,6 +289,7 @@ fn each_oracle_has_a_test_that_it_fires() {
         include_str!("roles.rs"),
         include_str!("handover.rs"),
         include_str!("hooks.rs"),
+        include_str!("leases.rs"),
         include_str!("needless.rs"),
         include_str!("rows.rs"),
     ];

@@ -4,7 +4,7 @@ use super::*;
 
 impl Bench {
     /// Creates three hosts that have long shared one view, under a quorum of two.
-    fn quorate() -> Self {
+    pub(super) fn quorate() -> Self {
         let mut bench = Self::settled(3);
         let bounds = &mut bench.watch.truth.bounds;
         (bounds.quorum, bounds.tokens, bounds.mutex) = (2, true, true);

@@ -111,6 +111,8 @@ impl Act {
             | Act::Set { host, .. }
             | Act::Upgrade { host, .. }
             | Act::Save { host }
+            | Act::BackUp { host }
+            | Act::RestoreBackup { host }
             | Act::Pause { host, .. }
             | Act::SlowNode { host, .. }
             | Act::Leave { host, .. }
@@ -136,6 +138,7 @@ impl Act {
             Act::RollOut { order, .. } => order.iter_mut().collect(),
             Act::Reconfigure => Vec::new(),
             Act::Migrate { host, to, .. } => vec![host, to],
+            Act::Forget { host, gone } => vec![host, gone],
             Act::Plan { host, leaves } => vec![host, leaves],
             Act::Heal { core, crashed, silenced } => core.iter_mut().chain(crashed).chain(silenced).collect(),
         }

@@ -57,6 +57,9 @@ impl fmt::Display for Act {
             }
             Act::Heal { core, .. } => write!(f, "all faults end, with {} left", nodes(core)),
             Act::ResetSize { host, size } => write!(f, "the size is reset to {size} at {}", Node(*host)),
+            Act::Forget { host, gone } => write!(f, "forget({}) at {}", Node(*gone), Node(*host)),
+            Act::BackUp { host } => write!(f, "the disk of {} is backed up", Node(*host)),
+            Act::RestoreBackup { host } => write!(f, "{} restarts from its backup", Node(*host)),
             Act::Start { host, children: of, .. } => {
                 write!(f, "start({}) at {}", children(of.iter().map(|declared| declared.child)), Node(*host))
             }

@@ -22,7 +22,7 @@ impl Chaos {
         world.count("receipt_lost");
         self.disconnect(world, now, host);
         match self.random.below(4) {
-            0 => self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host)),
+            0 => self.isolate(world, now, host, until),
             1 => {
                 self.at(now, Act::Crash { host, silent: false });
                 self.restart(until, host);
@@ -41,7 +41,7 @@ impl Chaos {
             return self.restart(until, host);
         }
         let until = now + around_a_timeout(world, &mut self.random) * self.random.between(1, 2);
-        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+        self.isolate(world, now, host, until);
     }
 
     fn disconnect(&mut self, world: &World, now: u64, host: HostId) {
@@ -59,6 +59,6 @@ impl Chaos {
             return self.restart(until, host);
         }
         self.disconnect(world, now, host);
-        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
+        self.isolate(world, now, host, until);
     }
 }

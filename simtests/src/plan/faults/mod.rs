@@ -14,6 +14,7 @@ use crate::world::moment::Moment;
 
 mod interruptions;
 mod leases_and_detours;
+mod operations;
 mod outages;
 mod rolling_restarts;
 mod sequels;
@@ -74,7 +75,10 @@ pub(crate) struct Chaos {
     pause_bound: Option<u64>,
     /// Whether hosts stall for longer than the hub's `pause_bound`.
     overlong: bool,
+    /// The times of a small run's steps, at which its faults also end.
+    steps: Vec<u64>,
 }
+
 impl Chaos {
     /// Schedules the hosts' first boots and the first fault of each family in the plan.
     pub(crate) fn new(plan: &Plan) -> Self {
@@ -103,6 +107,7 @@ impl Chaos {
             encoding: 0,
             pause_bound: plan.pause_bound(),
             overlong: plan.conditions.overlong,
+            steps: plan.steps.iter().map(|(at, _)| *at).collect(),
         };
         for host in 0..plan.world.nodes.len() {
             chaos.fault += 1;
@@ -118,6 +123,12 @@ impl Chaos {
         }
         if plan.hub_before.is_some() {
             chaos.reconfigure(plan);
+        }
+        for (at, family) in plan.steps.iter().filter_map(|(at, family)| Some((*at, (*family)?))) {
+            chaos.plan(at, Planned::Fire { family, aimed: None });
+        }
+        if let Some(branch) = plan.branch.filter(|branch| branch.host < plan.world.nodes.len()) {
+            chaos.plan(branch.at, Planned::Fire { family: branch.fault.family(), aimed: Some(branch.host) });
         }
         chaos
     }
@@ -215,12 +226,22 @@ impl Chaos {
         }
     }
 
+    /// Draws the end of a fault that begins now. In a small run that is one of the next steps.
+    fn ends(&mut self, now: u64) -> u64 {
+        let next: Vec<u64> = self.steps.iter().copied().filter(|at| *at > now).take(3).collect();
+        if next.is_empty() {
+            now + self.random.log_between(20_000, 15_000_000)
+        } else {
+            next[self.random.below(next.len())]
+        }
+    }
+
     fn fire(&mut self, world: &mut World, now: u64, family: Family, aimed: Option<HostId>) {
         let up = world.up();
         let Some(host) = aimed.filter(|host| world.is_up(*host)).or_else(|| self.random.pick(&up)) else { return };
         let others: Vec<_> = (0..world.hosts.len()).filter(|other| *other != host).collect();
         let Some(peer) = self.random.pick(&others) else { return };
-        let until = now + self.random.log_between(20_000, 15_000_000);
+        let until = self.ends(now);
         if self.sequels > 0 && family != Family::Save {
             self.plan_sequel(world, (now, until), [host, peer]);
         }
@@ -228,6 +249,10 @@ impl Chaos {
             Family::Timed if now < self.busy && aimed.is_none() => {}
             Family::Successor => self.lose_successor(world, now, host, until),
             Family::LookUps => self.restart_without_names(world, now, host, until),
+            Family::Isolate => self.isolate(world, now, host, until),
+            Family::Forget => self.forget(world, now, [host, peer]),
+            Family::Reset => self.at(now, Act::ResetSize { host, size: u32::try_from(others.len() + 1).unwrap_or(1) }),
+            Family::Backup => self.restore_backup(now, host, until),
             Family::Timed => self.timed_outage(world, now, host),
             Family::Crash | Family::Silence => {
                 let silent = family == Family::Silence;
@@ -322,6 +347,11 @@ impl Chaos {
     fn cut_both(&mut self, now: u64, one: HostId, other: HostId, until: u64) {
         self.cut_until(now, one, other, until);
         self.cut_until(now, other, one, until);
+    }
+
+    /// Cuts a host off from all others.
+    fn isolate(&mut self, world: &World, now: u64, host: HostId, until: u64) {
+        self.cut_pairs(world, now, until, |one, other| (one == host) != (other == host));
     }
 
     /// Splits the hosts into two or three groups that cannot reach each other.
@@ -475,7 +505,7 @@ impl Chaos {
         } else if self.random.coin() {
             // Cut the host off, so that its peers miss the rest of the leave.
             let at = now + self.random.log_between(100, 2_000_000);
-            self.cut_pairs(world, at, until.max(at), |one, other| (one == host) != (other == host));
+            self.isolate(world, at, host, until.max(at));
         }
         self.restart(until.max(now + deadline + 500_000), host);
     }

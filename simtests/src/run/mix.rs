@@ -1,0 +1,74 @@
+//! The runs that a sweep makes of one seed. The three kinds find different bugs: only a `Swarm` run has every fault and
+//! drill, small runs find shallow bugs in less than half the time, and branches reach faults inside rare states.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+use super::sweep::one;
+use super::{Report, run_unhashed};
+use crate::plan::branch::Branch;
+use crate::plan::profile::Profile;
+use crate::plan::{Options, small};
+
+/// How many small runs follow each `Swarm` run. Each takes a sixth of its time.
+const SMALL_RUNS: u64 = 2;
+
+/// One seed in this many branches from a small run. All branches together take as long as three `Swarm` runs.
+const BRANCHES: u64 = 23;
+
+/// The reports of a seed's runs, up to the first that fails. If `options` fix anything, there is only that one run.
+pub(super) fn runs_of(options: &Options) -> Vec<Report> {
+    let mut reports = vec![one(options)];
+    if !options.are_free() {
+        return reports;
+    }
+    let passes = |reports: &[Report]| reports.iter().all(|report| report.violations.is_empty());
+    let small = |seed| Options { seed, profile: Profile::Small, ..*options };
+    for nth in 0..SMALL_RUNS {
+        if passes(&reports) {
+            reports.push(one(&small(options.seed.wrapping_mul(SMALL_RUNS).wrapping_add(nth))));
+        }
+    }
+    let Some((seed, at)) = rarest_state(&reports).filter(|_| options.seed.is_multiple_of(BRANCHES)) else {
+        return reports;
+    };
+    for branch in Branch::all(at, small::NODES) {
+        if passes(&reports) {
+            reports.push(run_unhashed(&Options { branch: Some(branch), ..small(seed) }));
+        }
+    }
+    reports
+}
+
+/// The seed of a small run, and the time at which it last took the branch of the core that all `reports` took least
+/// often. The first report is of the `Swarm` run.
+fn rarest_state(reports: &[Report]) -> Option<(u64, u64)> {
+    let mut steps = BTreeMap::<&str, u64>::new();
+    for (branch, reached) in reports.iter().flat_map(|report| &report.branches) {
+        *steps.entry(branch).or_default() += reached.steps;
+    }
+    let states = reports.iter().skip(1).flat_map(|report| {
+        report.branches.iter().filter_map(|(branch, reached)| Some((*branch, report.seed, reached.last?)))
+    });
+    states.min_by_key(|(branch, _, at)| (steps[branch], Reverse(*at))).map(|(_, seed, at)| (seed, at))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Reached;
+
+    fn report(seed: u64, branches: &[(&'static str, u64, Option<u64>)]) -> Report {
+        let branches = branches.iter().map(|&(name, steps, last)| (name, Reached { steps, last })).collect();
+        Report { seed, branches, ..Report::default() }
+    }
+
+    #[test]
+    fn branches_begin_at_the_rarest_state_of_a_small_run() {
+        let swarm = report(1, &[("common", 90, Some(5)), ("only in swarm", 1, Some(6))]);
+        let first = report(2, &[("common", 1, Some(10)), ("after the faults", 1, None)]);
+        let second = report(3, &[("rare", 4, Some(20))]);
+        assert_eq!(rarest_state(&[swarm.clone(), first, second]), Some((3, 20)));
+        assert_eq!(rarest_state(&[swarm]), None);
+    }
+}

@@ -1,0 +1,64 @@
+//! The end of the faults.
+
+use super::child::ChildFaults;
+use super::{NetFaults, World};
+use crate::base::HostId;
+use crate::oracles::seen::Seen;
+
+/// Ends all faults. The `core` hosts are up and connected from now on; the others stay dead or cut off.
+pub(super) fn heal(world: &mut World, core: &[HostId], crashed: &[HostId], silenced: &[HostId]) {
+    world.healed = true;
+    world.note_mishap();
+    world.watch.truth.troubled_until = world.watch.truth.troubled_until.min(world.now);
+    world.rollout = None;
+    world.two_releases &= !world.may_have_other_settings();
+    world.want_moments = false;
+    world.child_faults = ChildFaults::default();
+    world.net_faults =
+        NetFaults { jitter: world.net_faults.jitter, codec: world.net_faults.codec, ..NetFaults::default() };
+    let astray: Vec<_> = world.late.iter_mut().filter_map(Option::take).collect();
+    astray.iter().for_each(|(.., letter)| world.lose(letter.number, "it went astray"));
+    let (hosts, encoding) = (world.hosts.len(), world.common_encoding());
+    for host in 0..hosts {
+        world.hosts[host].service = 0;
+        world.hosts[host].busy_until = world.hosts[host].busy_until.min(world.now);
+        world.wake_at(host, world.now);
+        world.end_hangs(host);
+        if world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_some()) {
+            world.crash(host, false);
+        }
+        if world.hosts[host].skewed || world.is_retyped(host) || world.is_held_back(host) || world.is_forgotten(host) {
+            world.crash(host, false);
+        }
+        world.speak(host, encoding);
+        if crashed.contains(&host) || silenced.contains(&host) {
+            world.crash(host, silenced.contains(&host));
+        }
+        if core.contains(&host) && !world.is_up(host) {
+            world.boot(host, false);
+        }
+    }
+    // The final checks need a single set of settings, so crash the hosts outside the core.
+    if world.settings_differ() {
+        (0..hosts).filter(|host| !core.contains(host)).for_each(|host| world.crash(host, false));
+    }
+    for from in 0..hosts {
+        for to in 0..hosts {
+            world.net.set_slow(from, to, 1);
+            if core.contains(&from) && core.contains(&to) {
+                world.mend(from, to);
+            } else if from != to {
+                world.cut(from, to);
+            }
+        }
+    }
+    let links: Vec<u32> = world.net.links.keys().copied().collect();
+    for link in links {
+        (0..2).for_each(|dir| world.drain(link, dir));
+    }
+    if !world.steered {
+        world.undo_steering(core);
+    }
+    core.iter().for_each(|host| world.start_neighbours_children(*host));
+    world.tell(&Seen::Healed { core });
+}
