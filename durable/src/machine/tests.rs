@@ -479,3 +479,15 @@ fn a_node_offers_to_host_until_its_store_has_failed_for_30_s() {
     health.probed(at(41_000), Ok(StoreId(2)));
     assert!(!health.offers(at(41_000)), "the store was replaced");
 }
+
+#[test]
+fn event_numbers_are_kept_from_the_stored_time() {
+    let mut bench = Bench::new(|_| {});
+    let stored_ms = 9_000_000;
+    bench.input(Input::Settings(Settings { clock: Some((stored_ms, Time::ZERO)), ..Settings::default() }));
+    bench.wake("a");
+    bench.call(1, "a", "key");
+    bench.ran("a", 1, vec![Order::Publish { event: "event".into(), kept_until_ms: 60_000 }]);
+    let record = Record::decode(&bench.last_write().row.unwrap().body).unwrap();
+    assert!(record.published.unwrap().expires_ms > stored_ms);
+}

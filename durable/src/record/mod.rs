@@ -100,7 +100,7 @@ pub(crate) struct Published {
     count: u64,
     /// A deleted child's record is kept until this time, so that subscribers can learn of its last events even if they
     /// were published together with the deletion.
-    expires_ms: u64,
+    pub(crate) expires_ms: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

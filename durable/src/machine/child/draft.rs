@@ -318,7 +318,12 @@ impl Draft {
         }
     }
 
-    fn apply_order(&mut self, order: Order, step: &mut Step<'_>) {
+    fn apply_order(&mut self, mut order: Order, step: &mut Step<'_>) {
+        if let Order::Publish { kept_until_ms, .. } = &mut order {
+            // The turn has only the node's clock, which may be behind the store's.
+            let keep = step.kind().keep_keys.max(step.kind().keep_events);
+            *kept_until_ms = step.kept_until_ms(millis(keep)).max(*kept_until_ms);
+        }
         self.unwritten.0 += order.size();
         let rows_before =
             (order == Order::Delete && sabotaged!(step, DeleteKeepsRows)).then(|| self.record.rows.clone());
