@@ -62,7 +62,7 @@ impl Run {
             _ if self.is_over() => {}
             _ if is_balanced && random.coin() => self.lose_leader(core, &mut random),
             _ if !self.has_room() && random.chance(250_000) => self.reject_newcomer(core, &mut random),
-            0 => self.shut_down(core, &mut random),
+            0 => _ = self.shut_down(core, &mut random),
             1 => self.lose_target(core, &mut random),
             2 => self.operate(core, &mut random),
             3 => self.lose_while_paused(core, &mut random),
@@ -175,11 +175,11 @@ impl Run {
     }
 
     /// Has all nodes leave almost at once, some of them cordoned. No node remains to take over children, so none should
-    /// wait for a handover.
-    fn shut_down(&mut self, core: &[HostId], random: &mut Random) {
+    /// wait for a handover. Returns whether all were cordoned.
+    fn shut_down(&mut self, core: &[HostId], random: &mut Random) -> bool {
         self.world.count("trial_shutdown");
         let cordoned: Vec<_> = core.iter().copied().filter(|_| random.chance(250_000)).collect();
-        cordoned.into_iter().for_each(|host| self.world.steer(host, Steer::Cordon));
+        cordoned.iter().for_each(|host| self.world.steer(*host, Steer::Cordon));
         let mut order = core.to_vec();
         random.shuffle(&mut order);
         let gap = random.log_between(1, 10_000);
@@ -192,11 +192,12 @@ impl Run {
             let left = core.iter().filter(|host| run.world.is_up(**host)).count();
             (left > 0).then(|| format!("{left} are still there"))
         });
+        cordoned == core
     }
 
     /// Shuts all nodes down and starts them again, as an orchestrator does.
     fn restart_all(&mut self, core: &[HostId], random: &mut Random) {
-        self.shut_down(core, random);
+        let all_are_cordoned = self.shut_down(core, random);
         if self.is_over() {
             return;
         }
@@ -205,21 +206,13 @@ impl Run {
             self.run_until(self.world.now + random.log_between(1, SECOND));
             self.world.boot(*host, false);
         }
-        // If all nodes are cordoned, uncordon one. Cordons are saved on disk and survive the restart, and a new child
-        // cannot start while all nodes are cordoned.
-        let is_cordoned = |world: &World, host: HostId| {
-            let steering = world.hub(host).map(process_hub_core::Hub::steering);
-            steering.is_some_and(|steering| steering.nodes.get(&node_name(host)).is_some_and(|node| node.cordoned))
-        };
-        if !self.world.can_meet(core) {
-            return;
-        }
-        // A node shows its cordon only once it has joined.
-        self.wait_until_idle(core);
-        if core.iter().all(|host| is_cordoned(&self.world, *host)) {
+        // Cordons are saved on disk and survive the restart, and a new child cannot start while all nodes are cordoned.
+        if all_are_cordoned {
             self.world.steer(core[0], Steer::Uncordon);
         }
-        self.recovers(core, random);
+        if self.world.can_meet(core) {
+            self.recovers(core, random);
+        }
     }
 
     /// Restarts the nodes one by one, each as soon as the previous one reports ready. No declared child may be lost,
