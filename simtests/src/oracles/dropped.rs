@@ -96,7 +96,8 @@ impl Dropped {
             let lives = key.1 == truth.hosts[key.0].lives && instance.down.is_none() && instance.gone.is_none();
             let together = truth.settled_together(host, key.0).is_some_and(long);
             let slow = self.slow.get(&key).is_some_and(|slow| !long(*slow));
-            long(**since) && ready && lives && together && !slow && instance.stopping.is_none()
+            let has_taken_over = instance.up.is_some_and(|up| up > **since);
+            long(**since) && ready && lives && together && !slow && instance.stopping.is_none() && !has_taken_over
         };
         let Some((taker, _)) = self.offered.get(source).and_then(|to| to.iter().find(waits)) else { return };
         // The most recent messages may still be in flight, so they do not count as lost.
