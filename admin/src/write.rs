@@ -236,7 +236,11 @@ pub(crate) fn closed() -> ApiError {
 
 fn start_refused(error: &StartError) -> ApiError {
     use request::StartError as Why;
-    let StartError::Refused(why) = error else { return closed() };
+    let why = match error {
+        StartError::Refused(why) => why,
+        StartError::Distribution(_) => return ApiError::worded(status_of("refused"), "refused", error),
+        _ => return closed(),
+    };
     let code = match why {
         Why::NoChildren => "no_children",
         Why::AlreadyStarted(_) => "already_started",

@@ -154,6 +154,9 @@ impl Node {
             Input::Load { hub, sample } => self.hub_input(&hub, HubInput::Load(sample), effects),
             Input::Child { hub, sequence, event } => self.hub_input(&hub, HubInput::Child { sequence, event }, effects),
             Input::Altering { hub, wanted } => self.hub_input(&hub, HubInput::Altering { wanted }, effects),
+            Input::HandlerLimits { hub, starts, moves } => {
+                self.hub_input(&hub, HubInput::HandlerLimits { starts, moves }, effects)
+            }
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {

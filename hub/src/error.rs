@@ -85,6 +85,9 @@ pub enum OpenHubError {
     /// The node was shut down.
     #[error(transparent)]
     Closed(#[from] Closed),
+    /// [`Distributor::init`](crate::Distributor::init) has failed, for this reason.
+    #[error("the hub's distribution could not set itself up: {0}")]
+    Distribution(String),
 }
 
 /// A request to start children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the
@@ -102,6 +105,9 @@ pub enum StartError {
     /// unless the node has no store at all.
     #[error(transparent)]
     NotSaved(#[from] SaveError),
+    /// [`Distributor::children_init`](crate::Distributor::children_init) has refused the batch, for this reason.
+    #[error("the hub's distribution refused the start: {0}")]
+    Distribution(String),
 }
 
 /// A request to stop children failed as a whole. Nothing changed, with two exceptions: `initiate` timed out, or the

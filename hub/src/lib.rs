@@ -20,6 +20,7 @@ mod codec;
 mod compat;
 mod context;
 mod direct;
+mod distributor;
 mod driver;
 mod error;
 mod events;
@@ -63,6 +64,7 @@ pub use codec::{CodecError, Encoding, OldArgs};
 #[allow(deprecated, reason = "existing programs import it")]
 pub use compat::ListScope;
 pub use context::Context;
+pub use distributor::Distributor;
 #[cfg(feature = "json")]
 pub use error::JsonError;
 pub use error::{

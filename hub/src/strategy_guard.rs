@@ -16,8 +16,7 @@ use process_hub_core::strategy::{Candidate, Distribute, Migrate, Replicate, Sync
 /// hub does not serve (partition); or a change is sent to no node (synchronization).
 pub(crate) fn contained(mut config: HubConfig) -> HubConfig {
     if let Distribution::Custom(strategy) = config.distribution {
-        config.distribution =
-            Distribution::Custom(Contained::new(strategy, |rule| (rule.name().to_owned(), rule.version())));
+        config.distribution = contained_distribution(strategy);
     }
     if let Redundancy::Custom(strategy) = config.redundancy {
         config.redundancy =
@@ -34,6 +33,10 @@ pub(crate) fn contained(mut config: HubConfig) -> HubConfig {
             Synchronization::Custom(Contained::new(strategy, |rule| (rule.name().to_owned(), rule.version())));
     }
     config
+}
+
+pub(crate) fn contained_distribution(strategy: Arc<dyn Distribute>) -> Distribution {
+    Distribution::Custom(Contained::new(strategy, |rule| (rule.name().to_owned(), rule.version())))
 }
 
 /// The sync interval to use if the strategy's `sync_interval` panics.

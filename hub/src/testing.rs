@@ -90,6 +90,7 @@ impl Alone {
             services: Default::default(),
             events: broadcast::channel(8).0,
             hooks: Hooks::default(),
+            distributor: None,
             timing: Timing::new(&NodeId::new("n1").unwrap(), &HubId::new("hub").unwrap(), &Default::default()),
             phase: watch::Sender::new(None),
             readiness: watch::Sender::new(Err(process_hub_core::NotReady::Joining)),

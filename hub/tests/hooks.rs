@@ -6,7 +6,7 @@ mod any_order;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::config::HubConfig;
+use process_hub::core::config::{HubConfig, Redundancy};
 use process_hub::core::hook::{HookEvent, HookKind};
 use process_hub::core::id::HubId;
 use process_hub::core::spec::{ChildSpec, MetaValue, Metadata};
@@ -14,7 +14,7 @@ use process_hub::{HookError, HookHandler, Hub, HubEvent, NodeHandle, OpenHubErro
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
-use crate::support::{self, Ask, Counter, Network, cluster, id, node, until};
+use crate::support::{self, Ask, Counter, Network, cluster, cluster_of, id, node, until};
 
 /// A log that handlers append to, in the order in which they run.
 #[derive(Clone, Default)]
@@ -197,6 +197,65 @@ async fn alter_handlers_chain_without_changing_declared_specs() {
     hub.hooks().cancel(kind, ["x", "y", "swaps", "panics", "watch", "hangs"]).await.unwrap();
     hub.start_child(counter("e")).await.unwrap().unwrap();
     assert_eq!(seen.all().len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn alter_handlers_see_the_nodes_of_all_copies() {
+    let config = HubConfig { redundancy: Redundancy::replication(2), ..config() };
+    let (nodes, notes) = (cluster_of::<Counter>(&Network::default(), 3, config).await, Notes::default());
+    for (_, hub) in &nodes {
+        let notes = notes.clone();
+        let alter = HookHandler::alter_with_nodes("rank", move |hub: Hub, spec: ChildSpec, nodes| {
+            notes.add(format!("{nodes:?}"));
+            let rank = nodes.iter().position(|node| *node == hub.member().node).unwrap();
+            async move { ChildSpec::of::<Counter>(spec.id, rank as i64 + 1).unwrap() }
+        });
+        hub.hooks().register(HookKind::ChildDataAlter, [alter]).await.unwrap();
+    }
+    nodes[0].1.start_child(counter("c")).await.unwrap().unwrap();
+    let owners = nodes[0].1.operator().explain(&id("c")).await.unwrap().owners;
+    assert_eq!((owners.len(), notes.all()), (2, vec![format!("{owners:?}"); 2]));
+    let (rank, pid) = nodes[0].1.child(&id("c")).typed::<Counter>().call(Ask::Get).await.unwrap();
+    assert!(pid.contains(owners[rank as usize - 1].as_str()), "{pid} has started from {rank}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn users_dispatch_their_own_events_and_the_hubs() {
+    #[derive(Clone)]
+    struct Paid(u32);
+    #[derive(Clone)]
+    struct Shipped;
+
+    let (node, hub) = one_node().await;
+    let notes = Notes::default();
+    let paid = |id: &'static str| {
+        let notes = notes.clone();
+        HookHandler::custom(id, move |_, Paid(cents)| {
+            notes.add(format!("{id} {cents}"));
+            async {}
+        })
+    };
+    let hangs = HookHandler::custom("hangs", |_, _: Paid| std::future::pending());
+    let nested =
+        HookHandler::custom("nested", |hub: Hub, _: Shipped| async move { hub.hooks().dispatch(Paid(2)).await });
+    let handlers = [paid("b"), paid("a").priority(2), hangs.priority(1), nested];
+    hub.hooks().register(HookKind::Custom, handlers).await.unwrap();
+    hub.hooks().dispatch(Paid(1)).await;
+    assert_eq!(notes.all(), ["a 1", "b 1"]);
+    assert_eq!(node.stats().hook_handlers_failed, 1);
+    hub.hooks().cancel(HookKind::Custom, ["hangs", "a"]).await.unwrap();
+    hub.hooks().dispatch(Shipped).await;
+    assert_eq!(notes.all()[2..], ["b 2"]);
+
+    let mut events = hub.events();
+    hub.hooks().register(HookKind::QuorumLost, [notes.handler("h")]).await.unwrap();
+    hub.hooks().dispatch(HookEvent::QuorumLost { members: 1, needed: None }).await;
+    assert_eq!(notes.all()[3..], ["h quorum_lost"]);
+    assert!(events.try_next().is_none() && !hub.is_locked());
+
+    for (kind, handler) in [(HookKind::Custom, notes.handler("x")), (HookKind::QuorumLost, paid("x"))] {
+        assert_eq!(hub.hooks().register(kind, [handler]).await, Err(HookError::WrongKind { kind, id: "x".into() }));
+    }
 }
 
 #[tokio::test(start_paused = true)]

@@ -3,6 +3,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
 mod background;
+mod before_action;
 mod blocked;
 mod changed_types;
 mod cluster;
@@ -11,6 +12,7 @@ mod custom_strategies;
 mod defects;
 mod defer_move;
 mod direct;
+mod distributor;
 mod ends;
 mod get_or_start;
 mod groups;

@@ -344,7 +344,8 @@ pub(crate) struct EventsArgs {
 }
 
 fn event_names() -> PossibleValuesParser {
-    let hooks = HookKind::ALL.iter().filter(|kind| **kind != HookKind::ChildDataAlter).map(|kind| kind.key());
+    let is_event = |kind: &&HookKind| !matches!(kind, HookKind::ChildDataAlter | HookKind::Custom);
+    let hooks = HookKind::ALL.iter().filter(is_event).map(|kind| kind.key());
     PossibleValuesParser::new(hooks.chain(["view", "handler_failed", "lagged"]))
 }
 

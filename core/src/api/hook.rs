@@ -236,7 +236,7 @@ pub enum HookEvent {
     },
 }
 
-/// The kinds of [`HookEvent`], plus [`HookKind::ChildDataAlter`], which has no event.
+/// The kinds of [`HookEvent`], plus [`HookKind::ChildDataAlter`] and [`HookKind::Custom`], which have no such event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum HookKind {
@@ -300,6 +300,8 @@ pub enum HookKind {
     CoordinatorShutdown,
     /// New shared settings have taken effect.
     SettingsChanged,
+    /// The user has dispatched an event of a custom type. The core never reports one.
+    Custom,
 }
 
 impl HookKind {
@@ -335,6 +337,7 @@ impl HookKind {
         HookKind::ConfigMismatch,
         HookKind::CoordinatorShutdown,
         HookKind::SettingsChanged,
+        HookKind::Custom,
     ];
 
     /// The hook's name, as in ProcessHub for Elixir.
@@ -371,6 +374,7 @@ impl HookKind {
             HookKind::ConfigMismatch => "config_mismatch",
             HookKind::CoordinatorShutdown => "coordinator_shutdown",
             HookKind::SettingsChanged => "settings_changed",
+            HookKind::Custom => "custom",
         }
     }
 }

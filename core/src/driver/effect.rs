@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use super::Packet;
 use crate::driver::{CallKey, Reply, Trace};
-use crate::hook::HookEvent;
+use crate::hook::{HookEvent, TopologyChange};
 use crate::id::{Addr, ChildId, HubId, Member, NodeId, Pid, RequestId, Token};
 use crate::protocol::StateUse;
 use crate::saved::SavedState;
@@ -220,6 +220,19 @@ pub enum Effect {
         from: NodeId,
         /// The bytes.
         payload: Bytes,
+    },
+    /// Run the user's handlers before these instances move away. Emitted only after
+    /// [`Input::HandlerLimits`](crate::driver::Input::HandlerLimits). The instances keep serving until
+    /// [`ChildEvent::MayMove`](crate::driver::ChildEvent::MayMove) answers for each, or until the timeout.
+    BeforeMove {
+        /// Their hub.
+        hub: HubId,
+        /// Whether a member joined or left; `None` if the move has another cause.
+        cause: Option<TopologyChange>,
+        /// The new owner.
+        node: NodeId,
+        /// Each child, with its instance's `pid.sequence`.
+        instances: Vec<(ChildId, u64)>,
     },
 }
 

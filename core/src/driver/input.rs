@@ -133,6 +133,15 @@ pub enum Input {
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
     },
+    /// How long starts and moves may wait for the user's handlers that run before them. Initially both are zero.
+    HandlerLimits {
+        /// The hub.
+        hub: HubId,
+        /// Extends the timeout of each [`Effect::Alter`](super::Effect::Alter).
+        starts: Duration,
+        /// The timeout of each [`Effect::BeforeMove`](super::Effect::BeforeMove). Zero turns that effect off.
+        moves: Duration,
+    },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the
@@ -327,6 +336,8 @@ pub enum ChildEvent {
         /// The messages, oldest first.
         queued: Vec<QueuedMessage>,
     },
+    /// The answer to [`crate::driver::Effect::BeforeMove`]: the handlers have run, so the instance may move.
+    MayMove,
 }
 
 impl ChildEvent {

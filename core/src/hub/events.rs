@@ -40,6 +40,7 @@ impl Hub {
             }
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
+            ChildEvent::MayMove => self.placement.end_notice(step, &self.supervisor, sequence),
             ChildEvent::State { attempt, state, queued } => {
                 self.child_state(step, sequence, attempt, state, untraced(queued))
             }

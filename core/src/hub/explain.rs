@@ -92,7 +92,7 @@ impl Hub {
         if self.supervisor.is_held(key) {
             let runs = record.mine().is_some_and(|mine| mine.state == RowState::Running);
             obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
-        } else if record.mine().is_some_and(|mine| self.placement.deferrals().holds(mine.sequence)) {
+        } else if record.mine().is_some_and(|mine| self.placement.holds_move(mine.sequence)) {
             obstacles.push(Obstacle::Deferred);
         }
         if self.migrations.waits(key) {

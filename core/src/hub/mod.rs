@@ -145,6 +145,14 @@ pub enum HubInput {
         /// The bytes.
         payload: Bytes,
     },
+    /// How long starts and moves may wait for handlers. See
+    /// [`Input::HandlerLimits`](crate::driver::Input::HandlerLimits).
+    HandlerLimits {
+        /// Extends the timeout of each `Alter`.
+        starts: Duration,
+        /// The timeout of each `BeforeMove`. Zero turns that effect off.
+        moves: Duration,
+    },
 }
 
 impl HubInput {

@@ -123,7 +123,10 @@ impl Hub {
             let next = self.migrations.follow(step, site!(self), &mut self.work, key, sequence, act);
             return self.carry_out(step, sequence, next);
         }
-        if mine.state == RowState::Running && self.placement.defers(step, site!(self), key, sequence, act.as_ref()) {
+        if mine.state == RowState::Running
+            && (self.placement.defers(step, site!(self), key, sequence, act.as_ref())
+                || self.placement.awaits_handlers(step.now, site!(self), key, sequence, act.as_ref()))
+        {
             return;
         }
         match (mine.state, act) {

@@ -176,6 +176,10 @@ impl Hub {
                 HubInput::Congested(member) => self.congested(&member),
                 HubInput::Drained(member) => self.drained(step, &member),
                 HubInput::Altering { wanted } => self.supervisor.set_altering(wanted),
+                HubInput::HandlerLimits { starts, moves } => {
+                    self.supervisor.extend_alters(starts);
+                    self.placement.limit_notices(moves);
+                }
                 HubInput::Unreadable { id, reason } => {
                     self.placement.report_unreadable(step, site!(self), &mut self.outbox, &id, reason)
                 }
@@ -276,6 +280,7 @@ impl Hub {
         self.advance_getters(step);
         self.supervisor.announce_starts(step, &self.config);
         announce_moves(step);
+        self.placement.emit_notices(step);
         if tick {
             self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
             self.announce_forgotten(step);

@@ -40,6 +40,8 @@ enum Timer {
     BackOff,
     /// A busy instance reaches the limit for deferring its move.
     Deferral,
+    /// The user's handlers have not answered a `BeforeMove`.
+    Notice,
     /// A joining node stops waiting for the next part of a restore.
     Restore,
     /// A joining node stops looking for others.
@@ -57,7 +59,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 21] = [
+    const ALL: [Self; 22] = [
         Self::Quorum,
         Self::Barrier,
         Self::Sync,
@@ -73,6 +75,7 @@ impl Timer {
         Self::Finishing,
         Self::BackOff,
         Self::Deferral,
+        Self::Notice,
         Self::Restore,
         Self::Join,
         Self::Departure,
@@ -126,6 +129,7 @@ impl Hub {
             Timer::Finishing => self.finishing.deadline(),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
+            Timer::Notice => self.placement.notices().deadline(),
             Timer::Departure => self.presence.wish_deadline(),
             Timer::Restore => self.sync.restore_deadline(),
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
@@ -167,6 +171,7 @@ impl Hub {
                 }
             }
             Timer::Deferral => self.placement.expire_deferrals(step, site!(self)),
+            Timer::Notice => self.placement.expire_notices(step, site!(self)),
             Timer::Disk => self.disk.answer_due(step, step.now),
             Timer::Departure => self.presence.repeat_wish(step, topology!(self)),
             Timer::Restore => self.end_restore(step),

@@ -140,5 +140,6 @@ impl Placement {
 
     pub(crate) fn instance_ended(&mut self, sequence: u64) {
         self.deferrals.set(sequence, Deferral::default());
+        self.notices.forget(sequence);
     }
 }

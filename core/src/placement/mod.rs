@@ -7,6 +7,7 @@
 //! | `home` | gathers the claims, sends and withdraws grants |
 //! | `obey` | receives grants, and says which one `hub/reconcile.rs` carries out |
 //! | `defer` | lets a busy instance defer its move |
+//! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
 //! | `unreadable` | the members that cannot read a child's spec |
@@ -20,6 +21,7 @@ mod defer;
 mod grants;
 mod home;
 mod moves;
+mod notice;
 mod obey;
 mod pins;
 mod sabotage;
@@ -44,6 +46,7 @@ pub(crate) struct Placement {
     moves: moves::Moves,
     unreadable: unreadable::Unreadable,
     deferrals: defer::Deferrals,
+    notices: notice::Notices,
     balancer: Balancer,
     load_at: Option<Time>,
     pause: Option<Pause>,
@@ -96,5 +99,14 @@ impl Placement {
 
     pub(crate) fn deferrals(&self) -> &defer::Deferrals {
         &self.deferrals
+    }
+
+    pub(crate) fn notices(&self) -> &notice::Notices {
+        &self.notices
+    }
+
+    /// Whether an instance's move waits for the instance itself, or for the user's handlers.
+    pub(crate) fn holds_move(&self, sequence: u64) -> bool {
+        self.deferrals.holds(sequence) || self.notices.holds(sequence)
     }
 }

@@ -26,6 +26,8 @@ struct Asked {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Alters {
     wanted: bool,
+    /// Extends the timeout, for handlers that run before those that alter.
+    extra: Duration,
     asked: BTreeMap<u64, Asked>,
 }
 
@@ -34,13 +36,18 @@ impl Supervisor {
         self.alters.wanted = wanted;
     }
 
+    pub(crate) fn extend_alters(&mut self, extra: Duration) {
+        self.alters.extra = extra;
+    }
+
     /// Emits the starts of this step. If the user has handlers that alter specs, each `Start` is replaced with an
     /// `Alter`.
     pub(super) fn emit_starts(&mut self, step: &mut Step<'_>) {
         for effect in core::mem::take(&mut step.starting) {
             match effect {
                 Effect::Start { hub, spec, pid, .. } if self.alters.wanted => {
-                    self.alters.asked.insert(pid.sequence, Asked { spec: spec.clone(), until: step.now + TIMEOUT });
+                    let until = step.now + TIMEOUT + self.alters.extra;
+                    self.alters.asked.insert(pid.sequence, Asked { spec: spec.clone(), until });
                     step.fx.push(Effect::Alter { hub, pid, spec });
                 }
                 effect => step.fx.push(effect),

@@ -3,6 +3,7 @@
 mod cordons;
 mod deferrals;
 mod grants;
+mod notices;
 mod operators;
 mod pins;
 mod races;

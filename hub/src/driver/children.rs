@@ -17,7 +17,7 @@ use crate::driver::blocked::Blocked;
 use crate::driver::id_map::IdMap;
 use crate::driver::takeovers::Takeovers;
 use crate::driver::wakeups::Wakeups;
-use crate::hooks::Queue;
+use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
@@ -35,7 +35,7 @@ pub(crate) struct Children {
 #[derive(Debug)]
 struct Local {
     hub: Hub,
-    hooks: Queue,
+    hooks: Dispatcher,
     instances: IdMap<u64, Instance>,
     /// The instances that have an open direct route.
     routed: IdMap<u64, ChildId>,
@@ -112,7 +112,7 @@ impl Children {
     }
 
     pub(crate) fn open(&mut self, hub: Hub) {
-        let hooks = Queue::open(hub.clone());
+        let hooks = Dispatcher::open(hub.clone());
         let (instances, routed, blocked, takeovers) = Default::default();
         self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers });
     }
@@ -127,11 +127,11 @@ impl Children {
 
     /// Queues an event for the hub's hook handlers.
     pub(crate) fn hook(&mut self, id: &HubId, event: &HookEvent) {
-        if let Some(Local { hub, hooks, takeovers, .. }) = self.hubs.get_mut(id) {
+        if let Some(Local { hooks, takeovers, .. }) = self.hubs.get_mut(id) {
             if let HookEvent::PostNodeJoin { node } = event {
                 takeovers.joined(node);
             }
-            hooks.emit(hub, event);
+            hooks.emit(event);
         }
     }
 
@@ -153,10 +153,8 @@ impl Children {
         }
     }
 
-    /// Queues a spec for the `ChildDataAlter` hook handlers, which may change it. Returns false if the hub is unknown
-    /// or the queue is full.
-    pub(crate) fn alter(&mut self, id: &HubId, sequence: u64, spec: Arc<ChildSpec>, now: Time) -> bool {
-        self.hubs.get_mut(id).is_some_and(|Local { hub, hooks, .. }| hooks.alter(hub, sequence, spec, now))
+    pub(crate) fn hooks(&mut self, id: &HubId) -> Option<&mut Dispatcher> {
+        self.hubs.get_mut(id).map(|local| &mut local.hooks)
     }
 
     /// Starts an instance. A `standby` handles no messages until [`Self::serve`] is called. `awaits` delays the start

@@ -1,21 +1,19 @@
 //! Applies the core's effects.
 
-use std::sync::{Arc, PoisonError, RwLockWriteGuard};
+use std::sync::{PoisonError, RwLockWriteGuard};
 
 use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply};
-use process_hub_core::hook::{HookEvent, HookKind};
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId};
 use process_hub_core::links::Pushed;
-use process_hub_core::spec::ChildSpec;
 use process_hub_core::steering::Steered;
 use process_hub_core::{Lane, LoadSample, Phase, StopReason, Time};
 
 use smol_str::SmolStr;
 
 use crate::driver::{Caller, Driver};
-use crate::error::{Closed, OpenHubError};
+use crate::error::OpenHubError;
 use crate::events::HubEvent;
-use crate::hooks::{Change, HookError, discard};
 use crate::instance::mailbox::{Envelope, Take};
 use crate::layer::Layer;
 use crate::shared::HubSlot;
@@ -92,7 +90,8 @@ impl Driver {
                 }
                 self.reply(id, reply);
             }
-            Effect::Alter { hub, pid, spec } => self.alter(now, hub, pid.sequence, spec),
+            Effect::Alter { hub, pid, spec } => self.before_start(&hub, pid.sequence, spec),
+            Effect::BeforeMove { hub, cause, node, instances } => self.before_move(&hub, cause, node, instances),
             Effect::Hook { hub, event } => {
                 let has_no_state =
                     matches!(&event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(&hub, id));
@@ -267,28 +266,6 @@ impl Driver {
         }
         self.children.hook(hub, &event);
         self.emit(hub, || HubEvent::Hook(event));
-    }
-
-    fn alter(&mut self, now: Time, hub: HubId, sequence: u64, spec: Arc<ChildSpec>) {
-        if !self.children.alter(&hub, sequence, spec.clone(), now) {
-            self.follow_ups.push_back(Input::Child { hub, sequence, event: ChildEvent::Altered { spec } });
-        }
-    }
-
-    /// Registers or cancels hook handlers. Notifies the core when the first `ChildDataAlter` handler is added or the
-    /// last is removed.
-    pub(super) fn change_hooks(&mut self, now: Time, hub: HubId, change: Change) -> Result<(), HookError> {
-        let Some(shared) = self.children.hub(&hub).map(|hub| hub.shared().clone()) else {
-            discard(change);
-            return Err(Closed.into());
-        };
-        let before = shared.hooks.wants(HookKind::ChildDataAlter);
-        shared.hooks.change(change)?;
-        let wanted = shared.hooks.wants(HookKind::ChildDataAlter);
-        if wanted != before {
-            self.handle(now, Input::Altering { hub, wanted });
-        }
-        Ok(())
     }
 
     /// Ends all hubs at shutdown. Emits `CoordinatorShutdown` for those that have not emitted it by leaving.

@@ -7,6 +7,7 @@ mod checkup;
 mod children;
 mod dialler;
 mod effects;
+mod handlers;
 mod id_map;
 mod inbox;
 mod journal;
@@ -36,7 +37,6 @@ use std::time::Duration;
 
 use process_hub_core::config::HubOptions;
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
-use process_hub_core::hook::HookKind;
 use process_hub_core::id::{HubId, RequestId};
 use process_hub_core::{Node, Time};
 use tokio::sync::oneshot;
@@ -446,9 +446,7 @@ impl Driver {
         // addresses to join would wrongly appear ready.
         let (opened, mut outcome) = oneshot::channel();
         self.request(now, request, Caller::Open(hub.clone(), opened));
-        if hub.shared().hooks.wants(HookKind::ChildDataAlter) {
-            self.handle(now, Input::Altering { hub: hub.id().clone(), wanted: true });
-        }
+        self.announce_handlers(now, &hub, handlers::Awaited::default());
         self.refresh_settings(now);
         self.begin_restore(now, hub.id());
         if let Ok(outcome) = outcome.try_recv() {

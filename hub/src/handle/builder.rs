@@ -14,13 +14,14 @@ use tokio::sync::{broadcast, oneshot};
 
 use crate::child::Child;
 use crate::direct::Routes;
+use crate::distributor::{AnyDistributor, Distributor};
 use crate::error::{Closed, OpenHubError};
 use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::layer::{Extension, Extensions, Layer};
 use crate::resources::{Needs, Resources};
 use crate::shared::{Command, Hub, HubShared, NodeShared, Obstacles, OnBlocked, answered};
-use crate::strategy_guard::contained;
+use crate::strategy_guard::{contained, contained_distribution};
 use crate::timing::Timing;
 use crate::view::ReadView;
 use crate::watch;
@@ -38,6 +39,7 @@ pub struct HubBuilder {
     config: HubConfig,
     kinds: Result<Kinds, OpenHubError>,
     hooks: Vec<Change>,
+    distributor: Option<Arc<dyn AnyDistributor>>,
     children: Vec<ChildSpec>,
     resources: Resources,
     needs: Vec<(&'static str, Needs)>,
@@ -57,6 +59,7 @@ impl HubBuilder {
             config,
             kinds: Ok(Kinds::default()),
             hooks: Vec::new(),
+            distributor: None,
             children: Vec::new(),
             resources: Resources::default(),
             needs: Vec::new(),
@@ -109,6 +112,14 @@ impl HubBuilder {
     /// starts at once.
     pub fn takeover_delay<C: Child>(mut self, delay: Duration) -> Self {
         self.takeover_delays.insert(C::KIND, delay);
+        self
+    }
+
+    /// Places children by a custom strategy that also sets itself up with the hub, or checks starts. It replaces the
+    /// configuration's distribution.
+    pub fn distribution<D: Distributor>(mut self, strategy: Arc<D>) -> Self {
+        self.config.distribution = contained_distribution(strategy.clone());
+        self.distributor = Some(strategy);
         self
     }
 
@@ -196,10 +207,15 @@ impl HubBuilder {
             view,
             events,
             hooks,
+            distributor: self.distributor,
             timing,
             phase,
             readiness,
         }));
+        if let Some(strategy) = &hub.0.distributor {
+            strategy.set_up(&hub).await.map_err(OpenHubError::Distribution)?;
+        }
+        hub.0.hooks.leave_to_driver();
         for extension in &extensions {
             extension.clone().prepare(Layer::of(&hub)).await.map_err(OpenHubError::Extension)?;
         }

@@ -66,6 +66,10 @@ impl Hub {
         check_kind::<C>(&spec)?;
         let (runtime, id) = (self.runtime(), spec.id.clone());
         let deadline = runtime.now() + timeout;
+        if self.0.distributor.is_some() && !self.runs::<C>(&id)? && !self.keeps(&id) {
+            let checked = self.check_start(std::slice::from_ref(&spec), timeout).await;
+            checked.map_err(|refusal| GetOrStartError::Failed { id: id.clone(), reason: refusal.to_string() })?;
+        }
         while !self.runs::<C>(&id)? {
             let (hub, timeout) = (self.id().clone(), deadline.since(runtime.now()));
             // Declare the guard before the request, so that on cancellation it sets the flag only after the reply's
@@ -83,6 +87,11 @@ impl Hub {
             }
         }
         Ok(ChildRef::new(self.clone(), id))
+    }
+
+    /// Whether the child exists and cannot end by itself, so that a get-or-start only waits for it.
+    fn keeps(&self, id: &ChildId) -> bool {
+        self.0.view.declared(id).is_some_and(|(spec, _)| spec.restart == Restart::Permanent)
     }
 
     /// Whether the child runs, as far as this node knows.

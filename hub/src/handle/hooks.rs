@@ -1,15 +1,17 @@
-//! Registering and cancelling the hook handlers of a running hub.
+//! Registering and cancelling the hook handlers of a running hub, and dispatching events to them.
 
-use process_hub_core::hook::HookKind;
+use std::any::Any;
+
+use process_hub_core::hook::{HookEvent, HookKind};
 use smol_str::SmolStr;
 use tokio::sync::oneshot;
 
 use crate::error::Closed;
-use crate::hooks::{Change, HandlerInfo, HookError, HookHandler};
+use crate::hooks::{Change, HandlerInfo, HookError, HookHandler, run_handlers};
 use crate::shared::{Command, Hub, answered};
 
 impl Hub {
-    /// The hub's hook handlers on this node: register, cancel or list them.
+    /// The hub's hook handlers on this node: register, cancel or list them, or dispatch an event to them.
     pub fn hooks(&self) -> HookHandlers<'_> {
         HookHandlers { hub: self }
     }
@@ -55,7 +57,22 @@ impl HookHandlers<'_> {
         self.hub.0.hooks.list()
     }
 
+    /// Runs this node's handlers for an event in the caller's task, and returns once all have ended. A [`HookEvent`] goes
+    /// to the handlers of its kind, and a value of any other type to the [custom](HookHandler::custom) handlers of that
+    /// type. Priorities, timeouts and the reports of failures apply as usual.
+    ///
+    /// The hub itself does not act on the event, and [`Hub::events`] does not show it. Handlers may be running for other
+    /// events at the same time.
+    pub async fn dispatch<E: Any + Clone + Send + Sync>(self, event: E) {
+        let kind = (&event as &dyn Any).downcast_ref::<HookEvent>().map_or(HookKind::Custom, HookEvent::kind);
+        run_handlers(self.hub, kind, &event, |_| true).await;
+    }
+
     async fn change(self, change: Change) -> Result<(), HookError> {
+        let change = match self.hub.0.hooks.change_early(change) {
+            Ok(changed) => return changed,
+            Err(change) => change,
+        };
         let (answer, changed) = oneshot::channel();
         let command = Command::Hooks { hub: self.hub.id().clone(), change, answer };
         self.hub.commands().send(command).await.map_err(|_| Closed)?;

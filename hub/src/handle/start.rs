@@ -132,6 +132,7 @@ impl StartChildren {
     pub async fn initiate(mut self) -> Result<(), StartError> {
         self.options.wait = false;
         let save_wait = self.save_wait()?;
+        self.check().await?;
         let (hub, request) = self.request();
         match ask(hub.commands(), request).await? {
             Reply::Start(outcome) => match outcome? {
@@ -142,14 +143,23 @@ impl StartChildren {
         }
     }
 
-    /// Submits the start and returns at once. The returned future yields the outcome, including a rejection.
+    /// Submits the start and returns at once, or once the hub's [`Distributor`](crate::Distributor) has checked it. The
+    /// returned future yields the outcome, including a rejection.
     ///
     /// # Errors
     /// When the node was shut down.
-    pub async fn submit(self) -> Result<Pending<StartResult, StartError>, Closed> {
+    pub async fn submit(mut self) -> Result<Pending<StartResult, StartError>, Closed> {
         let save_wait = self.save_wait();
+        if let Err(refusal) = self.check().await {
+            return Ok(Pending::new(async { Err(refusal) }));
+        }
         let (hub, request) = self.request();
         submit_durably(hub, request, save_wait, outcome).await
+    }
+
+    async fn check(&mut self) -> Result<(), StartError> {
+        self.options.timeout = self.hub.check_start(&self.children, self.options.timeout).await?;
+        Ok(())
     }
 
     fn save_wait(&self) -> Result<SaveWait, SaveError> {
@@ -203,9 +213,10 @@ impl IntoFuture for StartChildren {
     type Output = Result<StartResult, StartError>;
     type IntoFuture = BoxFuture<Self::Output>;
 
-    fn into_future(self) -> Self::IntoFuture {
+    fn into_future(mut self) -> Self::IntoFuture {
         Box::pin(async move {
             let (hub, silent, save_wait) = (self.hub.clone(), self.silent, self.save_wait()?);
+            self.check().await?;
             let result = outcome(self.ask().await?)?;
             if !silent {
                 result.errors.iter().for_each(|failure| log_failure(&hub, failure, result.rollback));

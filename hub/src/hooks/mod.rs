@@ -1,14 +1,17 @@
 //! Hook handlers: user code that a hub runs for its events on this node.
 
+mod before;
 mod table;
 mod worker;
 
+use std::any::{Any, TypeId};
 use std::fmt;
 use std::future::Future;
 use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub_core::hook::{HookEvent, HookKind};
+use process_hub_core::id::NodeId;
 use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 
@@ -16,19 +19,23 @@ use crate::error::Closed;
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
+pub(crate) use before::{Dispatcher, Limits};
 pub(crate) use table::{Hooks, discard};
-pub(crate) use worker::Queue;
+pub(crate) use worker::{NewInstance, run_handlers};
 
 /// The default time limit of a handler for one event.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-type Tell = dyn Fn(Hub, HookEvent) -> BoxFuture<()> + Send + Sync;
-type Alter = dyn Fn(Hub, ChildSpec) -> BoxFuture<ChildSpec> + Send + Sync;
+/// A [`HookEvent`], or an event of a custom type.
+type AnyEvent = dyn Any + Send + Sync;
+type Tell = dyn Fn(Hub, &AnyEvent) -> BoxFuture<()> + Send + Sync;
+type Alter = dyn Fn(Hub, ChildSpec, Vec<NodeId>) -> BoxFuture<ChildSpec> + Send + Sync;
 
 /// A handler's callback.
 #[derive(Clone)]
 pub(crate) enum Act {
-    Tell(Arc<Tell>),
+    /// Handles the events of one type.
+    Tell(TypeId, Arc<Tell>),
     Alter(Arc<Alter>),
 }
 
@@ -37,6 +44,7 @@ pub(crate) enum Act {
 /// A hub's handlers run one at a time, in their own task. Events come in order; for each, handlers run by descending
 /// priority, then in order of registration. A handler that panics or times out is aborted but stays registered, and the
 /// next one runs. The failure appears in the log, in the node's counters, and as [`crate::HubEvent::HandlerFailed`].
+/// The hub does not wait for a handler, unless it alters specs or runs [before its action](Self::before_action).
 ///
 /// ```
 /// use process_hub::HookHandler;
@@ -55,18 +63,35 @@ pub struct HookHandler {
     pub(crate) id: SmolStr,
     pub(crate) priority: i32,
     pub(crate) timeout: Duration,
+    pub(crate) is_before: bool,
     pub(crate) act: Act,
 }
 
 impl HookHandler {
-    /// A handler for events of any kind but [`HookKind::ChildDataAlter`]. Priority 0, timeout 5 s.
+    /// A handler for any kind of [`HookEvent`]. Priority 0, timeout 5 s.
     pub fn new<F, Fut>(id: impl AsRef<str>, handler: F) -> Self
     where
         F: Fn(Hub, HookEvent) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ()> + Send + 'static,
     {
-        let act = Act::Tell(Arc::new(move |hub, event| Box::pin(handler(hub, event))));
-        Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, act }
+        Self::custom(id, handler)
+    }
+
+    /// Creates a handler for [`HookKind::Custom`]. It receives the events of the type `E` that are
+    /// [dispatched](crate::HookHandlers::dispatch) on this node.
+    pub fn custom<E, F, Fut>(id: impl AsRef<str>, handler: F) -> Self
+    where
+        E: Any + Clone + Send + Sync,
+        F: Fn(Hub, E) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = ()> + Send + 'static,
+    {
+        let tell = move |hub, event: &AnyEvent| -> BoxFuture<()> {
+            match event.downcast_ref::<E>() {
+                Some(event) => Box::pin(handler(hub, event.clone())),
+                None => Box::pin(async {}),
+            }
+        };
+        Self::acting(id, Act::Tell(TypeId::of::<E>(), Arc::new(tell)))
     }
 
     /// Creates a handler for [`HookKind::ChildDataAlter`]. It receives the spec (kind, arguments and so on) of each
@@ -80,8 +105,37 @@ impl HookHandler {
         F: Fn(Hub, ChildSpec) -> Fut + Send + Sync + 'static,
         Fut: Future<Output = ChildSpec> + Send + 'static,
     {
-        let act = Act::Alter(Arc::new(move |hub, spec| Box::pin(handler(hub, spec))));
-        Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, act }
+        Self::alter_with_nodes(id, move |hub, spec, _| handler(hub, spec))
+    }
+
+    /// Like [`HookHandler::alter`], but the handler also receives the nodes that the child belongs to: one for each
+    /// copy, the first owner first.
+    pub fn alter_with_nodes<F, Fut>(id: impl AsRef<str>, handler: F) -> Self
+    where
+        F: Fn(Hub, ChildSpec, Vec<NodeId>) -> Fut + Send + Sync + 'static,
+        Fut: Future<Output = ChildSpec> + Send + 'static,
+    {
+        Self::acting(id, Act::Alter(Arc::new(move |hub, spec, nodes| Box::pin(handler(hub, spec, nodes)))))
+    }
+
+    fn acting(id: impl AsRef<str>, act: Act) -> Self {
+        Self { id: SmolStr::new(id), priority: 0, timeout: TIMEOUT, is_before: false, act }
+    }
+
+    /// Makes this node hold an action until the handler has returned, panicked or reached its
+    /// [`timeout`](Self::timeout). The handler cannot cancel the action.
+    ///
+    /// | registered for | this node holds |
+    /// |---|---|
+    /// | `PreChildrenStart` | the starts of the event's children |
+    /// | `PreChildrenRedistribution` | the moves of the event's children, which keep serving |
+    /// | `PreNodeJoin`, `PreNodeLeave`, `PreRedistribution` | its takeovers, and all moves from or to it |
+    ///
+    /// Other kinds reject the handler. Membership, leases, locks and stops never wait. Events of members are handled one
+    /// at a time and in order; batches of children are handled concurrently, so that none waits for another.
+    pub fn before_action(mut self) -> Self {
+        self.is_before = true;
+        self
     }
 
     /// Handlers of higher priority are run first. Default 0.
@@ -97,7 +151,12 @@ impl HookHandler {
     }
 
     pub(crate) fn fits(&self, kind: HookKind) -> bool {
-        matches!(self.act, Act::Alter(_)) == (kind == HookKind::ChildDataAlter)
+        let takes = match self.act {
+            Act::Alter(_) => kind == HookKind::ChildDataAlter,
+            Act::Tell(event, _) if event != TypeId::of::<HookEvent>() => kind == HookKind::Custom,
+            Act::Tell(..) => !matches!(kind, HookKind::ChildDataAlter | HookKind::Custom),
+        };
+        takes && (!self.is_before || before::has_action(kind))
     }
 }
 
@@ -132,9 +191,11 @@ pub enum HookError {
         /// The duplicate ids.
         ids: Vec<SmolStr>,
     },
-    /// An alter handler was given for a kind other than [`HookKind::ChildDataAlter`], or an ordinary handler was given
-    /// for `ChildDataAlter`. None of the handlers passed in the same call was registered.
-    #[error("handler `{id}` cannot handle {kind}: alter handlers are for child_data_alter, and only they are")]
+    /// A handler does not fit the kind of event. None of the handlers passed in the same call was registered.
+    #[error(
+        "handler `{id}` cannot handle {kind}: child_data_alter and custom take the handlers of those names, and only \
+         pre_* hooks take one that runs before its action"
+    )]
     WrongKind {
         /// The kind of event.
         kind: HookKind,

@@ -1,9 +1,9 @@
-//! The table of registered handlers. Only the driver writes it, or the hub's builder before the hub is opened.
+//! The table of registered handlers. Once the hub is open, only the driver writes it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, Mutex, PoisonError, RwLock};
 
 use process_hub_core::hook::HookKind;
 
@@ -17,6 +17,8 @@ pub(crate) struct Hooks {
     handlers: RwLock<BTreeMap<HookKind, Arc<[HookHandler]>>>,
     /// One bit for each kind that has handlers.
     wanted: AtomicU64,
+    /// Whether the driver has taken the table over.
+    is_driven: Mutex<bool>,
 }
 
 impl Hooks {
@@ -38,6 +40,16 @@ impl Hooks {
             handlers.iter().map(info).collect::<Vec<_>>()
         };
         handlers.iter().flat_map(of_kind).collect()
+    }
+
+    /// Makes a change at once while the hub is being built. Afterwards returns the change, for the driver to make.
+    pub(crate) fn change_early(&self, change: Change) -> Result<Result<(), HookError>, Change> {
+        let is_driven = self.is_driven.lock().unwrap_or_else(PoisonError::into_inner);
+        if *is_driven { Err(change) } else { Ok(self.change(change)) }
+    }
+
+    pub(crate) fn leave_to_driver(&self) {
+        *self.is_driven.lock().unwrap_or_else(PoisonError::into_inner) = true;
     }
 
     pub(crate) fn change(&self, change: Change) -> Result<(), HookError> {

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -9,77 +10,96 @@ use process_hub_core::Time;
 use process_hub_core::config::limits;
 use process_hub_core::driver::ChildEvent;
 use process_hub_core::hook::{HookEvent, HookKind};
+use process_hub_core::id::NodeId;
 use process_hub_core::spec::ChildSpec;
 use smol_str::SmolStr;
 use tokio::sync::mpsc;
 
 use crate::events::HubEvent;
 use crate::hooks::table::discard;
-use crate::hooks::{Act, HookHandler};
+use crate::hooks::{Act, AnyEvent, HookHandler};
 use crate::instance::{caught, yield_now};
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
 /// The most events queued for slow handlers. Further ones are dropped and counted.
-const ROOM: usize = 65_536;
+pub(super) const ROOM: usize = 65_536;
 /// The time limit for running all alter handlers on one spec, queueing included. After that, the core stops waiting for
 /// the altered spec.
 const ALTER_LIMIT: Duration = Duration::from_secs(5);
+
+/// An instance that starts once the handlers have run.
+#[derive(Debug)]
+pub(crate) struct NewInstance {
+    pub(crate) sequence: u64,
+    pub(crate) spec: Arc<ChildSpec>,
+    /// The child's owners.
+    pub(crate) nodes: Vec<NodeId>,
+    /// Whether the child comes from another node.
+    pub(crate) arrives: bool,
+}
 
 /// An event or a spec to run handlers for.
 #[derive(Debug)]
 enum Job {
     Tell(HookEvent),
-    Alter { sequence: u64, spec: Arc<ChildSpec>, until: Time },
+    Alter { instance: NewInstance, until: Time },
 }
 
-/// The driver's end of the job queue. When it is dropped, the worker finishes the queued jobs and ends.
-#[derive(Debug)]
-pub(crate) struct Queue {
+/// The sending end of the job queue. When its last clone is dropped, the worker finishes the queued jobs and ends.
+#[derive(Clone, Debug)]
+pub(super) struct Queue {
+    pub(super) hub: Hub,
     jobs: mpsc::Sender<Job>,
     /// Whether a job was dropped since the queue was last half empty.
-    is_full: bool,
+    is_full: Arc<AtomicBool>,
 }
 
 impl Queue {
     /// Spawns the task that runs a hub's handlers.
-    pub(crate) fn open(hub: Hub) -> Self {
+    pub(super) fn open(hub: Hub) -> Self {
         let (jobs, waiting) = mpsc::channel(ROOM);
-        let runtime = hub.runtime().clone();
-        runtime.spawn(Box::pin(work(hub, waiting)));
-        Self { jobs, is_full: false }
+        hub.runtime().spawn(Box::pin(work(hub.clone(), waiting)));
+        Self { hub, jobs, is_full: Arc::default() }
     }
 
     /// Queues an event for its handlers, if it has any.
-    pub(crate) fn emit(&mut self, hub: &Hub, event: &HookEvent) {
-        if !hub.shared().hooks.wants(event.kind()) {
-            return;
+    pub(super) fn emit(&self, event: &HookEvent) {
+        if self.hub.shared().hooks.wants(event.kind()) {
+            self.send(Job::Tell(event.clone()));
         }
-        let is_sent = self.jobs.try_send(Job::Tell(event.clone())).is_ok();
-        self.note(hub, is_sent);
     }
 
-    /// Counts the job as dropped unless `is_sent`, and logs once per overflow of the queue. An overflow lasts until the
-    /// queue is half empty, because even an overloaded queue accepts a job now and then.
-    fn note(&mut self, hub: &Hub, is_sent: bool) {
-        if is_sent {
-            self.is_full &= self.jobs.capacity() <= ROOM / 2;
-            return;
+    /// Queues an instance for the alter handlers. If there are none, or the queue is full, lets it start at once.
+    pub(super) fn alter(&self, instance: NewInstance) {
+        let (sequence, spec) = (instance.sequence, instance.spec.clone());
+        let (shared, until) = (self.hub.shared(), self.hub.runtime().now() + ALTER_LIMIT);
+        if !(shared.hooks.wants(HookKind::ChildDataAlter) && self.send(Job::Alter { instance, until })) {
+            shared.report(sequence, ChildEvent::Altered { spec });
         }
-        hub.shared().node.stats.hook_events_dropped.one();
-        if !std::mem::replace(&mut self.is_full, true) {
+    }
+
+    /// Returns false if the queue is full. An overflow lasts until the queue is half empty, because even an overloaded
+    /// queue accepts a job now and then.
+    fn send(&self, job: Job) -> bool {
+        let is_sent = self.jobs.try_send(job).is_ok();
+        if !is_sent {
+            self.note_dropped();
+        } else if self.jobs.capacity() > ROOM / 2 {
+            self.is_full.store(false, Ordering::Relaxed);
+        }
+        is_sent
+    }
+
+    /// Counts a dropped job, and logs once per overflow.
+    pub(super) fn note_dropped(&self) {
+        self.hub.shared().node.stats.hook_events_dropped.one();
+        if !self.is_full.swap(true, Ordering::Relaxed) {
             tracing::error!(
-                hub = %hub.id(),
+                hub = %self.hub.id(),
                 "handlers are too slow: {ROOM} events wait; further ones are dropped, and children start unaltered"
             );
         }
-    }
-
-    /// Queues a spec for the alter handlers. Returns false if the queue is full.
-    pub(crate) fn alter(&mut self, hub: &Hub, sequence: u64, spec: Arc<ChildSpec>, now: Time) -> bool {
-        let is_sent = self.jobs.try_send(Job::Alter { sequence, spec, until: now + ALTER_LIMIT }).is_ok();
-        self.note(hub, is_sent);
-        is_sent
     }
 }
 
@@ -98,24 +118,25 @@ async fn work(hub: Hub, mut jobs: mpsc::Receiver<Job>) {
     let mut is_late = false;
     while let Some(job) = jobs.recv().await {
         match job {
-            Job::Tell(event) => emit(hub, event).await,
-            Job::Alter { sequence, spec, until } => {
-                let spec = alter(hub, spec, until, &mut is_late).await;
-                hub.shared().report(sequence, ChildEvent::Altered { spec });
+            Job::Tell(event) => run_handlers(hub, event.kind(), &event, |handler| !handler.is_before).await,
+            Job::Alter { instance, until } => {
+                let spec = alter(hub, &instance, until, &mut is_late).await;
+                hub.shared().report(instance.sequence, ChildEvent::Altered { spec });
                 yield_now().await;
             }
         }
     }
 }
 
-async fn emit(hub: &Hub, event: HookEvent) {
-    let handlers = hub.shared().hooks.of(event.kind());
+/// Runs the handlers of `kind` that `is_meant` selects, in order.
+pub(crate) async fn run_handlers(hub: &Hub, kind: HookKind, event: &AnyEvent, is_meant: fn(&HookHandler) -> bool) {
+    let handlers = hub.shared().hooks.of(kind);
     for handler in handlers.iter() {
-        let Act::Tell(act) = &handler.act else { continue };
-        let (hub_again, event_again) = (hub.clone(), event.clone());
-        let ran = run(hub, handler.timeout, || act(hub_again, event_again)).await;
-        if let Err(why) = ran {
-            report(hub, event.kind(), handler, why);
+        if let Act::Tell(_, act) = &handler.act
+            && is_meant(handler)
+            && let Err(why) = run(hub, handler.timeout, || act(hub.clone(), event)).await
+        {
+            report(hub, kind, handler, why);
         }
     }
     discard(handlers);
@@ -123,8 +144,8 @@ async fn emit(hub: &Hub, event: HookEvent) {
 
 /// Passes a spec through the alter handlers in order, and skips those that fail. `is_late` ensures that a missed
 /// deadline is logged only once, until a handler runs in time again.
-async fn alter(hub: &Hub, declared: Arc<ChildSpec>, until: Time, is_late: &mut bool) -> Arc<ChildSpec> {
-    let mut spec = declared;
+async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut bool) -> Arc<ChildSpec> {
+    let mut spec = instance.spec.clone();
     let handlers = hub.shared().hooks.of(HookKind::ChildDataAlter);
     for handler in handlers.iter() {
         let Act::Alter(act) = &handler.act else { continue };
@@ -137,8 +158,8 @@ async fn alter(hub: &Hub, declared: Arc<ChildSpec>, until: Time, is_late: &mut b
             break;
         }
         *is_late = false;
-        let (hub_again, given) = (hub.clone(), ChildSpec::clone(&spec));
-        let why = match run(hub, handler.timeout.min(until.since(now)), || act(hub_again, given)).await {
+        let (given, nodes) = (ChildSpec::clone(&spec), instance.nodes.clone());
+        let why = match run(hub, handler.timeout.min(until.since(now)), || act(hub.clone(), given, nodes)).await {
             Ok(altered) if altered.id != spec.id => SmolStr::new_static("it returned the spec of another child"),
             Ok(altered) if altered.metadata.size() > limits::METADATA || altered.size() > limits::SPEC => {
                 SmolStr::new_static("it returned a spec that is too large")

@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, mpsc};
 
 use crate::direct::Routes;
 use crate::direct::watchdog::Watchdog;
+use crate::distributor::AnyDistributor;
 use crate::events::HubEvent;
 use crate::hooks::Hooks;
 use crate::kinds::Kinds;
@@ -56,6 +57,7 @@ pub(crate) struct HubShared {
     pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
+    pub(crate) distributor: Option<Arc<dyn AnyDistributor>>,
     pub(crate) timing: Timing,
     /// This node's phase in the hub, such as ready or leaving; `None` once the node has left the hub or ended.
     pub(crate) phase: watch::Sender<Option<Phase>>,

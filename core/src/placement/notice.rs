@@ -1,0 +1,116 @@
+//! Gives the user's handlers notice of a move, and holds the move until they have run or their time is up. The instance
+//! keeps serving and its grant stays valid meanwhile, as when a busy instance defers its move.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::driver::{Effect, StopReason};
+use crate::hook::TopologyChange;
+use crate::hub::Step;
+use crate::id::{ChildId, NodeId};
+use crate::placement::Placement;
+use crate::protocol::Act;
+use crate::registry::Key;
+use crate::site::Site;
+use crate::supervision::Supervisor;
+use crate::time::Time;
+
+type Instances = Vec<(ChildId, u64)>;
+
+/// The notices of moves, at most one for each local instance.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Notices {
+    /// How long a move waits. Zero if no handler runs before moves.
+    limit: Duration,
+    given: BTreeMap<u64, Notice>,
+    due: BTreeSet<(Time, u64)>,
+    /// The notices of this step, by target and cause.
+    unsent: BTreeMap<(NodeId, Option<TopologyChange>), Instances>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Notice {
+    Until(Time),
+    /// The move may go ahead, and may be retried without another notice.
+    Over,
+}
+
+impl Notices {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.due.first().map(|(until, _)| *until)
+    }
+
+    /// Whether the handlers for this instance's move are still running.
+    pub(super) fn holds(&self, sequence: u64) -> bool {
+        matches!(self.given.get(&sequence), Some(Notice::Until(_)))
+    }
+
+    pub(super) fn forget(&mut self, sequence: u64) {
+        if let Some(Notice::Until(until)) = self.given.remove(&sequence) {
+            self.due.remove(&(until, sequence));
+        }
+        invariant!(self.due.len() <= self.given.len(), "a timer has outlived its notice");
+    }
+}
+
+impl Placement {
+    pub(crate) fn limit_notices(&mut self, limit: Duration) {
+        self.notices.limit = limit;
+    }
+
+    /// Whether `act` is a move of the running instance that must wait for the handlers. Gives notice the first time.
+    pub(crate) fn awaits_handlers(
+        &mut self,
+        now: Time,
+        site: &Site<'_>,
+        key: &Key,
+        sequence: u64,
+        act: Option<&Act>,
+    ) -> bool {
+        let moves = matches!(act, Some(Act::Keep { yields: false } | Act::HandOver(..) | Act::End(StopReason::Moved)));
+        match self.notices.given.get(&sequence).copied() {
+            // An autonomous owner starts its copy without waiting, which turns the move into the end of a surplus copy.
+            Some(Notice::Until(_)) => moves || act == Some(&Act::End(StopReason::Superseded)),
+            Some(Notice::Over) => {
+                if !moves && site.view.is_complete() && self.decision(site, key).is_at_rest() {
+                    // The move was cancelled, so the next move gets a new notice.
+                    self.notices.forget(sequence);
+                }
+                false
+            }
+            None if !moves || self.notices.limit.is_zero() => false,
+            None => {
+                let Some(node) = site.successor(key) else { return false };
+                let Notices { limit, given, due, unsent } = &mut self.notices;
+                given.insert(sequence, Notice::Until(now + *limit));
+                due.insert((now + *limit, sequence));
+                unsent.entry((node, site.view.topology_change())).or_default().push((key.id.clone(), sequence));
+                true
+            }
+        }
+    }
+
+    /// Emits the notices of this step.
+    pub(crate) fn emit_notices(&mut self, step: &mut Step<'_>) {
+        while let Some(((node, cause), instances)) = self.notices.unsent.pop_first() {
+            step.fx.push(Effect::BeforeMove { hub: step.hub.clone(), cause, node, instances });
+        }
+    }
+
+    /// Lets an instance move, if it waits for the handlers.
+    pub(crate) fn end_notice(&mut self, step: &mut Step<'_>, supervisor: &Supervisor, sequence: u64) {
+        if self.notices.holds(sequence) {
+            self.notices.forget(sequence);
+            self.notices.given.insert(sequence, Notice::Over);
+            supervisor.get(sequence).inspect(|local| step.look_at(&local.key));
+        }
+    }
+
+    pub(crate) fn expire_notices(&mut self, step: &mut Step<'_>, site: &Site<'_>) {
+        for _ in 0..site.config.slice() {
+            let Some(&(_, sequence)) = self.notices.due.first().filter(|(until, _)| *until <= step.now) else { return };
+            self.end_notice(step, site.supervisor, sequence);
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! Runs handlers before their action. The core holds a start or a move until it gets the answer from here, or until its
+//! own deadline.
+//!
+//! These handlers have their own task, so neither they nor the ordinary handlers wait for the others. All batches share
+//! that task, so handlers that block can occupy only one thread.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::{StreamExt, stream};
+use process_hub_core::driver::ChildEvent;
+use process_hub_core::hook::{HookEvent, HookKind};
+use tokio::sync::mpsc;
+
+use crate::hooks::worker::{NewInstance, Queue, ROOM, run_handlers};
+use crate::hooks::{HookHandler, Hooks};
+use crate::runtime::BoxFuture;
+use crate::shared::Hub;
+use crate::wait::unless;
+use crate::watch;
+
+const MEMBERS: [HookKind; 3] = [HookKind::PreNodeJoin, HookKind::PreNodeLeave, HookKind::PreRedistribution];
+
+/// The time that the core allows beyond the handlers' timeouts, for the way to the handlers and back.
+const MARGIN: Duration = Duration::from_secs(1);
+
+/// Whether handlers of this kind can run before an action.
+pub(super) fn has_action(kind: HookKind) -> bool {
+    MEMBERS.contains(&kind) || matches!(kind, HookKind::PreChildrenStart | HookKind::PreChildrenRedistribution)
+}
+
+/// The sums of the timeouts of the handlers that run before an action. `None` where there is no such handler.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Limits {
+    members: Option<Duration>,
+    starts: Option<Duration>,
+    moves: Option<Duration>,
+}
+
+impl Limits {
+    pub(crate) fn of(hooks: &Hooks) -> Self {
+        let sum = |kinds: &[HookKind]| {
+            let all: Vec<_> = kinds.iter().map(|kind| hooks.of(*kind)).collect();
+            let before = all.iter().flat_map(|handlers| handlers.iter()).filter(|handler| handler.is_before);
+            before.map(|handler| handler.timeout).reduce(Duration::saturating_add)
+        };
+        Self {
+            members: sum(&MEMBERS),
+            starts: sum(&[HookKind::PreChildrenStart]),
+            moves: sum(&[HookKind::PreChildrenRedistribution]),
+        }
+    }
+
+    /// How long the core must hold a start; zero if not at all.
+    pub(crate) fn for_starts(self) -> Duration {
+        self.after_members(self.starts)
+    }
+
+    /// How long the core must hold a move; zero if not at all.
+    pub(crate) fn for_moves(self) -> Duration {
+        self.after_members(self.moves)
+    }
+
+    fn after_members(self, own: Option<Duration>) -> Duration {
+        let sum = self.members.into_iter().chain(own).reduce(Duration::saturating_add);
+        sum.map_or(Duration::ZERO, |sum| sum.saturating_add(MARGIN))
+    }
+}
+
+/// The driver's end of a hub's handlers. When it is dropped, their tasks finish the queued jobs and end.
+#[derive(Debug)]
+pub(crate) struct Dispatcher {
+    queue: Queue,
+    limits: Limits,
+    /// The jobs of the task, which is spawned for the first one.
+    jobs: Option<mpsc::Sender<BoxFuture<()>>>,
+    /// How many events of members have become jobs, and how many of these jobs have ended.
+    queued: u64,
+    ended: Arc<watch::Sender<u64>>,
+    /// The size of the batch that the last `PreChildrenStart` has announced, and its instances so far.
+    announced: usize,
+    batch: Vec<NewInstance>,
+}
+
+impl Dispatcher {
+    pub(crate) fn open(hub: Hub) -> Self {
+        let (limits, ended) = (Limits::of(&hub.shared().hooks), Arc::new(watch::Sender::new(0)));
+        Self { queue: Queue::open(hub), limits, jobs: None, queued: 0, ended, announced: 0, batch: Vec::new() }
+    }
+
+    pub(crate) fn set_limits(&mut self, limits: Limits) {
+        self.limits = limits;
+    }
+
+    /// Passes an event of the core to its handlers.
+    pub(crate) fn emit(&mut self, event: &HookEvent) {
+        match event {
+            HookEvent::PreChildrenStart { children } => self.announced = children.len(),
+            HookEvent::PostRedistribution { .. } | HookEvent::PostNodeJoin { .. } | HookEvent::PostNodeLeave { .. }
+                if self.is_behind() =>
+            {
+                // The end of a change of members must not overtake the handlers of its beginning.
+                let (queue, event) = (self.queue.clone(), event.clone());
+                return self.in_turn(async move { queue.emit(&event) });
+            }
+            _ if self.limits.members.is_some() && MEMBERS.contains(&event.kind()) => {
+                let (hub, event) = (self.queue.hub.clone(), event.clone());
+                self.in_turn(async move { run_handlers(&hub, event.kind(), &event, is_before).await });
+            }
+            _ => {}
+        }
+        self.queue.emit(event);
+    }
+
+    /// Runs the handlers that precede the start of an instance, and then those that alter its spec.
+    pub(crate) fn before_start(&mut self, instance: NewInstance) {
+        if self.limits.for_starts().is_zero() {
+            return self.queue.alter(instance);
+        }
+        self.batch.push(instance);
+        if self.batch.len() < self.announced {
+            return;
+        }
+        // New and restarting children have nothing to do with a change of members, and do not wait for its handlers.
+        let is_behind = self.is_behind();
+        let (held, free): (Vec<_>, Vec<_>) = self.batch.drain(..).partition(|instance| instance.arrives && is_behind);
+        for (batch, after_members) in [(held, true), (free, false)].into_iter().filter(|(batch, _)| !batch.is_empty()) {
+            let children = batch.iter().map(|instance| instance.spec.id.clone()).collect();
+            let queue = self.queue.clone();
+            let start = move || batch.into_iter().for_each(|instance| queue.alter(instance));
+            self.hold(HookEvent::PreChildrenStart { children }, after_members, start);
+        }
+    }
+
+    /// Runs the handlers that precede the move of these instances.
+    pub(crate) fn before_move(&mut self, event: HookEvent, sequences: Vec<u64>) {
+        let hub = self.queue.hub.clone();
+        let allow =
+            move || sequences.into_iter().for_each(|sequence| hub.shared().report(sequence, ChildEvent::MayMove));
+        self.hold(event, self.is_behind(), allow);
+    }
+
+    /// Calls `action` after the handlers of `event`. With `after_members`, these first wait for the handlers of the
+    /// changes of members so far, but no longer than one change may take.
+    fn hold(&mut self, event: HookEvent, after_members: bool, action: impl FnOnce() + Send + 'static) {
+        let (hub, turn, mut ended) = (self.queue.hub.clone(), self.queued, self.ended.subscribe());
+        let until = self.limits.members.filter(|_| after_members).map(|limit| hub.runtime().now() + limit);
+        let Some(room) = self.room() else { return action() };
+        room.send(Box::pin(async move {
+            if let Some(until) = until {
+                let _ = unless(hub.runtime().sleep_until(until), ended.wait_for(|ended| *ended >= turn)).await;
+            }
+            run_handlers(&hub, event.kind(), &event, is_before).await;
+            action();
+        }));
+    }
+
+    /// Runs `job` after the jobs for all earlier events of members.
+    fn in_turn(&mut self, job: impl Future<Output = ()> + Send + 'static) {
+        let (turn, ended) = (self.queued, self.ended.clone());
+        let Some(room) = self.room() else { return };
+        room.send(Box::pin(async move {
+            let _ = ended.subscribe().wait_for(|ended| *ended >= turn).await;
+            job.await;
+            ended.send_replace(turn + 1);
+        }));
+        self.queued += 1;
+    }
+
+    /// Whether handlers of a change of members have yet to end.
+    fn is_behind(&self) -> bool {
+        *self.ended.borrow() < self.queued
+    }
+
+    /// A place for one more job. `None` if too many wait: the job then counts as dropped.
+    fn room(&mut self) -> Option<mpsc::Permit<'_, BoxFuture<()>>> {
+        let queue = &self.queue;
+        let jobs = self.jobs.get_or_insert_with(|| {
+            let (jobs, mut waiting) = mpsc::channel::<BoxFuture<()>>(ROOM);
+            let waiting = stream::poll_fn(move |cx| waiting.poll_recv(cx));
+            queue.hub.runtime().spawn(Box::pin(waiting.for_each_concurrent(ROOM, std::convert::identity)));
+            jobs
+        });
+        jobs.try_reserve().inspect_err(|_| queue.note_dropped()).ok()
+    }
+}
+
+fn is_before(handler: &HookHandler) -> bool {
+    handler.is_before
+}
