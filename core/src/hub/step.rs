@@ -56,8 +56,10 @@ pub(crate) struct Step<'a> {
     pub(crate) decided: Vec<(u64, Decision)>,
     /// Children that have changed while a get-or-start waits for them.
     pub(crate) awaited: Vec<ChildId>,
-    /// Children affected by this step that have yet to be reconciled.
-    named: VecDeque<Key>,
+    /// Children affected by this step that have yet to be reconciled: the first, and the rest. Most steps have only
+    /// one, and need no allocation for it.
+    named: Option<Key>,
+    named_later: VecDeque<Key>,
 }
 
 impl<'a> Step<'a> {
@@ -75,7 +77,8 @@ impl<'a> Step<'a> {
             installed: false,
             decided: Vec::new(),
             awaited: Vec::new(),
-            named: VecDeque::new(),
+            named: None,
+            named_later: VecDeque::new(),
         }
     }
 
@@ -97,8 +100,10 @@ impl<'a> Step<'a> {
 
     /// Queues a child for reconciliation later in this step.
     pub(crate) fn look_at(&mut self, key: &Key) {
-        if self.named.back() != Some(key) {
-            self.named.push_back(key.clone());
+        match self.named_later.back().or(self.named.as_ref()) {
+            None => self.named = Some(key.clone()),
+            Some(last) if last != key => self.named_later.push_back(key.clone()),
+            Some(_) => {}
         }
     }
 
@@ -114,7 +119,7 @@ impl<'a> Step<'a> {
     }
 
     pub(crate) fn next_named(&mut self) -> Option<Key> {
-        self.named.pop_front()
+        core::mem::replace(&mut self.named, self.named_later.pop_front())
     }
 
     /// Answers an operator's request.
@@ -186,7 +191,7 @@ impl Hub {
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
             }
-            only_calls &= step.named.is_empty();
+            only_calls &= step.named.is_none();
             self.reconcile_named(step);
         }
         // Skip `finish` if the step only handled calls: in a steady hub a call unblocks no other work, and the checks
@@ -269,7 +274,7 @@ impl Hub {
         self.advance_moves(step, only_ticks);
         // Repeat until no child is queued. Answering requests can roll back a failed start, and the reply to that
         // request may then wait only for the affected children to be reconciled.
-        while !step.named.is_empty() {
+        while step.named.is_some() {
             self.reconcile_named(step);
             self.answer_requests(step);
         }

@@ -4,6 +4,8 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use smallvec::SmallVec;
+
 use super::context::ALL;
 use super::{Context, Dot, Key, Registry};
 use crate::hashing::stable_hash;
@@ -239,7 +241,7 @@ impl Registry {
     }
 
     /// Translates the incarnations that a message lists, and that its start ids refer to, into indices.
-    pub(crate) fn origins_of(&mut self, members: &[Member]) -> Vec<Option<u16>> {
+    pub(crate) fn origins_of(&mut self, members: &[Member]) -> SmallVec<[Option<u16>; 4]> {
         members.iter().map(|member| self.origin(member)).collect()
     }
 }

@@ -166,10 +166,13 @@ impl StartChildren {
     /// quorum or is overloaded.
     async fn ask(self) -> Result<Reply, Closed> {
         let hub = self.hub.clone();
+        if !self.wait_for_quorum {
+            return ask(hub.commands(), self.request().1).await;
+        }
         loop {
-            if !(self.wait_for_quorum && hub.is_locked() && hub.is_alive()) {
+            if !(hub.is_locked() && hub.is_alive()) {
                 match ask(hub.commands(), self.clone().request().1).await? {
-                    Reply::Start(Err(Refusal::Locked(_) | Refusal::Overloaded(_))) if self.wait_for_quorum => {}
+                    Reply::Start(Err(Refusal::Locked(_) | Refusal::Overloaded(_))) => {}
                     reply => return Ok(reply),
                 }
             }
