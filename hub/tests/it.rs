@@ -12,6 +12,7 @@ mod defects;
 mod defer_move;
 mod direct;
 mod ends;
+mod frames;
 mod get_or_start;
 mod groups;
 mod handover;

@@ -151,7 +151,10 @@ impl Hub {
             // same boot number. Raise the counter, so that the start's id is never reused.
             self.sync.skip_to(dot.counter());
         }
-        self.requests.supersede(cluster!(self), key);
+        if self.requests.supersede(cluster!(self), key) && self.phase == Phase::Ready {
+            // No row of the losing start will bring the acknowledgement that its answer waits for.
+            self.outbox.probe(self.phase);
+        }
         self.changed(step, &key.id);
         step.look_at(key);
     }

@@ -52,6 +52,7 @@ macro_rules! own {
             config: &$hub.config,
             me: &$hub.me,
             phase: $hub.phase,
+            max_protocol: $hub.options.max_protocol,
             view: &$hub.view,
             quorum: &$hub.quorum,
             registry: &$hub.registry,

@@ -464,6 +464,12 @@ impl Hub {
         self.peers.values().filter_map(|peer| peer.channel.outbound()).map(Outbound::in_flight).sum()
     }
 
+    /// Makes the deferred acknowledgements due now, for a model checker that lets no time pass.
+    #[cfg(feature = "internals")]
+    pub fn hurry_acks(&mut self) {
+        self.sync.hurry_acks();
+    }
+
     /// Limits a new hub to protocol versions up to `max_protocol`, which is clamped to
     /// [`VERSIONS`](crate::wire::VERSIONS).
     #[must_use]

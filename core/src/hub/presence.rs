@@ -127,6 +127,7 @@ impl Hub {
         self.reconcile_named(step);
         // The stops of a rollback must precede `Bye`, whatever the rate limit.
         self.sync.hurry();
+        self.sync.hurry_acks();
         self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
         self.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
     }

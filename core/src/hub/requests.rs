@@ -70,6 +70,13 @@ impl Hub {
         // instance) for the child.
         self.outbox.start(&self.registry, dot, spec.clone());
         self.declare(step, &key, dot, spec);
+        // If another member runs the child, its row brings the one acknowledgement that a start without leases needs.
+        if !self.outbox.is_awaited()
+            && self.requests.has_caller_waiting(number)
+            && (self.quorum.is_leased() || site!(self).owns(&key))
+        {
+            self.outbox.await_ack();
+        }
     }
 
     pub(super) fn stop_slice(&mut self, step: &mut Step<'_>, number: Number, most: usize) -> usize {
@@ -81,7 +88,7 @@ impl Hub {
                 self.requests.await_stopped(&self.registry, number, &key, awaited);
             }
         }
-        self.requests.stopped_slice(step, number, self.outbox.op());
+        self.requests.stopped_slice(step, number, self.outbox.stop_op());
         children.len()
     }
 

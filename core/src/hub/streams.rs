@@ -83,8 +83,15 @@ impl Hub {
             if sabotaged!(self.config, AnswerLate) && number % 8 == 7 {
                 return self.apply(step, from, &batch);
             }
-            self.sync.acknowledge(peer, (epoch, number));
+            if batch.prompt.includes(&self.me.node) {
+                self.sync.acknowledge(peer, (epoch, number));
+            } else {
+                self.sync.acknowledge_later(step.now, peer, (epoch, number));
+            }
             self.apply(step, from, &batch);
+            if let Some(ack) = batch.acks.iter().find(|ack| ack.to == self.me.node) {
+                self.batch_ack(step, from, (ack.epoch, ack.number), (epoch, number + 1));
+            }
             // Look the peer up again: applying the batch may have dropped it, or replaced it with a new incarnation.
             next = self.peers.channel_mut(from).and_then(Channel::next_held);
         }

@@ -50,7 +50,8 @@ enum Timer {
     Steering,
     /// An operator's command stops waiting for the disk.
     Disk,
-    /// The rate limit on broadcasts allows pending changes to be sent.
+    /// The rate limit on broadcasts allows pending changes to be sent, or no broadcast has come to carry the deferred
+    /// acknowledgements.
     Broadcast,
 }
 
@@ -131,7 +132,9 @@ impl Hub {
             Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
             Timer::Steering => self.placement.moves().deadline(),
             Timer::Disk => self.disk.deadline(),
-            Timer::Broadcast => self.has_changes_to_send().then(|| self.sync.broadcast_at()),
+            Timer::Broadcast => {
+                earlier(self.has_changes_to_send().then(|| self.sync.broadcast_at()), self.sync.acks_at())
+            }
         }
     }
 

@@ -7,7 +7,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::{
     Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
 };
-use crate::id::Member;
+use crate::id::{Member, NodeId};
 use crate::wire::bounded;
 
 /// Whether a batch is part of the listing that opens a member's stream of changes. The listing contains the records
@@ -22,6 +22,40 @@ pub enum Snapshot {
     /// The last part of the listing. The receiver then removes the instance records that came from the sender's older
     /// streams, and that the listing did not include.
     Last,
+}
+
+/// The receivers that acknowledge a batch at once. The others may defer that for a short time.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub enum Prompt {
+    /// Every receiver.
+    #[default]
+    All,
+    /// The sender waits for no acknowledgement.
+    Nobody,
+    /// The sender waits for one acknowledgement, and asks this node for it.
+    Only(NodeId),
+}
+
+impl Prompt {
+    pub(crate) fn includes(&self, node: &NodeId) -> bool {
+        match self {
+            Self::All => true,
+            Self::Nobody => false,
+            Self::Only(only) => only == node,
+        }
+    }
+}
+
+/// An acknowledgement that a batch carries. It counts as a [`BatchAck`](super::HubMessage::BatchAck) right behind that
+/// batch.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct WireAck {
+    /// The node whose stream is acknowledged. Other receivers ignore the acknowledgement.
+    pub to: NodeId,
+    /// The epoch of that stream.
+    pub epoch: u32,
+    /// The number of the last applied batch.
+    pub number: u64,
 }
 
 /// A batch of changes, applied in this order: starts, stops, rows, removed rows, failures, the sender's confirmation
@@ -80,6 +114,12 @@ pub struct Batch {
     /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
     #[serde(skip)]
     pub unreadable: Vec<WireFailure>,
+    /// The receivers that acknowledge this batch at once. Since protocol version 5.
+    #[serde(skip)]
+    pub prompt: Prompt,
+    /// The acknowledgements that the sender had deferred. Since protocol version 5.
+    #[serde(skip)]
+    pub acks: Vec<WireAck>,
 }
 
 impl Batch {
@@ -88,6 +128,11 @@ impl Batch {
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
         declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len()
+    }
+
+    /// Whether the batch allows or carries deferred acknowledgements.
+    pub(crate) fn has_deferred_acks(&self) -> bool {
+        self.prompt != Prompt::All || !self.acks.is_empty()
     }
 }
 
@@ -104,6 +149,13 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<WireGrant>,
         #[serde(with = "bounded::list")] Vec<WireFailure>,
     ),
+    Acks(
+        Option<Pause>,
+        #[serde(with = "bounded::list")] Vec<WireGrant>,
+        #[serde(with = "bounded::list")] Vec<WireFailure>,
+        Prompt,
+        #[serde(with = "bounded::list")] Vec<WireAck>,
+    ),
 }
 
 impl Serialize for Batch {
@@ -113,6 +165,9 @@ impl Serialize for Batch {
 
         let (grants, unreadable) = (self.grants.clone(), self.unreadable.clone());
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
+            (pause, ..) if self.has_deferred_acks() => {
+                Tail::Acks(pause, grants, unreadable, self.prompt.clone(), self.acks.clone())
+            }
             (None, true, true) => Tail::Empty,
             (Some(pause), true, true) => Tail::Pause(pause),
             (pause, false, true) => Tail::Grants(pause, grants),
@@ -133,6 +188,9 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Pause(pause) => (Some(pause), Vec::new(), Vec::new()),
             Tail::Grants(pause, grants) => (pause, grants, Vec::new()),
             Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
+            Tail::Acks(pause, grants, unreadable, prompt, acks) => {
+                return Ok(Batch { pause, grants, unreadable, prompt, acks, ..batch });
+            }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })
     }

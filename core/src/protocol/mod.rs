@@ -30,7 +30,7 @@ use crate::request::CallError;
 use crate::spec::{ChildSpec, Labels, Role};
 use crate::wire::bounded;
 
-pub use batch::{Batch, Snapshot};
+pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::{HandoverStep, StateUse};
@@ -165,6 +165,7 @@ pub enum HubMessage {
         /// The batch's position in the stream, from 0, without gaps.
         number: u64,
         /// The changes.
+        #[serde(deserialize_with = "bounded::shared")]
         batch: Arc<Batch>,
     },
     /// Acknowledges that all batches of a stream up to and including `number` were applied.

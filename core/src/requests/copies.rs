@@ -75,15 +75,19 @@ impl Requests {
         (self.awaits(cluster, dot) && self.settle_start(cluster, key, dot)).then_some(dot)
     }
 
-    /// Fails the requests whose starts of this child have lost to a concurrent start.
-    pub(crate) fn supersede(&mut self, cluster: &Cluster<'_>, key: &Key) {
-        let Some(record) = cluster.registry.record(key) else { return };
+    /// Fails the requests whose starts of this child have lost to a concurrent start. Returns whether there were any.
+    pub(crate) fn supersede(&mut self, cluster: &Cluster<'_>, key: &Key) -> bool {
+        let Some(record) = cluster.registry.record(key) else { return false };
+        let mut has_failed = false;
         for loser in record.starts().iter().skip(1).map(|start| start.dot) {
             let is_up = record.rows().iter().any(|row| row.dot() == loser && row.state == RowState::Running);
-            if self.resolve(cluster, loser, || Outcome::Failed(None, ChildFailure::Superseded)) && !is_up {
+            let was_awaited = self.resolve(cluster, loser, || Outcome::Failed(None, ChildFailure::Superseded));
+            if was_awaited && !is_up {
                 self.superseded.insert(loser.counter());
             }
+            has_failed |= was_awaited;
         }
+        has_failed
     }
 
     /// Fails the request that waits for a start which is removed.

@@ -124,6 +124,11 @@ impl Requests {
         start.mapping.remove(id)
     }
 
+    /// Whether the caller of a start request waits for its outcome.
+    pub(crate) fn has_caller_waiting(&self, number: Number) -> bool {
+        matches!(self.open.get(&number), Some(Open::Start(start)) if start.wait && start.reply.is_some())
+    }
+
     /// Ends a slice of a start request. After the last one, answers a caller that does not wait for the children.
     pub(crate) fn declared_slice(&mut self, step: &mut Step<'_>, number: Number) {
         let Some(Open::Start(start)) = self.open.get_mut(&number) else { return };

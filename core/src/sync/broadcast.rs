@@ -24,6 +24,7 @@ pub(crate) struct Own<'a> {
     pub(crate) config: &'a HubConfig,
     pub(crate) me: &'a Member,
     pub(crate) phase: Phase,
+    pub(crate) max_protocol: u16,
     pub(crate) view: &'a View,
     pub(crate) quorum: &'a Quorum,
     pub(crate) registry: &'a Registry,
@@ -40,19 +41,21 @@ impl Synchronizer {
             self.pace.record(step.now);
             self.broadcast(step, own, peers, outbox);
         }
+        if self.acks_at().is_some_and(|at| at <= step.now) {
+            self.hurry_acks();
+        }
         if !outbox.is_empty() {
             return;
         }
         invariant!(outbox.batches() == 0, "[ack-last] an acknowledgement overtakes the changes that it caused");
-        for node in core::mem::take(&mut self.acks) {
-            peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
-        }
+        self.acks.send(step, peers);
     }
 
     fn broadcast(&mut self, step: &mut Step<'_>, own: &Own<'_>, peers: &mut Peers, outbox: &mut Outbox) {
         if !outbox.is_empty() {
             let gossip = own.config.synchronization.passes_on();
-            let batches = outbox.take();
+            let (awaited, mut batches) = (outbox.is_awaited(), outbox.take());
+            self.acks.attach(step.now, own, peers, &mut batches, awaited);
             let last = batches.len().saturating_sub(1);
             for (at, (mut batch, bytes)) in batches.into_iter().enumerate() {
                 self.log += u64::from(gossip);
@@ -76,7 +79,13 @@ impl Synchronizer {
     /// Acknowledges a peer's batches up to `position` with the next flush.
     pub(crate) fn acknowledge(&mut self, peer: &mut Peer, position: (u32, u64)) {
         peer.channel.ack = Some(position);
-        self.acks.push(peer.member.node.clone());
+        self.acks.add_prompt(&peer.member.node);
+    }
+
+    /// Acknowledges a peer's batches up to `position` with the next broadcast, or after a delay if there is none.
+    pub(crate) fn acknowledge_later(&mut self, now: Time, peer: &mut Peer, position: (u32, u64)) {
+        peer.channel.ack = Some(position);
+        self.acks.add_deferred(now, &peer.member.node);
     }
 
     /// Replaces the stream to a peer with one of an epoch higher than `above`, which begins with `opening`.

@@ -8,6 +8,7 @@ use crate::hub::Step;
 use crate::id::Member;
 use crate::protocol::{Batch, Hello, HubMessage, Mark};
 use crate::registry::{HostIx, Registry};
+use crate::sync::acks::RoundTrip;
 use crate::sync::stream::{Arrival, Inbound, Outbound};
 use crate::time::{Time, earlier};
 
@@ -20,8 +21,9 @@ pub(crate) struct Channel {
     to: Member,
     pub(super) out: Option<Outbound>,
     pub(super) inb: Inbound,
-    /// The stream position to acknowledge at the end of this step.
+    /// The stream position to acknowledge next.
     pub(super) ack: Option<(u32, u64)>,
+    pub(super) round_trip: RoundTrip,
     /// The link to the peer drops messages, so the stream to it is paused.
     congested: bool,
     /// When traffic with the peer last made progress towards its confirmation (mark) of the next view. The
@@ -35,8 +37,8 @@ pub(crate) struct Channel {
 
 impl Channel {
     pub(crate) fn new(to: Member) -> Self {
-        let inb = Inbound::default();
-        Self { to, out: None, inb, ack: None, congested: false, advanced_at: Time::ZERO, slow: false, missed: false }
+        let (inb, round_trip, advanced_at) = (Inbound::default(), RoundTrip::default(), Time::ZERO);
+        Self { to, out: None, inb, ack: None, round_trip, congested: false, advanced_at, slow: false, missed: false }
     }
 
     pub(crate) fn inbound(&self) -> &Inbound {
@@ -107,8 +109,12 @@ impl Channel {
     /// Sends the next batch. Its acknowledgement will confirm all operations up to number `op`. In a group of
     /// batches only the last may carry `op`, since the later batches may be lost after the first is acknowledged.
     pub(crate) fn push(&mut self, step: &mut Step<'_>, batch: &Arc<Batch>, bytes: usize, op: u64) {
-        let number = self.out.as_mut().and_then(|out| out.push(batch, bytes, op, step.now));
-        self.send(step, number.map(|number| (number, batch.clone())));
+        let Some(out) = &mut self.out else { return };
+        let Some(number) = out.push(batch, bytes, op, step.now) else { return };
+        if batch.prompt.includes(&self.to.node) {
+            self.round_trip.sent(step.now, (out.epoch(), number));
+        }
+        self.send(step, [(number, batch.clone())]);
     }
 
     pub(crate) fn send(&self, step: &mut Step<'_>, batches: impl IntoIterator<Item = (u64, Arc<Batch>)>) {
@@ -142,6 +148,7 @@ impl Channel {
         if !out.ack(epoch, number, told, step.now) {
             return false;
         }
+        self.round_trip.acknowledged(step.now, (epoch, number));
         let batches = out.go_on(number);
         self.slow &= !out.has_caught_up();
         self.send(step, batches);
@@ -188,6 +195,17 @@ impl Channel {
 
     pub(crate) fn next_held(&mut self) -> Option<(u64, Arc<Batch>)> {
         self.inb.next_held()
+    }
+
+    /// Whether flow control can do without the acknowledgement of `bytes` more for a while.
+    pub(super) fn can_wait_for_ack(&self, bytes: usize) -> bool {
+        !self.slow && self.outbound().is_none_or(|out| out.is_far_from_full(bytes))
+    }
+
+    /// Takes the position to acknowledge, if the next broadcast is sent to the peer.
+    pub(super) fn take_ack_to_carry(&mut self) -> Option<(u32, u64)> {
+        let flows = !self.congested && self.outbound().is_some_and(|out| out.is_listed() && !out.is_stuck());
+        self.ack.take_if(|_| flows)
     }
 
     pub(super) fn send_ack(&mut self, step: &mut Step<'_>) {

@@ -1,6 +1,7 @@
 //! Synchronization of the registry: numbered streams of changes, anti-entropy (periodic comparison and repair) of the
 //! declared children, and gossip.
 
+mod acks;
 mod broadcast;
 mod channel;
 pub(crate) mod compare;
@@ -41,8 +42,7 @@ pub(crate) struct Synchronizer {
     /// the streams to all members.
     log: u64,
     pace: outbox::Pace,
-    /// The members to acknowledge at the end of this step.
-    acks: Vec<NodeId>,
+    acks: acks::Owed,
     /// The members that have not yet been sent the whole listing of this node's instances.
     listing: BTreeSet<NodeId>,
     sync_at: Time,
@@ -79,8 +79,19 @@ impl Synchronizer {
         self.sync_at
     }
 
+    /// Whether a member waits for an acknowledgement from this node.
     pub(crate) fn owes_acks(&self) -> bool {
-        !self.acks.is_empty()
+        self.acks.has_prompt()
+    }
+
+    /// When the deferred acknowledgements stop waiting for a broadcast to carry them.
+    pub(crate) fn acks_at(&self) -> Option<Time> {
+        self.acks.deadline()
+    }
+
+    /// Makes the next flush send the deferred acknowledgements too.
+    pub(crate) fn hurry_acks(&mut self) {
+        self.acks.hurry();
     }
 
     /// Resets the rate limit, so that the next broadcast is sent at once.

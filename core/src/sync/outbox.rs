@@ -90,6 +90,8 @@ pub(crate) struct Outbox {
     /// The send window of a stream, in bytes.
     window: usize,
     op: u64,
+    stop_op: u64,
+    is_awaited: bool,
 }
 
 impl Outbox {
@@ -103,6 +105,8 @@ impl Outbox {
             waiting: 0,
             window: config.window(),
             op: 0,
+            stop_op: 0,
+            is_awaited: false,
         }
     }
 
@@ -138,6 +142,7 @@ impl Outbox {
         self.room(id.as_str().len() + 12 * dots.len() + 8, self.open.stops.len());
         let dots = dots.iter().map(|dot| self.table.dot(registry, *dot)).collect();
         self.open.stops.push(WireStop { id: id.clone(), dots });
+        self.stop_op = self.op;
     }
 
     pub(crate) fn row(&mut self, registry: &Registry, id: &ChildId, row: &Row) {
@@ -215,7 +220,7 @@ impl Outbox {
     /// Takes all batches, with their approximate sizes in bytes.
     pub(crate) fn take(&mut self) -> Vec<(Batch, usize)> {
         self.close();
-        self.waiting = 0;
+        (self.waiting, self.is_awaited) = (0, false);
         mem::take(&mut self.done)
     }
 
@@ -246,6 +251,20 @@ impl Outbox {
     /// wait for.
     pub(crate) fn op(&self) -> u64 {
         self.op
+    }
+
+    /// The number of the latest operation that removed a start. All members acknowledge it at once.
+    pub(crate) fn stop_op(&self) -> u64 {
+        self.stop_op
+    }
+
+    /// Records that a caller waits for the acknowledgement of a start in the next broadcast.
+    pub(crate) fn await_ack(&mut self) {
+        self.is_awaited = true;
+    }
+
+    pub(crate) fn is_awaited(&self) -> bool {
+        self.is_awaited
     }
 
     /// Advances the operation number. The caller then adds the change.

@@ -78,6 +78,11 @@ pub(crate) mod boxed {
     }
 }
 
+/// Decodes a value into an `Arc`. serde would first put it into a `Box`.
+pub(crate) fn shared<'de, D: Deserializer<'de>, T: Deserialize<'de>>(from: D) -> Result<Arc<T>, D::Error> {
+    T::deserialize(from).map(Arc::new)
+}
+
 /// Decodes a byte string of at most [`limits::FRAME`] bytes.
 pub(crate) fn bytes<'de, D: Deserializer<'de>>(from: D) -> Result<Bytes, D::Error> {
     from.deserialize_bytes(Raw::<{ limits::FRAME }>)

@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use core::ops::RangeInclusive;
 
 use crate::config::ConfigError;
-use crate::protocol::{Batch, HandoverStep, HubMessage, Message};
+use crate::protocol::{Batch, HandoverStep, HubMessage, Message, Prompt};
 
 /// The newest protocol version that this build speaks.
 pub const PROTOCOL: u16 = 5;
@@ -21,6 +21,9 @@ pub(crate) const OLDEST: u16 = 2;
 
 /// The first protocol version in which a message can travel in parts.
 pub(crate) const PARTS_SINCE: u16 = 4;
+
+/// The first protocol version in which a batch can allow and carry deferred acknowledgements.
+pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
 
 /// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
 /// ends speak, and the handshake refuses a node that has none of them.
@@ -103,10 +106,18 @@ impl HubMessage {
         Some(HubMessage::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step })
     }
 
-    /// This message without the fields that version 2 lacks; `None` if it uses none of them.
-    fn in_version_2(&self) -> Option<HubMessage> {
+    /// This message without the fields of its batch that `version` lacks; `None` if it uses none of them.
+    fn with_batch_in(&self, version: u16) -> Option<HubMessage> {
         let older = |batch: &Batch| {
-            (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
+            let mut batch = Cow::Borrowed(batch);
+            if version < DEFERRED_ACKS_SINCE && batch.has_deferred_acks() {
+                let batch = batch.to_mut();
+                (batch.prompt, batch.acks) = (Prompt::All, Vec::new());
+            }
+            if version == 2 && !batch.unreadable.is_empty() {
+                batch.to_mut().unreadable.clear();
+            }
+            if let Cow::Owned(batch) = batch { Some(Arc::new(batch)) } else { None }
         };
         Some(match self {
             HubMessage::Batch { epoch, number, batch } => {
@@ -145,7 +156,7 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let older = (version == 2).then(|| body.in_version_2()).flatten();
+        let older = body.with_batch_in(version);
         let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));

@@ -6,8 +6,8 @@ use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
-    RowState, Snapshot, Stamp, Standing, WireAssign, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant,
-    WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTrace,
+    Prompt, RowState, Snapshot, Stamp, Standing, WireAck, WireAssign, WireContext, WireDot, WireEntry, WireFailure,
+    WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -79,6 +79,8 @@ fn batch() -> Batch {
         restarted: vec![5],
         grants: Vec::new(),
         unreadable: Vec::new(),
+        prompt: Prompt::All,
+        acks: Vec::new(),
     }
 }
 
@@ -103,6 +105,12 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
     Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), unreadable, ..Batch::default() }
+}
+
+/// The batch of `grants`, with all that deferred acknowledgements add.
+fn acks() -> Batch {
+    let ack = WireAck { to: member("n2").node, epoch: 3, number: 300 };
+    Batch { prompt: Prompt::Only(ack.to.clone()), acks: vec![ack], ..grants(batch().failures) }
 }
 
 fn attributes() -> Attributes {
@@ -188,6 +196,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(Vec::new())) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(batch().failures)) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(acks()) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -300,6 +309,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if !batch.acks.is_empty() => "batch.acks".into(),
         HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
         HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),

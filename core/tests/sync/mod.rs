@@ -1,5 +1,6 @@
 //! Synchronization of the registry between members.
 
+mod acks;
 mod idle;
 mod large_starts;
 mod merge;

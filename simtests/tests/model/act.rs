@@ -199,6 +199,11 @@ impl Cluster {
                 return;
             }
             self.carry_out(state, at, &hub, outputs);
+            // Acknowledgements stay deferred only while a row may come to carry them, or no state would be at rest.
+            let mut instances = state.sides[at].iter().flat_map(|side| side.instances.values());
+            if instances.all(|instance| instance.life != Life::Starting) {
+                hub.hurry_acks();
+            }
             next = hub.next_timeout().filter(|due| *due <= soon).map(|due| (due, HubInput::Tick));
         }
         self.note_removed(state, at, &hub);

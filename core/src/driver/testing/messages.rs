@@ -10,8 +10,9 @@ use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
 use crate::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message,
-    Pause, Phase, RowState, Snapshot, Stamp, Standing, StateUse, WireAssign, WireContext, WireDot, WireEntry,
-    WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTerms,
+    Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse, WireAck, WireAssign, WireContext, WireDot,
+    WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
+    WireTerms,
 };
 use crate::request::CallError;
 use crate::wire::codec::encode;
@@ -335,6 +336,12 @@ impl Draw<'_> {
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
             unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             grants: self.some(Self::grant),
+            prompt: match self.below(4) {
+                0 | 1 => Prompt::All,
+                2 => Prompt::Nobody,
+                _ => Prompt::Only(self.node()),
+            },
+            acks: self.some(|draw| WireAck { to: draw.node(), epoch: draw.short(), number: draw.number() }),
         }
     }
 }

@@ -6,7 +6,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::protocol::{Batch, Mark, Snapshot};
+use crate::protocol::{Batch, Mark, Prompt, Snapshot};
 use crate::registry::HostIx;
 use crate::time::Time;
 
@@ -121,6 +121,11 @@ impl Outbound {
     /// Whether the peer is so far behind that new work should wait for it.
     pub(crate) fn is_full(&self) -> bool {
         !self.lagging && self.bytes > self.window / 2
+    }
+
+    /// Whether `bytes` more would leave the stream far from the point where new work waits.
+    pub(crate) fn is_far_from_full(&self, bytes: usize) -> bool {
+        self.bytes + bytes <= self.window / 8
     }
 
     pub(crate) fn full_since(&self) -> Option<Time> {
@@ -310,6 +315,10 @@ impl Outbound {
     fn oldest(&mut self, most: usize) -> Vec<(u64, Arc<Batch>)> {
         let send = |sent: &mut Sent| {
             sent.is_sent = true;
+            // The next part of a retransmission waits for this acknowledgement.
+            if sent.batch.prompt != Prompt::All {
+                Arc::make_mut(&mut sent.batch).prompt = Prompt::All;
+            }
             (sent.number, sent.batch.clone())
         };
         self.unacked.iter_mut().take(most).map(send).collect()

@@ -1,0 +1,161 @@
+//! When batches are acknowledged: at once if their sender waits for that, otherwise with the receiver's next broadcast.
+//!
+//! The sender decides, since only it knows what waits. So the batches of an older node are all acknowledged at once.
+
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::hub::Step;
+use crate::id::NodeId;
+use crate::peers::Peers;
+use crate::peers::peer::Peer;
+use crate::protocol::{Batch, Phase, Prompt, WireAck};
+use crate::sync::Own;
+use crate::sync::stream::RETRANSMIT;
+use crate::time::Time;
+use crate::wire::version::DEFERRED_ACKS_SINCE;
+
+/// How long an acknowledgement waits for a broadcast to carry it, before it is sent in a message of its own.
+const DELAY: Duration = Duration::from_millis(50);
+const _: () = assert!(DELAY.as_millis() * 10 <= RETRANSMIT.as_millis(), "the sender would resend needlessly");
+
+/// The most acknowledgements in one batch. Every member receives them all, and needs only its own.
+const CARRIED: usize = 8;
+
+/// The members whose batches this node has applied, and not acknowledged yet. Each is in one list at most.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Owed {
+    /// The members to acknowledge at the end of the next tick.
+    prompt: Vec<NodeId>,
+    /// The members to acknowledge with the next broadcast, or else at `due`.
+    deferred: Vec<NodeId>,
+    due: Option<Time>,
+}
+
+impl Owed {
+    pub(super) fn has_prompt(&self) -> bool {
+        !self.prompt.is_empty()
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        invariant!(
+            self.due.is_some() != self.deferred.is_empty(),
+            "[ack-soon] deferred acknowledgements have no timer"
+        );
+        self.due
+    }
+
+    /// Records that `node` waits for an acknowledgement. It also covers the deferred one.
+    pub(super) fn add_prompt(&mut self, node: &NodeId) {
+        if !self.prompt.contains(node) {
+            self.prompt.push(node.clone());
+            self.deferred.retain(|other| other != node);
+            self.due = self.due.filter(|_| !self.deferred.is_empty());
+        }
+    }
+
+    pub(super) fn add_deferred(&mut self, now: Time, node: &NodeId) {
+        if !self.prompt.contains(node) && !self.deferred.contains(node) {
+            self.deferred.push(node.clone());
+            self.due.get_or_insert(now + DELAY);
+        }
+    }
+
+    /// Ends the wait of all deferred acknowledgements.
+    pub(super) fn hurry(&mut self) {
+        self.prompt.append(&mut self.deferred);
+        self.due = None;
+    }
+
+    /// Takes the deferred acknowledgements that a broadcast can carry.
+    fn carry(&mut self, peers: &mut Peers) -> Vec<WireAck> {
+        let mut carried = Vec::new();
+        self.deferred.retain(|node| {
+            let channel = peers.channel_mut(node).filter(|_| carried.len() < CARRIED);
+            let Some((epoch, number)) = channel.and_then(|channel| channel.take_ack_to_carry()) else { return true };
+            carried.push(WireAck { to: node.clone(), epoch, number });
+            false
+        });
+        carried
+    }
+
+    /// Completes the last batch of a broadcast: adds the deferred acknowledgements, and names the members that must
+    /// acknowledge it at once. Acknowledgements that it cannot carry follow it, since a request may wait for them too.
+    pub(super) fn attach(
+        &mut self,
+        now: Time,
+        own: &Own<'_>,
+        peers: &mut Peers,
+        all: &mut [(Batch, usize)],
+        awaited: bool,
+    ) {
+        let is_new = |peer: &Peer| peer.protocol().min(own.max_protocol) >= DEFERRED_ACKS_SINCE;
+        // Under gossip the sender soon sends a batch directly to each member that has not acknowledged it.
+        if !own.config.synchronization.passes_on() && peers.accepted().all(is_new) {
+            if let [(batch, bytes)] = all {
+                batch.prompt = prompt(now, own, peers, (batch, *bytes), awaited);
+            }
+            if let Some((last, _)) = all.last_mut() {
+                last.acks = self.carry(peers);
+            }
+        }
+        self.hurry();
+    }
+
+    /// Sends the prompt acknowledgements.
+    pub(super) fn send(&mut self, step: &mut Step<'_>, peers: &mut Peers) {
+        for node in self.prompt.drain(..) {
+            peers.channel_mut(&node).into_iter().for_each(|channel| channel.send_ack(step));
+        }
+    }
+}
+
+/// The members that must acknowledge a broadcast of one batch at once. `awaited` says whether a caller needs one of its
+/// starts recorded on another member.
+fn prompt(now: Time, own: &Own<'_>, peers: &Peers, (batch, bytes): (&Batch, usize), awaited: bool) -> Prompt {
+    let is_steady = own.phase == Phase::Ready && own.view.is_complete();
+    let has_room = || peers.values().all(|peer| peer.channel.can_wait_for_ack(bytes));
+    if !is_steady || !is_routine(batch) || !has_room() || (awaited && own.quorum.is_leased()) {
+        return Prompt::All;
+    }
+    if !awaited {
+        return Prompt::Nobody;
+    }
+    let ready = peers.values().filter(|peer| peer.phase() == Some(Phase::Ready) && own.view.has(&peer.member));
+    let quickest = ready.min_by_key(|peer| peer.channel.round_trip.estimate(now));
+    quickest.map_or(Prompt::All, |peer| Prompt::Only(peer.member.node.clone()))
+}
+
+/// Whether a batch has only starts and rows. Stops, grants and probes wait for the acknowledgements of all members.
+fn is_routine(batch: &Batch) -> bool {
+    let routine = batch.starts.len() + batch.rows.len() + batch.gone.len();
+    let announces = batch.phase.is_some() || batch.installed.is_some() || batch.attributes.is_some();
+    routine > 0 && routine == batch.changes() && !announces && batch.pause.is_none()
+}
+
+/// How long a peer takes to acknowledge a batch at once.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct RoundTrip {
+    took: Option<Duration>,
+    /// The stream position of the batch that is being timed, and when it was sent.
+    timed: Option<((u32, u64), Time)>,
+}
+
+impl RoundTrip {
+    pub(super) fn sent(&mut self, now: Time, position: (u32, u64)) {
+        self.timed.get_or_insert((position, now));
+    }
+
+    /// One late answer only about doubles the estimate: a peer that looks slow is seldom asked again.
+    pub(super) fn acknowledged(&mut self, now: Time, position: (u32, u64)) {
+        if let Some((_, sent)) = self.timed.take_if(|(timed, _)| *timed <= position) {
+            let most = self.took.map_or(Duration::MAX, |took| took * 2 + Duration::from_millis(1));
+            self.took = Some(now.since(sent).min(most));
+        }
+    }
+
+    /// The estimate grows while the peer is silent.
+    fn estimate(&self, now: Time) -> Duration {
+        self.timed.map(|(_, sent)| now.since(sent)).max(self.took).unwrap_or_default()
+    }
+}
