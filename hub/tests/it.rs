@@ -14,6 +14,7 @@ mod defer_move;
 mod direct;
 mod distributor;
 mod ends;
+mod frames;
 mod get_or_start;
 mod groups;
 mod handover;
