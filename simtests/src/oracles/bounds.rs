@@ -113,6 +113,7 @@ pub(crate) fn bounds(
         restart_window: micros(hub.restart_window),
         max_restarts: hub.max_restarts,
         restart_backoff: micros(hub.restart_backoff),
+        drift: hub.clock_drift_ppm.into(),
         keepalive,
         probe,
         sync,

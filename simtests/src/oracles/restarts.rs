@@ -56,8 +56,8 @@ impl RestartRule {
         let Some(at) = failed.at.take() else { return };
         let limited = std::mem::take(&mut failed.limited);
         verdict.checked();
-        // Shorten each time span by 0.1 %, because the node's clock may run that much too fast.
-        let fast = |span: u64| span - span / 1_000;
+        // Shorten each time span by the hub's drift, and at least by 0.1 %, because the node's clock may run too fast.
+        let fast = |span: u64| span - (span / 1_000).max((span * truth.bounds.drift).div_ceil(1_000_000));
         let window = fast(truth.bounds.restart_window);
         // Skip a start that comes a whole `restart_window` after the failure, since no limit applies to it. The child
         // ran elsewhere meanwhile, or could not be started.

@@ -49,6 +49,8 @@ pub(crate) struct Bounds {
     pub(crate) max_restarts: u32,
     /// How long the second restart in the window waits; each one after it waits for twice as long.
     pub(crate) restart_backoff: u64,
+    /// How much too fast a node's clock may run, in millionths.
+    pub(crate) drift: u64,
     /// The longest time between two frames that keep a link alive.
     pub(crate) keepalive: u64,
     /// The interval at which the membership protocol probes members to detect failures.

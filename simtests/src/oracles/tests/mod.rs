@@ -61,6 +61,7 @@ fn bounds() -> Bounds {
         restart_window: 4 * SECOND,
         max_restarts: 3,
         restart_backoff: SECOND / 10,
+        drift: 200,
         keepalive: SECOND / 2,
         probe: SECOND / 3,
         sync: SECOND,
