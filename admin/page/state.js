@@ -27,7 +27,8 @@ import { Activity } from './activity.js';
  *   placements: (Copy & {pid: string, token: string})[]}} Child
  * @typedef {{by: string, nodes?: string[]}} Rule
  * @typedef {{what: string, node?: string, nodes?: string[], reason?: string, differs?: Difference[]}} Obstacle
- * @typedef {{id: string, rule: Rule, owners: string[], obstacles: Obstacle[], served_by?: string}} Explanation
+ * @typedef {{id: string, rule: Rule, owners: string[], obstacles: Obstacle[], served_by?: string,
+ *   avoided?: {node: string, reason: string}[]}} Explanation
  * @typedef {{deleted: boolean, state: unknown, state_version: number | null, keys: number, unsent: number,
  *   parked?: number, bytes: number, alarms: {name: string, at_ms: number, attempts: number}[],
  *   events?: Published[], pending?: Pending[]}} Stored

@@ -46,7 +46,7 @@ export const nodeNames = (nodes) => listed(nodes.map(nodeName));
  * @param {import('./state.js').Explanation} why
  * @returns {Part[]}
  */
-export function ownership({ rule, owners }) {
+export function ownership({ rule, owners, avoided }) {
   const chosen = nodeNames(rule.nodes ?? []);
   const belongs = ['It belongs to ', ...(owners.length ? nodeNames(owners) : ['no node'])];
   const otherwise = String(rule.nodes) === String(owners) ? ['.'] : ['. ', ...belongs, ' now.'];
@@ -58,6 +58,10 @@ export function ownership({ rule, owners }) {
     case 'load_balancer':
       return ['The load balancer chose ', ...chosen, ...otherwise];
     case 'assigned':
+      if (avoided) {
+        const failures = avoided.flatMap(({ node, reason }) => [' It failed on ', ...nodeNames([node]), `: ${reason}.`]);
+        return ['It is pinned to ', ...chosen, ...otherwise, ...failures];
+      }
       return ['A migration or a cordon pinned it to ', ...chosen, ...otherwise];
     case 'unassigned':
       return ['The load balancer has yet to choose its node.'];

@@ -21,8 +21,8 @@ use crate::error::ApiError;
 use crate::routes::{child_id, hub};
 use crate::shared::api::quorum::PlanRow;
 use crate::shared::api::steering::{
-    CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, ObstacleRow,
-    PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
+    AvoidedRow, CopyRow, Done, DrainedRow, ExplanationRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow,
+    ObstacleRow, PlanBody, RuleRow, SettingBody, SettingsRow, SizeBody, SteeringRow, UnsetBody, WeightBody,
 };
 use crate::write::{Wait, closed, known, wait_of};
 
@@ -285,7 +285,11 @@ fn explanation(why: &Explanation) -> ExplanationRow {
         role: copy.role,
         serves: copy.serves,
     });
+    let avoided = if let Rule::Avoiding { avoided, .. } = &why.rule { &avoided[..] } else { &[] };
+    let avoided =
+        avoided.iter().map(|(node, reason)| AvoidedRow { node: node.to_string(), reason: reason.to_string() });
     ExplanationRow {
+        avoided: avoided.collect(),
         served_by: None,
         id: why.id.to_string(),
         rule: rule(&why.rule),
@@ -300,7 +304,9 @@ fn rule(rule: &Rule) -> RuleRow {
         Rule::Ring { hash } => RuleRow::ConsistentHashing { hash: format!("{hash:016x}") },
         Rule::Mapping(nodes) => RuleRow::Mapping { nodes: names(nodes) },
         Rule::Balancer(nodes) => RuleRow::LoadBalancer { nodes: names(nodes) },
-        Rule::Assigned { nodes, by } => RuleRow::Assigned { nodes: names(nodes), through: by.to_string() },
+        Rule::Assigned { nodes, by } | Rule::Avoiding { nodes, by, .. } => {
+            RuleRow::Assigned { nodes: names(nodes), through: by.to_string() }
+        }
         Rule::Unassigned => RuleRow::Unassigned,
         _ => RuleRow::Custom,
     }

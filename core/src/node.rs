@@ -155,6 +155,7 @@ impl Node {
             Input::Child { hub, sequence, event } => self.hub_input(&hub, HubInput::Child { sequence, event }, effects),
             Input::Altering { hub, wanted } => self.hub_input(&hub, HubInput::Altering { wanted }, effects),
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
+            Input::CannotRun { hub, id, reason } => self.hub_input(&hub, HubInput::CannotRun { id, reason }, effects),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
                 let disk = Disk::holding(last.map(|last| *last), &hub, self.member());

@@ -75,6 +75,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let (hub, id, second) = (hub_id, RequestId(4), Duration::from_secs(1));
     let mut options = HubOptions::default();
     options.max_protocol = 2;
+    let mut moving = HubOptions::default();
+    moving.move_after_failures.insert(spec("c").kind, 3);
     let child = |event| driver::Input::Child { hub: hub(), sequence: 3, event };
     let steer = |act| driver::Input::Request { id, request: driver::Request::Steer { hub: hub(), act } };
     let request = |request| driver::Input::Request { id, request };
@@ -125,6 +127,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
             to: process_hub_core::id::NodeId::new("n2").unwrap(),
             payload: "hi".into(),
         },
+        driver::Input::CannotRun { hub: hub(), id: spec("c").id, reason: "no file".into() },
+        request(driver::Request::OpenHub(HubConfig::new(hub()).into(), moving)),
     ];
     let mut written = Vec::new();
     for input in &inputs {

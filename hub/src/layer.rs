@@ -24,7 +24,7 @@ use crate::resources::MissingResource;
 #[doc(hidden)]
 pub use crate::resources::Resources;
 use crate::runtime::Runtime;
-use crate::shared::Hub;
+use crate::shared::{Command, Hub};
 pub use crate::spans::{Callback, Scope, are_on as spans_are_on, current_trace, set_remote_parent};
 #[cfg(feature = "streams")]
 #[doc(hidden)]
@@ -167,6 +167,14 @@ impl Layer {
     /// nothing has changed.
     pub async fn offer_labels(&self, labels: Labels, on: bool) -> Result<(), SteerError> {
         self.0.operator().steer(Steer::Offer { labels, on }).await.map(drop)
+    }
+
+    /// Reports that this node cannot run a child now, as a failed [precondition](crate::HubBuilder::precondition) does.
+    /// An instance that is still starting is stopped if another node can take the child.
+    pub async fn cannot_run(&self, id: &ChildId, reason: &str) {
+        let command = Command::CannotRun { hub: self.0.id().clone(), id: id.clone(), reason: reason.into() };
+        // A node that has ended runs nothing.
+        let _ = self.0.commands().send(command).await;
     }
 
     /// The hub's part of [`NodeHandle::checkup`](crate::NodeHandle::checkup). `None` once the hub has ended.

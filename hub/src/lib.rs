@@ -25,6 +25,7 @@ mod error;
 mod events;
 mod group;
 mod handle;
+mod health_rules;
 mod hooks;
 mod instance;
 mod kinds;

@@ -82,6 +82,7 @@ impl Alone {
             direct: true,
             on_blocked: Default::default(),
             takeover_delays: Default::default(),
+            health: Default::default(),
             resources: Default::default(),
             obstacles: std::sync::Mutex::new(crate::shared::Obstacles { core: None, extension: None }),
             extensions: Vec::new(),

@@ -15,6 +15,7 @@ mod ends;
 mod get_or_start;
 mod groups;
 mod handover;
+mod health;
 mod hooks;
 mod journal;
 #[cfg(feature = "json")]

@@ -38,6 +38,9 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     }
     let owners = if why.owners.is_empty() { "no node".to_owned() } else { why.owners.join(", ") };
     line(format_args!("{} belongs to {owners}: {}", why.id, rule(&why.rule)));
+    for avoided in &why.avoided {
+        line(format_args!("it avoids {}, which could not run it: {}", avoided.node, avoided.reason));
+    }
     let mut rows = table::plain(["COPY ON", "PID", "ROLE", "SERVES"]);
     for copy in &why.copies {
         let serves = if copy.serves { "yes" } else { "no" };

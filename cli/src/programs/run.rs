@@ -173,7 +173,7 @@ impl Job {
             return Ok(placement.pid.node.to_string());
         }
         let reason = |obstacle: &Obstacle| match obstacle {
-            Obstacle::Failed { node, reason, .. } => Some(format!("it backs off on {node}, where {reason}")),
+            Obstacle::Failed { node, reason, .. } => Some(format!("it failed on {node}, where {reason}")),
             Obstacle::ViewIncomplete(_) => Some(format!("a lost node may still run it, for up to {takeover} s")),
             Obstacle::Occupied(node) => Some(format!("it is stopping on {node}")),
             Obstacle::Starting(node) if *node != hub.member().node => {

@@ -1,9 +1,9 @@
-//! Tests `process-hub run` on three nodes in separate network namespaces. Each round kills, stalls or cuts off the node
-//! that runs the program. `PROGRAM_ROUNDS` sets the number of rounds.
+//! Tests `process-hub run` on three nodes in separate network namespaces. The node that runs the program is killed,
+//! stalled or cut off, `PROGRAM_ROUNDS` times, or the program breaks there.
 
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
+use rustix::process::{Signal, kill_process};
 
 use crate::support::links::Links;
 use crate::support::namespaces::{Namespaces, Way};
@@ -93,4 +93,70 @@ fn program_never_runs_twice() {
     });
     script.await_gone();
     println!("{} runs wrote {} lines", runs(&script).len(), script.log().len());
+}
+
+/// A script that fails on a host for which a marker file exists.
+const FRAGILE: &str = r#"[ -e "$0.broken" ] && { echo 'no database' >&2; exit 3; }
+while :; do echo "$PROCESS_HUB_TOKEN" >>"$LOG"; sleep 0.1; done"#;
+
+#[test]
+fn broken_program_runs_elsewhere_and_stays() {
+    let Some(mut network) = Namespaces::or_skipped(&NAMES) else { return };
+    let script = Script::new(FRAGILE);
+    // Each host has the script under a path of its own.
+    let paths = NAMES.map(|name| format!("{}.{name}", script.path));
+    let install = |at: usize| std::os::unix::fs::symlink(&script.path, &paths[at]).unwrap();
+    let remove = |at: usize| std::fs::remove_file(&paths[at]).unwrap();
+    (0..NAMES.len()).for_each(install);
+    network.callers().within(|| {
+        let mut start = |at: usize| {
+            network.start_with(at, &["worker", "--nodes", "3", "--env", &script.variable, "--", &paths[at]], Node::run)
+        };
+        let mut nodes: Vec<_> = (0..NAMES.len()).map(&mut start).collect();
+        let await_next = |old: &String| until("the program runs again", || when(script.log().last() != Some(old), ()));
+        let stays = |nodes: &[Node], token: &String| {
+            settled(nodes, &script);
+            script.await_lines(script.log().len() + 50);
+            assert_eq!(settled(nodes, &script).1, *token, "the program was restarted");
+        };
+
+        // The owner returns without the file.
+        let (first, old) = settled(&nodes, &script);
+        nodes[first].signal(Signal::KILL);
+        await_next(&old);
+        let token = runs(&script).pop().unwrap();
+        remove(first);
+        nodes[first] = start(first);
+        stays(&nodes, &token);
+        install(first);
+
+        // The program breaks on its host, which then restarts.
+        for cause in ["status 127", "no database"] {
+            let (at, old) = settled(&nodes, &script);
+            match cause {
+                "status 127" => remove(at),
+                _ => std::fs::write(format!("{}.broken", paths[at]), "").unwrap(),
+            }
+            let began = Instant::now();
+            for process in script.processes().iter().filter(|process| !process.is_keeper) {
+                // The script's `sleep` may have ended meanwhile.
+                let _ = kill_process(process.pid, Signal::KILL);
+            }
+            await_next(&old);
+            let took = began.elapsed();
+            println!("after `{cause}` on {}, the program ran elsewhere in {took:.2?}", NAMES[at]);
+            assert!(!has_time_limits() || took <= Duration::from_secs(30), "{cause}: {took:?}");
+            let (next, token) = settled(&nodes, &script);
+            assert_ne!(next, at);
+            for node in &nodes {
+                let why = node.get("/v1/hubs/demo/children/worker/explain").1;
+                let avoided = why["avoided"].as_array().unwrap().iter().find(|it| it["node"] == NAMES[at]).unwrap();
+                assert!(avoided["reason"].as_str().unwrap().contains(cause), "{why}");
+            }
+            nodes[at].signal(Signal::KILL);
+            nodes[at] = start(at);
+            stays(&nodes, &token);
+        }
+    });
+    script.await_gone();
 }

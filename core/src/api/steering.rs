@@ -339,6 +339,16 @@ pub enum Rule {
     Unassigned,
     /// Another strategy, such as a custom one, chooses the owners.
     Other,
+    /// Like [`Rule::Assigned`], for a child that has failed on other members, or that they cannot run.
+    #[non_exhaustive]
+    Avoiding {
+        /// The nodes.
+        nodes: Vec<NodeId>,
+        /// The assigning node.
+        by: NodeId,
+        /// Those other members, each with its last reason.
+        avoided: Vec<(NodeId, SmolStr)>,
+    },
 }
 
 /// One copy of a child.
@@ -376,7 +386,7 @@ pub enum Obstacle {
     Queued,
     /// The named node should run the child, but has not started it yet.
     Starting(NodeId),
-    /// The child failed on `node` and has not come up since, or `node` cannot read its spec.
+    /// The child failed on `node` and has not come up since, or `node` has reported that it cannot run the child.
     Failed {
         /// The node.
         node: NodeId,

@@ -1,13 +1,14 @@
 //! The settings of a hub that [`HubConfig`](super::HubConfig) has no field for.
 
-use alloc::vec;
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-use smol_str::{SmolStr, ToSmolStr};
+use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
 use super::ConfigError;
+use crate::id::Kind;
 use crate::wire::{PROTOCOL, bounded, versions_up_to};
 
 /// Additional settings of a hub on one node. Start from the default, and set the fields that you need.
@@ -20,11 +21,15 @@ pub struct HubOptions {
     /// The highest protocol version that the hub uses on this node: one of [`VERSIONS`](crate::wire::VERSIONS), by
     /// default the newest. The driver limits its handshakes to match, with [`versions_up_to`].
     pub max_protocol: u16,
+    /// The kinds whose children move to another node after this many failures in a row on this one. An instance that
+    /// ends normally, or stays up for a minute, resets the count. 0 acts as 1. Default: none, so a child is restarted
+    /// where it failed.
+    pub move_after_failures: BTreeMap<Kind, u32>,
 }
 
 impl Default for HubOptions {
     fn default() -> Self {
-        Self { max_protocol: PROTOCOL }
+        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new() }
     }
 }
 
@@ -38,13 +43,19 @@ impl HubOptions {
     /// The options as (name, value as text). Flight records (recordings of a node, for replay) store this form, so
     /// adding an option does not change the record format.
     fn fields(&self) -> Vec<(&'static str, SmolStr)> {
-        vec![("max_protocol", self.max_protocol.to_smolstr())]
+        let moves = self.move_after_failures.iter();
+        let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
+        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).collect()
     }
 
     /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
         match name {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
+            "move_after_failures" => {
+                let (failures, kind) = value.split_once(' ')?;
+                self.move_after_failures.insert(Kind::new(kind).ok()?, failures.parse().ok()?);
+            }
             _ => return None,
         }
         Some(())

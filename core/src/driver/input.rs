@@ -133,6 +133,18 @@ pub enum Input {
         #[serde(deserialize_with = "bounded::any")]
         payload: Bytes,
     },
+    /// A declared child would fail on this node, for example because a file is missing. The hub treats the child as if
+    /// it had reached [`HubOptions::move_after_failures`](crate::config::HubOptions::move_after_failures) here, but
+    /// leaves a serving instance alone. To keep the child from moving here, send this when you would send
+    /// [`Input::Unreadable`].
+    CannotRun {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// Why, as text for operators.
+        reason: SmolStr,
+    },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

@@ -8,6 +8,7 @@ use smallvec::SmallVec;
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step, bounded};
 use crate::id::{ChildId, NodeId};
+use crate::placement::{Cause, Report};
 use crate::protocol::{Assignment, Batch, Phase, RowState, Snapshot, WireAssign, WireEntry, WireFailure, WireRow};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
 use crate::request::ChildFailure;
@@ -56,9 +57,17 @@ impl Hub {
                 self.start_failed_there(step, from, &failure.id, dot, failure.reason.clone());
             }
         }
-        for WireFailure { id, dot, reason } in &batch.unreadable {
+        let unreadable = batch.unreadable.iter().map(|failure| (failure, Cause::Unreadable));
+        let failing = batch.failing.iter().map(|(failure, round)| (failure, Cause::Failing { round: *round }));
+        for (WireFailure { id, dot, reason }, cause) in unreadable.chain(failing) {
             if let Some(dot) = resolve(&origins, *dot) {
-                self.placement.unreadable_there(step, site!(self), from, Key::new(id), dot, reason.clone());
+                self.placement.unfit_there(
+                    step,
+                    site!(self),
+                    from,
+                    Key::new(id),
+                    Report::new(dot, cause, reason.clone()),
+                );
             }
         }
         self.apply_marks(step, from, batch);
@@ -170,6 +179,7 @@ impl Hub {
         self.changed(step, &key.id);
         if !self.registry.record(key).is_some_and(|record| record.is_declared()) {
             self.supervisor.undeclared(key);
+            self.streaks.end(key);
             self.placement.undeclared(key);
             self.migrations.arrived(key);
             self.calls.reject_waiting(step, key);

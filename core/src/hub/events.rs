@@ -10,7 +10,7 @@ use crate::driver::{ChildEvent, ExitReason, Queued, StopReason};
 use crate::hook::HookEvent;
 use crate::hub::{Hub, Step, bounded};
 use crate::protocol::RowState;
-use crate::registry::{Dot, Row};
+use crate::registry::{Dot, Key, Row};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Role};
 use crate::supervision::{announce_started, describe_exit, emit_role, ends_child};
@@ -84,6 +84,7 @@ impl Hub {
         self.migrations.came(sequence);
         let Some(local) = self.supervisor.get(sequence) else { return };
         let (key, stopped) = (local.key.clone(), local.stop.is_some());
+        self.streaks.is_up(&key, step.now);
         if stopped {
             let mine = self.registry.mine(&key);
             if let Some(row) = mine.filter(|row| row.sequence == sequence) {
@@ -139,9 +140,10 @@ impl Hub {
         let failure = ChildFailure::StartFailed(reason.clone());
         step.hook(HookEvent::ChildStartFailed { id: key.id.clone(), reason: failure.clone() });
         self.supervisor.plan_restart(step, &self.config, &key, Some(dot));
-        // If this node cannot read the spec, announce that again. The child's home (the member that places it) has
-        // missed the first announcement, which may have reached it before the start did.
-        self.placement.announce_unreadable(site!(self), &mut self.outbox, &key);
+        // If this node cannot run the child, announce that again. The child's home (the member that places it) may have
+        // missed the first announcement, if that reached it before the start did.
+        self.placement.announce_unfit(site!(self), &mut self.outbox, &key);
+        self.count_failure(step, &key, dot, reason.clone());
         if stood_by {
             // Only a standby failed. The child still runs or its state is kept, so the start has not failed.
             return;
@@ -149,6 +151,16 @@ impl Hub {
         let node = self.me.node.clone();
         if !self.copy_failed(step, &key, dot, node, failure) {
             self.outbox.failure(&self.registry, &key.id, dot, reason);
+        }
+    }
+
+    /// Counts the failure of an instance, if its kind moves when it keeps failing. At the limit, reports that this node
+    /// cannot run the child.
+    fn count_failure(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, reason: SmolStr) {
+        let start = self.registry.winner(key).filter(|start| start.dot == dot);
+        let limit = start.and_then(|start| self.options.move_after_failures.get(&start.spec.kind));
+        if limit.is_some_and(|limit| self.streaks.failed(key, dot, step.now, *limit)) {
+            self.placement.report_failing(step, site!(self), &mut self.outbox, key, reason);
         }
     }
 
@@ -163,6 +175,13 @@ impl Hub {
         }
         if stood_by && !stopped {
             self.supervisor.plan_restart(step, &self.config, &key, dot);
+        }
+        match (reason, dot) {
+            _ if stopped || is_over => {}
+            (ExitReason::Error(_) | ExitReason::Killed, Some(dot)) => {
+                self.count_failure(step, &key, dot, describe_exit(reason))
+            }
+            _ => self.streaks.end(&key),
         }
         if !is_over {
             self.migrations.saving_copy_exited(step, site!(self), &key, sequence);

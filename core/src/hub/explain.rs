@@ -46,7 +46,15 @@ impl Hub {
     fn rule(&self, key: &Key, record: &Record) -> Rule {
         let assigned = record.winner().and_then(|start| start.assigned.as_deref());
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
+        let avoided = |node: &NodeId| {
+            assigned.filter(|assigned| !assigned.nodes.contains(node))?;
+            Some((node.clone(), self.placement.failing_on(site!(self), node, key)?.reason().clone()))
+        };
+        let avoided: Vec<_> = self.view.members().keys().filter_map(avoided).collect();
         match (&self.config.distribution, assigned) {
+            (_, Some(assigned)) if !avoided.is_empty() => {
+                Rule::Avoiding { nodes: assigned.nodes.clone(), by: assigned.by.clone(), avoided }
+            }
             (Distribution::ConsistentHashing, None) => Rule::Ring { hash: key.hash },
             (Distribution::Guided, Some(assigned)) if assigned.version == 0 => Rule::Mapping(assigned.nodes.clone()),
             (Distribution::CentralizedLoadBalancer(_), Some(assigned)) => Rule::Balancer(assigned.nodes.clone()),
@@ -83,8 +91,9 @@ impl Hub {
             obstacles.push(Obstacle::Paused);
         }
         let failed = self.supervisor.last_failure(key).filter(|(node, _)| self.view.members().contains_key(node));
-        let unable = owners.iter().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
-        let unable = unable.filter_map(|owner| Some((owner, self.placement.unreadable_on(site!(self), owner, key)?)));
+        let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
+        let unable =
+            unable.filter_map(|owner| Some((owner, self.placement.unfit_on(site!(self), owner, key)?.reason())));
         for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
             obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
         }

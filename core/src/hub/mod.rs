@@ -48,7 +48,7 @@ use crate::requests::finishing::Finishing;
 use crate::requests::{Getters, Requests};
 use crate::sabotage::Injected;
 use crate::settings::Settings;
-use crate::supervision::Supervisor;
+use crate::supervision::{Streaks, Supervisor};
 use crate::sync::Synchronizer;
 use crate::sync::outbox::Outbox;
 use crate::sync::stream::Outbound;
@@ -127,6 +127,13 @@ pub enum HubInput {
         /// Why the spec cannot be read, as text for operators.
         reason: SmolStr,
     },
+    /// A child would fail on this node. See [`Input::CannotRun`](crate::driver::Input::CannotRun).
+    CannotRun {
+        /// The child.
+        id: ChildId,
+        /// Why, as text for operators.
+        reason: SmolStr,
+    },
     /// Delays the move of a busy instance. See [`Input::DeferMove`](crate::driver::Input::DeferMove).
     DeferMove {
         /// The sequence number that identifies the instance on this node.
@@ -168,6 +175,7 @@ pub struct Hub {
     /// The effective configuration.
     config: HubConfig,
     options: HubOptions,
+    streaks: Streaks,
     // This node, as other members see it:
     me: Member,
     phase: Phase,
@@ -278,6 +286,7 @@ impl Hub {
             disk,
             finishing: Finishing::default(),
             options: HubOptions::default(),
+            streaks: Streaks::default(),
             outbox: Outbox::of(&config),
             work: Work::default(),
             defects: sabotage::Defects::default(),
@@ -472,7 +481,9 @@ impl Hub {
         self
     }
 
-    pub(crate) fn set_options(&mut self, options: HubOptions) {
+    /// Sets the options of a new hub, for tests that drive it without a node.
+    #[doc(hidden)]
+    pub fn set_options(&mut self, options: HubOptions) {
         self.options = options;
     }
 }

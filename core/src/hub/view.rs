@@ -124,7 +124,7 @@ impl Hub {
     /// mark announces that this node has installed the view, and has published all its claims.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
         let Some(from) = self.view.claiming() else { return };
-        if self.placement.announce_unreadable_slice(site!(self), &mut self.outbox) {
+        if self.placement.announce_unfit_slice(site!(self), &mut self.outbox) {
             return;
         }
         let starting = self.supervisor.starting_after(from).take(self.config.slice());

@@ -85,7 +85,8 @@ fn batch_weight(batch: &Batch) -> usize {
     let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
     let rows: usize = batch.rows.iter().map(|row| ENTRY + row.id.as_str().len()).sum();
     let gone: usize = batch.gone.iter().map(|gone| GONE + gone.id.as_str().len()).sum();
-    let failures = batch.failures.iter().chain(&batch.unreadable);
+    let failures =
+        batch.failures.iter().chain(&batch.unreadable).chain(batch.failing.iter().map(|(failure, _)| failure));
     let failures: usize = failures.map(|failure| ENTRY + failure.reason.len()).sum();
     let grants: usize = batch.grants.iter().map(|grant| 2 * ENTRY + grant.id.as_str().len() + grant.names_len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();

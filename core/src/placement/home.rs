@@ -184,16 +184,18 @@ impl Placement {
         let how = site.how(record);
         let grants =
             decide_wrongly(site.config, &claims, &wanted, how).unwrap_or_else(|| decide(&claims, &targets, how));
-        let is_provisional = targets != wanted.owners || targets.len() < wanted.copies || site.lacks_mapping(&subject);
+        let is_displaced = targets != wanted.owners || !wanted.cordoned.is_empty();
+        let is_provisional = is_displaced || targets.len() < wanted.copies || site.lacks_mapping(&subject);
         Decision { start: record.winner().map(|start| start.dot), grants, is_provisional, unseen_start_on }
     }
 
     pub(super) fn wanted<'a>(&self, site: &Site<'a>, subject: &Subject<'_>, claims: &[Claim<'_>]) -> Wanted<'a> {
         let owners = site.view.owners(subject);
-        let is_new = |node: &NodeId| claims.iter().all(|claim| claim.node != node || claim.outdated);
+        let is_new =
+            |node: &NodeId| !claims.iter().any(|claim| claim.node == node && self.keeps_place(site, subject, claim));
         let passed_over = self.passed_over(site, subject, &owners, claims);
         let is_barred =
-            |node: &&NodeId| is_new(node) && (site.view.is_barred(node, subject) || passed_over.contains(node));
+            |node: &&NodeId| (site.view.is_barred(node, subject) || passed_over.contains(node)) && is_new(node);
         let cordoned = owners.iter().copied().filter(is_barred).collect();
         Wanted { members: site.view.members(), owners, cordoned, copies: site.view.copies(), paused: self.is_paused() }
     }

@@ -9,7 +9,7 @@
 //! | `defer` | lets a busy instance defer its move |
 //! | `grants` | the pending grants of the installed view |
 //! | `pins`, `balance` | overrides of the hash ring, for operators, cordons and the load balancer |
-//! | `unreadable` | the members that cannot read a child's spec |
+//! | `unfit` | the members that cannot run a child |
 //! | `steer`, `moves` | operators' requests |
 //!
 //! The rules (V1 to M4) and the argument for their correctness are in `docs/placement.md`.
@@ -25,11 +25,12 @@ mod pins;
 mod sabotage;
 mod steer;
 mod targets;
-mod unreadable;
+mod unfit;
 
 #[cfg(any(test, feature = "buggify"))]
 pub use decide::Grant;
 pub(crate) use sabotage::disobeys;
+pub(crate) use unfit::{Cause, Report};
 
 use crate::config::{Distribution, HubConfig};
 use crate::hashing::Balancer;
@@ -42,7 +43,7 @@ use crate::time::Time;
 pub(crate) struct Placement {
     grants: grants::Grants,
     moves: moves::Moves,
-    unreadable: unreadable::Unreadable,
+    unfit: unfit::Unfit,
     deferrals: defer::Deferrals,
     balancer: Balancer,
     load_at: Option<Time>,

@@ -89,9 +89,9 @@ impl Placement {
             Some(Act::Run) if !self.is_paused() || site.view.is_complete() => Some(Act::Run),
             Some(Act::End(why)) if !site.awaits_balancer(key) && site.in_place(key).is_none() => Some(Act::End(why)),
             _ => {
-                // If this node cannot read the child's spec, announce that again. Without grants, it cannot notice that
+                // If this node cannot run the child, announce that again. Without grants, it cannot notice that
                 // the child's deciding member (home) missed the announcement.
-                self.announce_unreadable(site, outbox, key);
+                self.announce_unfit(site, outbox, key);
                 work.stay(key);
                 None
             }

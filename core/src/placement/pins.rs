@@ -1,5 +1,5 @@
 //! Pins: explicit assignments of a child to nodes. They come from the caller, an operator or the load balancer, or from
-//! the child's deciding member (home) when it avoids a cordoned node.
+//! the child's deciding member (home) when it avoids a node that is cordoned or cannot run the child.
 //!
 //! A pin is a preference, which any member may write. If the child's deciding member has not received the pin yet, it
 //! may cause an extra move, but never a duplicate copy.
@@ -54,7 +54,9 @@ impl Placement {
     pub(crate) fn nodes_to_pin(&mut self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
         match site.config.distribution {
             Distribution::ConsistentHashing | Distribution::Custom(_) => self.past_cordons(site, key),
-            Distribution::CentralizedLoadBalancer(_) => self.balance(site, key),
+            Distribution::CentralizedLoadBalancer(_) => {
+                self.balance(site, key).or_else(|| self.past_cordons(site, key))
+            }
             Distribution::Guided => site.in_place(key),
         }
     }
@@ -74,20 +76,18 @@ impl Placement {
         site.registry.range(&RangeStart::Hash(0), u64::MAX).filter_map(fallback).collect()
     }
 
-    /// The child's owners, with cordoned ones replaced: first by nodes that already run it, then by the distribution's
-    /// next choices.
+    /// The child's owners, with substitutes for those that are cordoned or cannot run it.
     fn past_cordons(&self, site: &Site<'_>, key: &Key) -> Option<Vec<NodeId>> {
         let record = site.registry.record(key)?;
         let (subject, claims) = (record.subject(key)?, site.claims(record));
         let wanted = Some(self.wanted(site, &subject, &claims)).filter(|wanted| !wanted.cordoned.is_empty())?;
-        let mut others = self.substitutes(site, key, &subject, &claims);
-        others.retain(|node| !wanted.owners.contains(node) && self.unreadable_on(site, node, key).is_none());
-        others.sort_by_key(|node| claims.iter().all(|claim| claim.node != *node));
+        let mut others = self.substitutes(site, key, &subject, &wanted.owners, &claims);
         others.truncate(wanted.cordoned.len());
         // Write no assignment (pin) if the owner is skipped only because it cannot read the spec: the child should move
         // to that owner as soon as the owner can read the spec.
         let serves = |node: &&NodeId| claims.iter().any(|claim| claim.node == *node && claim.is(RowState::Running));
-        if others.iter().all(serves) && !wanted.cordoned.iter().any(|node| site.view.is_barred(node, &subject)) {
+        let lasts = |node: &&NodeId| site.view.is_barred(node, &subject) || self.failing_on(site, node, key).is_some();
+        if others.iter().all(serves) && !wanted.cordoned.iter().any(lasts) {
             return None;
         }
         let staying = wanted.owners.iter().copied().filter(|node| !wanted.cordoned.contains(node));

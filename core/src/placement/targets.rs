@@ -3,7 +3,7 @@
 //! | where | new copies | copies that run |
 //! |---|---|---|
 //! | a cordoned node | only if a pin names the node | stay |
-//! | a node that cannot read the spec | only if no other node can have them | |
+//! | a node that cannot run the child | only if no other node can have them | |
 //! | a node that drains or has weight 0 | none | move; they stay while the child has no owner |
 //! | a leaving node | none | move or end |
 //! | a paused hub | on the first owners without one, if too few run | stay, except on nodes that drain or leave |
@@ -22,7 +22,7 @@ pub(super) struct Wanted<'a> {
     /// The child's owners according to its explicit assignment (pin) and the distribution strategy, in order of
     /// preference.
     pub(super) owners: Owners<'a>,
-    /// The owners that may not start a copy, because they are cordoned or cannot read the spec.
+    /// The owners that may not start a copy, because they are cordoned or cannot run the child.
     pub(super) cordoned: Owners<'a>,
     pub(super) copies: usize,
     pub(super) paused: bool,

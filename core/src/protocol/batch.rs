@@ -80,6 +80,10 @@ pub struct Batch {
     /// Starts whose specs the sender cannot read, applied with the failures. Since protocol version 3.
     #[serde(skip)]
     pub unreadable: Vec<WireFailure>,
+    /// Starts that keep failing on the sender, applied with the failures. Each has the version of the start's pin at
+    /// that time plus one, or 0 if it had no pin. Since protocol version 5.
+    #[serde(skip)]
+    pub failing: Vec<(WireFailure, u64)>,
 }
 
 impl Batch {
@@ -87,7 +91,7 @@ impl Batch {
     #[must_use]
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
-        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len()
+        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len() + self.failing.len()
     }
 }
 
@@ -104,6 +108,12 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<WireGrant>,
         #[serde(with = "bounded::list")] Vec<WireFailure>,
     ),
+    Failing(
+        Option<Pause>,
+        #[serde(with = "bounded::list")] Vec<WireGrant>,
+        #[serde(with = "bounded::list")] Vec<WireFailure>,
+        #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
+    ),
 }
 
 impl Serialize for Batch {
@@ -113,6 +123,7 @@ impl Serialize for Batch {
 
         let (grants, unreadable) = (self.grants.clone(), self.unreadable.clone());
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
+            (pause, ..) if !self.failing.is_empty() => Tail::Failing(pause, grants, unreadable, self.failing.clone()),
             (None, true, true) => Tail::Empty,
             (Some(pause), true, true) => Tail::Pause(pause),
             (pause, false, true) => Tail::Grants(pause, grants),
@@ -133,6 +144,9 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Pause(pause) => (Some(pause), Vec::new(), Vec::new()),
             Tail::Grants(pause, grants) => (pause, grants, Vec::new()),
             Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
+            Tail::Failing(pause, grants, unreadable, failing) => {
+                return Ok(Batch { pause, grants, unreadable, failing, ..batch });
+            }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })
     }

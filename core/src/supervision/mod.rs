@@ -5,6 +5,7 @@ mod announce;
 mod exit;
 mod failing;
 pub(crate) mod looks;
+mod streaks;
 
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use core::time::Duration;
@@ -17,6 +18,7 @@ use crate::supervision::looks::Looks;
 use crate::time::Time;
 pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
 pub(crate) use exit::{describe_exit, ends_child, is_over};
+pub(crate) use streaks::Streaks;
 
 /// An instance that this node runs, is about to run, or keeps the state of.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -171,10 +171,15 @@ impl Outbox {
         self.open.failures.push(WireFailure { id: id.clone(), dot, reason });
     }
 
-    pub(crate) fn unreadable(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr) {
-        self.room(id.as_str().len() + reason.len() + 24, self.open.unreadable.len());
-        let dot = self.table.dot(registry, dot);
-        self.open.unreadable.push(WireFailure { id: id.clone(), dot, reason });
+    /// Adds a start that this node cannot run: it has failed in `round`, or else its spec is unreadable.
+    pub(crate) fn unfit(&mut self, registry: &Registry, id: &ChildId, dot: Dot, reason: SmolStr, round: Option<u64>) {
+        let bytes = id.as_str().len() + reason.len() + if round.is_some() { 33 } else { 24 };
+        self.room(bytes, self.open.unreadable.len() + self.open.failing.len());
+        let failure = WireFailure { id: id.clone(), dot: self.table.dot(registry, dot), reason };
+        match round {
+            Some(round) => self.open.failing.push((failure, round)),
+            None => self.open.unreadable.push(failure),
+        }
     }
 
     pub(crate) fn phase(&mut self, phase: Phase) {

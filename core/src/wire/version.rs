@@ -103,10 +103,12 @@ impl HubMessage {
         Some(HubMessage::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step })
     }
 
-    /// This message without the fields that version 2 lacks; `None` if it uses none of them.
-    fn in_version_2(&self) -> Option<HubMessage> {
+    /// This message without the fields of its batch that `version` lacks; `None` if it uses none of them.
+    fn with_batch_of(&self, version: u16) -> Option<HubMessage> {
         let older = |batch: &Batch| {
-            (!batch.unreadable.is_empty()).then(|| Arc::new(Batch { unreadable: Vec::new(), ..batch.clone() }))
+            let unreadable = if version >= 3 { &batch.unreadable[..] } else { &[] };
+            (unreadable.len() < batch.unreadable.len() || !batch.failing.is_empty())
+                .then(|| Arc::new(Batch { unreadable: unreadable.to_vec(), failing: Vec::new(), ..batch.clone() }))
         };
         Some(match self {
             HubMessage::Batch { epoch, number, batch } => {
@@ -145,7 +147,7 @@ impl Message {
         let (Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. }) = self else {
             return Some(Cow::Borrowed(self));
         };
-        let older = (version == 2).then(|| body.in_version_2()).flatten();
+        let older = (version <= 4).then(|| body.with_batch_of(version)).flatten();
         let older = older.or_else(|| (version <= 3).then(|| body.in_version_3()).flatten());
         let Some(older) = older.or_else(|| body.start_as_call()) else {
             return Some(Cow::Borrowed(self));

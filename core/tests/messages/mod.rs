@@ -79,6 +79,7 @@ fn batch() -> Batch {
         restarted: vec![5],
         grants: Vec::new(),
         unreadable: Vec::new(),
+        failing: Vec::new(),
     }
 }
 
@@ -103,6 +104,10 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
         WireGrant { id, dot: dot(1), to, view: (300, 2), number: 3, token: 9, claim, act }
     });
     Batch { origins: vec![member("n1"), member("n2")], grants: grants.collect(), unreadable, ..Batch::default() }
+}
+
+fn failing() -> Batch {
+    Batch { failing: batch().failures.into_iter().map(|failure| (failure, 300)).collect(), ..grants(batch().failures) }
 }
 
 fn attributes() -> Attributes {
@@ -188,6 +193,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Batch { epoch: 2, number: 77, batch: Arc::new(batch()) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(Vec::new())) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(batch().failures)) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(failing()) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -300,6 +306,7 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if !batch.failing.is_empty() => "batch.failing".into(),
         HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
         HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),

@@ -2,6 +2,7 @@
 
 mod cordons;
 mod deferrals;
+mod failing;
 mod grants;
 mod operators;
 mod pins;

@@ -27,6 +27,7 @@ fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
     let is_converted = |name: &str| {
         version <= 3 && matches!(name, "hub.handover.offer_with_id" | "hub.traced_call" | "ping")
+            || name == "hub.batch.failing"
             || version == 2 && name == "hub.batch.unreadable"
     };
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
@@ -44,7 +45,7 @@ fn check_released(version: u16, fixture: &str) {
 }
 
 #[test]
-fn version_2_omits_new_fields() {
+fn older_versions_omit_new_fields_of_batches() {
     let batch = |name: &str| match one_of_each().into_iter().find(|(its, _)| its == name) {
         Some((_, Message::Hub { body: HubMessage::Batch { batch, .. }, .. })) => batch,
         other => panic!("{other:?}"),
@@ -60,15 +61,25 @@ fn version_2_omits_new_fields() {
             ]
         })
     };
-    for (new, old) in ways(batch("hub.batch.unreadable")).zip(ways(batch("hub.batch.grants"))) {
-        let [mut newest, previous] = [PROTOCOL, OLDEST].map(|version| {
+    let cases = [
+        (2, "unreadable", "grants"),
+        (2, "failing", "grants"),
+        (3, "failing", "unreadable"),
+        (4, "failing", "unreadable"),
+    ];
+    let cases = cases.into_iter().flat_map(|(older, new, old)| {
+        let [new, old] = [new, old].map(|name| ways(batch(&format!("hub.batch.{name}"))));
+        new.zip(old).map(move |(new, old)| (older, new, old))
+    });
+    for (older, new, old) in cases {
+        let [mut newest, previous] = [PROTOCOL, older].map(|version| {
             let mut bytes = Vec::new();
             encode_in(version, &new, &mut bytes).unwrap();
             bytes
         });
         assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
         newest[0] = previous[0];
-        assert!(decode(&newest).unwrap_err().to_string().contains("protocol version 2 lacks"));
+        assert!(decode(&newest).unwrap_err().to_string().contains(&format!("protocol version {older} lacks")));
     }
 }
 

@@ -76,6 +76,8 @@ pub(crate) struct World {
     pub(crate) config: HubConfig,
     /// The highest protocol version of the nodes that join from now on.
     pub(crate) max_protocol: u16,
+    /// The other options of nodes that join from now on.
+    pub(crate) options: process_hub_core::config::HubOptions,
     /// The state of each live instance. If `None`, the world does not answer `TakeState` and `GiveState`.
     pub(crate) states: Option<BTreeMap<(ChildId, NodeId), Bytes>>,
     /// How many states each instance has received, by node and sequence number.
@@ -156,6 +158,7 @@ impl World {
             roles: Vec::new(),
             config,
             max_protocol: wire::PROTOCOL,
+            options: Default::default(),
             states: None,
             given: BTreeMap::new(),
             takes: Duration::ZERO,
@@ -177,7 +180,9 @@ impl World {
             Some(last) => Hub::with_disk(self.config.clone(), me.clone(), last.clone(), alone, self.now),
             None => Hub::new(self.config.clone(), me.clone(), alone, self.now),
         };
-        let hub = hub.unwrap().with_max_protocol(self.max_protocol);
+        let mut hub = hub.unwrap();
+        hub.set_options(self.options.clone());
+        let hub = hub.with_max_protocol(self.max_protocol);
         let others: Vec<Member> = self.hubs.keys().filter_map(|other| self.member(other.as_str())).collect();
         self.joined.insert(me.node.clone(), me.clone());
         self.hubs.insert(me.node.clone(), hub);

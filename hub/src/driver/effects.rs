@@ -171,7 +171,7 @@ impl Driver {
         }
         self.unseen.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
-        let unreadable = spec.and_then(|spec| super::unreadable::check(hub, spec).map(|reason| (spec.clone(), reason)));
+        let unfit = spec.and_then(|spec| super::unfit::check(hub, spec).map(|unfit| (spec.clone(), unfit)));
         let found = lookup.as_ref().is_some_and(|lookup| !lookup.placements.is_empty()) && core.is_running(child);
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
         if let Some(from) = view.apply(child, lookup, found) {
@@ -182,8 +182,8 @@ impl Driver {
         }
         #[cfg(feature = "streams")]
         hub.shared().streams.registry_changed(Some(child));
-        if let Some((spec, reason)) = unreadable {
-            self.cannot_read(now, id, &spec, reason);
+        if let Some((spec, unfit)) = unfit {
+            self.cannot_run(now, id, &spec, unfit);
         }
     }
 

@@ -26,7 +26,7 @@ mod settings;
 mod spawn;
 mod start_cause;
 mod takeovers;
-mod unreadable;
+mod unfit;
 mod wakeups;
 
 use std::collections::VecDeque;
@@ -413,6 +413,7 @@ impl Driver {
             }
             #[cfg(feature = "streams")]
             Command::Datagram { hub, to, payload } => self.handle(now, Input::Datagram { hub, to, payload }),
+            Command::CannotRun { hub, id, reason } => self.handle(now, Input::CannotRun { hub, id, reason }),
             Command::Shutdown => self.stopping = true,
         }
     }
@@ -441,7 +442,9 @@ impl Driver {
         if let Some(disk) = self.persister.as_ref().map(|it| it.load(hub.id(), &self.shared.member.node)) {
             self.step(now, disk);
         }
-        let request = Request::OpenHub(hub.config().clone().into(), self.hub_options.clone());
+        let mut options = self.hub_options.clone();
+        options.move_after_failures = hub.shared().health.limits();
+        let request = Request::OpenHub(hub.config().clone().into(), options);
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
         // addresses to join would wrongly appear ready.
         let (opened, mut outcome) = oneshot::channel();

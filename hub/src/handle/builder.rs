@@ -12,9 +12,10 @@ use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot};
 
-use crate::child::Child;
+use crate::child::{Child, ChildError};
 use crate::direct::Routes;
 use crate::error::{Closed, OpenHubError};
+use crate::health_rules::HealthRules;
 use crate::hooks::{Change, HookHandler, Hooks};
 use crate::kinds::Kinds;
 use crate::layer::{Extension, Extensions, Layer};
@@ -45,6 +46,7 @@ pub struct HubBuilder {
     direct: bool,
     on_blocked: OnBlocked,
     takeover_delays: BTreeMap<&'static str, Duration>,
+    health: HealthRules,
     extensions: Extensions,
     stateless: Vec<&'static str>,
 }
@@ -64,6 +66,7 @@ impl HubBuilder {
             direct: true,
             on_blocked: OnBlocked::default(),
             takeover_delays: BTreeMap::new(),
+            health: HealthRules::default(),
             extensions: Extensions::default(),
             stateless: Vec::new(),
         }
@@ -109,6 +112,31 @@ impl HubBuilder {
     /// starts at once.
     pub fn takeover_delay<C: Child>(mut self, delay: Duration) -> Self {
         self.takeover_delays.insert(C::KIND, delay);
+        self
+    }
+
+    /// Moves a child of the kind `C` to another node once it has failed `failures` times in a row on this one; 0 acts as
+    /// one. An instance that ends normally, or stays up for a minute, resets the count. Default: a child is restarted
+    /// where it failed.
+    ///
+    /// The child is pinned to its new node, as by [`Operator::migrate`](crate::Operator::migrate). If it fails on all
+    /// nodes, it tries them in turn, with each node's back-off. A guided child never moves, and no child does while a
+    /// member speaks a protocol version below 5.
+    pub fn move_after_failures<C: Child>(mut self, failures: u32) -> Self {
+        self.health.set_limit::<C>(failures);
+        self
+    }
+
+    /// Keeps a child of the kind `C` off this node if `check` fails for its arguments, as if it had
+    /// [failed here](Self::move_after_failures). So a child that runs elsewhere is not stopped for a move to this node.
+    ///
+    /// The node calls `check` once for each child, when it learns of the child. The call runs in the node's loop, and
+    /// must not block. It is ignored while the hub has a `ChildDataAlter` handler.
+    pub fn precondition<C: Child>(
+        mut self,
+        check: impl Fn(C::Args) -> Result<(), ChildError> + Send + Sync + 'static,
+    ) -> Self {
+        self.health.set_precondition::<C>(check);
         self
     }
 
@@ -189,6 +217,7 @@ impl HubBuilder {
             direct: self.direct,
             on_blocked: self.on_blocked,
             takeover_delays: self.takeover_delays,
+            health: self.health,
             config,
             node,
             kinds,

@@ -34,6 +34,8 @@ pub(crate) enum Command {
     /// Send a datagram to another node.
     #[cfg(feature = "streams")]
     Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },
+    /// Report that this node cannot run a child.
+    CannotRun { hub: HubId, id: process_hub_core::id::ChildId, reason: smol_str::SmolStr },
     /// Shut the node down at once.
     Shutdown,
 }

@@ -54,6 +54,7 @@ pub(crate) struct HubShared {
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.
     pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
+    pub(crate) health: crate::health_rules::HealthRules,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) timing: Timing,

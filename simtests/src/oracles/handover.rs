@@ -452,9 +452,10 @@ impl Oracle for Abort {
 pub(super) struct Autonomous {
     /// For each host and child: the hash of the host's member list when it last ended its copy of the child for a move.
     ended: BTreeMap<(HostId, u32, ChildId), u64>,
-    /// Children that are exempt from the check, because an operator moved them or a node cannot decode their spec.
+    /// Children that are exempt from the check, because an operator moved them or a node cannot run them.
     /// `all_given` exempts all children.
     given: BTreeSet<ChildId>,
+    unfit: super::unfit::Unfit,
     all_given: bool,
 }
 
@@ -464,10 +465,11 @@ impl Oracle for Autonomous {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EFFECT | kind::SENT
+        kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EVENT | kind::CHILD_EFFECT | kind::SENT
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        self.given.extend(self.unfit.see(seen, truth));
         if !truth.bounds.autonomous {
             // This oracle does not track operator actions under other migration strategies. So exempt all children, in
             // case the strategy later changes to `Autonomous`.
@@ -485,9 +487,6 @@ impl Oracle for Autonomous {
                 Request::Start { options, .. } => self.all_given |= options.child_mapping.is_some(),
                 _ => {}
             },
-            Seen::Input { input: Input::Unreadable { id, .. }, .. } => {
-                self.given.insert(id.clone());
-            }
             Seen::Effect { host, effect } => match effect {
                 Effect::SampleLoad { .. } => self.all_given = true,
                 Effect::TakeState { id, .. } | Effect::GiveState { id, .. } => {

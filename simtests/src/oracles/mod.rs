@@ -37,6 +37,7 @@ mod stops;
 mod tests;
 mod transit;
 pub(crate) mod truth;
+mod unfit;
 mod waits;
 
 use std::collections::BTreeMap;

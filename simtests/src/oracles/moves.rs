@@ -72,9 +72,10 @@ impl Oracle for ColdOrder {
 /// its id and the set of members. Children that an operator has pinned to a node are exempt.
 #[derive(Debug, Default)]
 pub(super) struct PureOwner {
-    /// The children that are exempt from the check: those that an operator has moved, those whose spec some node cannot
-    /// decode, and those that require labels.
+    /// The children that are exempt from the check: those that an operator has moved, those that some node cannot
+    /// run, and those that require labels.
     given: BTreeSet<ChildId>,
+    unfit: super::unfit::Unfit,
     /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
     /// choice of nodes, a cordon, a drain or a changed weight.
     all_given: bool,
@@ -104,9 +105,6 @@ impl PureOwner {
                 }
                 _ => {}
             },
-            Seen::Input { input: Input::Unreadable { id, .. }, .. } => {
-                self.given.insert(id.clone());
-            }
             Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => self.all_given = true,
             _ => {}
         }
@@ -193,11 +191,12 @@ impl Oracle for PureOwner {
     }
 
     fn wants(&self) -> u32 {
-        kind::ROW | kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EFFECT
+        kind::ROW | kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EVENT | kind::CHILD_EFFECT
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         self.note(seen);
+        self.given.extend(self.unfit.see(seen, truth));
         if self.settings != truth.settings {
             self.owners.clear();
             self.settings = truth.settings;

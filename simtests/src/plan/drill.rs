@@ -35,11 +35,14 @@ pub enum Drill {
     DrainAndReboot,
     /// The majority is lost for good, and an operator resets the cluster size to the survivors.
     Survivors,
+    /// A child fails on one host, on a host that returns, and everywhere. During the whole run, children move when they
+    /// keep failing.
+    Broken,
 }
 
 impl Drill {
     /// Each drill with its weight in the random draw. Drills that fit few clusters have higher weights.
-    const WEIGHTS: [(Drill, usize); 11] = [
+    const WEIGHTS: [(Drill, usize); 12] = [
         (Drill::ShortCuts, 2),
         (Drill::Outage, 1),
         (Drill::Visitor, 2),
@@ -51,6 +54,7 @@ impl Drill {
         (Drill::Setting, 2),
         (Drill::DrainAndReboot, 3),
         (Drill::Survivors, 5),
+        (Drill::Broken, 3),
     ];
 
     /// Whether the drill makes sense on a cluster with this hub configuration, these guarantees (`bounds`), and with or
@@ -64,6 +68,7 @@ impl Drill {
             Drill::ShortCuts | Drill::Evictions => has_quorum,
             Drill::Outage => has_quorum || bounds.hands_over,
             Drill::Visitor | Drill::Rename | Drill::Shrink | Drill::Cookie | Drill::Setting => may_lose_nodes,
+            Drill::Broken => may_lose_nodes && !bounds.guided,
             Drill::KillAndRestart => has_quorum && disks,
             Drill::DrainAndReboot => may_lose_nodes && disks,
             Drill::Survivors => has_quorum && matches!(hub.partition, Partition::MajorityQuorum { .. }),
@@ -84,6 +89,7 @@ impl Drill {
             Drill::Setting => "drill_setting",
             Drill::DrainAndReboot => "drill_drain_and_reboot",
             Drill::Survivors => "drill_survivors",
+            Drill::Broken => "drill_broken",
         }
     }
 }

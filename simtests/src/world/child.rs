@@ -64,6 +64,7 @@ impl World {
         let slow = self.dice.is_odd(&roll, Oddity::StartSlow, self.child_faults.start_slow);
         let fails = self.dice.is_odd(&roll, Oddity::StartFails, self.child_faults.start_fails);
         let fails = fails || self.hosts[host].starts_fail || self.cannot_read(host, &running.id);
+        let fails = fails || self.breakages.fails_start(host, &running.id);
         let hangs = self.dice.is_odd(&roll, Oddity::StartHangs, self.child_faults.start_hangs);
         let takes = match (hangs, slow) {
             (true, _) => roll.span(1_000_000, 10_000_000),
@@ -183,7 +184,7 @@ impl World {
                 self.say(host, Arrival::Child { hub, sequence, event });
                 self.child_exits(host, sequence, ExitReason::Normal);
             }
-            (ChildStep::Error, Stage::Up) if !self.healed => {
+            (ChildStep::Error, Stage::Up) if !self.healed || self.breakages.exits(host, &running.id) => {
                 self.count("child_ends_in_error");
                 self.child_exits(host, sequence, ExitReason::Error("told to fail".into()));
             }
@@ -208,6 +209,8 @@ impl World {
         let (hub, standby) = (running.hub.clone(), running.standby);
         if doomed {
             self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Stopped });
+        } else if self.breakages.exits(host, &running.id) {
+            self.queue.push(self.now + takes, Event::Child { host, life, sequence, step: ChildStep::Error });
         } else if error || content {
             let step = if error { ChildStep::Error } else { ChildStep::Done };
             self.queue.push(self.now + after, Event::Child { host, life, sequence, step });

@@ -45,6 +45,7 @@ impl World {
             }
             Effect::RegistryChanged { id, .. } => {
                 self.check_spec(host, &id);
+                self.check_precondition(host, &id);
                 changed.push(id);
             }
             // Neither effect needs an action. After `HubClosed`, the node replies to the leave request, and that reply
@@ -194,6 +195,12 @@ impl World {
             Arrival::Unreadable { id } => {
                 let (hub, reason) = (self.hub_id().clone(), "its arguments do not fit".into());
                 self.step(host, Input::Unreadable { hub, id, reason });
+            }
+            Arrival::CannotRun { id } => {
+                self.step(
+                    host,
+                    Input::CannotRun { hub: self.hub_id().clone(), id, reason: "a file is missing".into() },
+                );
             }
             Arrival::Persisted { number } => self.step(host, Input::Persisted { hub: self.hub_id().clone(), number }),
             Arrival::Hungup { member } => self.step(host, Input::Link(LinkEvent::Down { member })),

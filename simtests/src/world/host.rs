@@ -99,6 +99,10 @@ pub(crate) enum Arrival {
     Unreadable {
         id: ChildId,
     },
+    /// The host does not meet this child's precondition.
+    CannotRun {
+        id: ChildId,
+    },
     Load {
         hub: HubId,
         sample: LoadSample,

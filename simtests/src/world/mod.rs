@@ -1,6 +1,7 @@
 //! The simulated world: hosts, the network between them, virtual time, and the event loop.
 
 pub(crate) mod act;
+pub(crate) mod breakage;
 pub(crate) mod child;
 mod codec;
 mod delays;
@@ -109,6 +110,7 @@ pub(crate) struct World {
     pub(crate) net: Net,
     pub(crate) net_faults: NetFaults,
     pub(crate) child_faults: ChildFaults,
+    pub(crate) breakages: breakage::Breakages,
     pub(crate) queue: Queue,
     pub(crate) dice: Dice,
     /// Whether the faults are over.
@@ -178,6 +180,7 @@ impl World {
             net: Net::new(count, config.delay),
             net_faults: NetFaults::default(),
             child_faults: ChildFaults::default(),
+            breakages: breakage::Breakages::default(),
             queue: Queue::default(),
             dice: Dice::drawn(seed),
             healed: false,

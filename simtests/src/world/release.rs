@@ -39,6 +39,7 @@ impl World {
         }
         let mut options = HubOptions::default();
         options.max_protocol = protocol;
+        self.breakages.configure(&mut options);
         options
     }
 

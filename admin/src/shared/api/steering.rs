@@ -172,9 +172,19 @@ pub struct ExplanationRow {
     pub copies: Vec<CopyRow>,
     /// The reasons why the child does not run on its owners.
     pub obstacles: Vec<ObstacleRow>,
+    /// The nodes on which the child has failed or cannot run, if it is assigned to others.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub avoided: Vec<AvoidedRow>,
     /// For a durable child: the node that takes its calls while they cannot go through its shard.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub served_by: Option<String>,
+}
+
+/// A node that a child is kept from, with that node's last reason.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct AvoidedRow {
+    pub node: String,
+    pub reason: String,
 }
 
 /// The rule that chooses a child's owners (the nodes on which it should run).
@@ -187,8 +197,8 @@ pub enum RuleRow {
     Mapping { nodes: Vec<String> },
     /// The nodes that the load balancer chose.
     LoadBalancer { nodes: Vec<String> },
-    /// The child was assigned to `nodes` by an operator, or by a cordon (which closes a node to new children).
-    /// `through` is the node that made the assignment.
+    /// The child was assigned to `nodes` by an operator, by a cordon (which closes a node to new children), or
+    /// after failures. `through` is the node that made the assignment.
     Assigned { nodes: Vec<String>, through: String },
     /// The load balancer has yet to choose.
     Unassigned,

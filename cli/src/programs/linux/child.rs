@@ -23,6 +23,8 @@ use crate::programs::{Args, KIND, MISSING, finished, label};
 
 /// How often an instance that is waiting out its restart delay checks whether it should still run on this node.
 const CHECK_EVERY: Duration = Duration::from_millis(200);
+/// How long a new child waits for its files on one node before it tries another.
+const AWAIT_FILES: Duration = Duration::from_secs(4);
 
 /// The state that the programs of one hub share on this node.
 pub(super) struct Shared {
@@ -69,10 +71,11 @@ impl Child for Program {
         };
         program.check_shared(&allowed::in_effect(ctx.hub())).map_err(ChildError::new)?;
         let rule = program.job.filter(|_| ctx.id().as_str() == name);
-        let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() == StartCause::Restarted);
+        // A program that fails everywhere comes back from other nodes, and its delay must keep growing.
+        let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
         let (waited, mut not_before) = delay.unwrap_or_default();
         let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
-        if delay.is_some() {
+        if delay.is_some() && ctx.now() < not_before {
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
             back_off(&hub, &id, not_before).await;
         }
@@ -132,10 +135,15 @@ async fn back_off(hub: &Hub, id: &ChildId, until: Time) {
 }
 
 /// Waits for the program's files, which a mount or a deployment may still bring, and reports the cause to `doctor` and
-/// `process-hub start`. Returns false if a stop seems imminent.
+/// `process-hub start`. The hub may move the child meanwhile. Returns false if a stop seems imminent.
 async fn await_files(hub: &Hub, id: &ChildId, name: &str, program: &Allowed) -> bool {
     let (layer, mut is_logged) = (Layer::of(hub), false);
+    let mut gives_up = layer.now() + AWAIT_FILES;
     while let Some(problem) = installed::problem(program).await {
+        if gives_up <= layer.now() {
+            layer.cannot_run(id, &problem).await;
+            gives_up = layer.now() + AWAIT_FILES;
+        }
         if !std::mem::replace(&mut is_logged, true) {
             tracing::warn!(hub = %hub.id(), %id, problem, "the program waits for its files");
         }

@@ -1,13 +1,44 @@
 //! Checks whether this machine has a program's files, without running it.
 
+use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs::File;
 use std::io::Read;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use process_hub::Hub;
 
 use crate::programs::allowed::Allowed;
+
+/// The outcome of each program's last check, for callers that must not block.
+#[derive(Clone, Default)]
+pub(super) struct Problems(Arc<Mutex<BTreeMap<String, Option<String>>>>);
+
+impl Problems {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Option<String>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn of(&self, name: &str) -> Option<String> {
+        self.lock().get(name)?.clone()
+    }
+
+    pub(super) fn set(&self, name: &str, problem: Option<String>) {
+        self.lock().insert(name.to_owned(), problem);
+    }
+
+    /// Checks a program every second, until the hub ends.
+    pub(super) async fn watch(self, hub: Hub, name: String, program: Allowed) {
+        while hub.is_alive() {
+            self.set(&name, problem(&program).await);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+        }
+    }
+}
 
 /// Runs [`check`] on a thread that may block.
 pub(super) async fn problem(program: &Allowed) -> Option<String> {

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use process_hub::layer::{Layer, Symptom};
-use process_hub::{ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
+use process_hub::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
 
@@ -25,10 +25,13 @@ use crate::failure::{Failure, Outcome};
 
 /// How long `process-hub run` waits for its child to start before it checks the child again.
 const DECLARE_TIMEOUT: Duration = Duration::from_secs(2);
+/// A program moves to another node after this many failures in a row, which take 3 s if each is immediate.
+const FAILURES: u32 = 3;
 
 /// The programs that a node may run as children.
 pub(crate) struct Programs {
     allowed: Arc<AllowList>,
+    problems: installed::Problems,
     /// The program of `process-hub run`, and its hub.
     job: Option<(Job, HubId)>,
 }
@@ -51,10 +54,12 @@ impl Programs {
                     .hint("set TMPDIR to a writable directory, the same at every start")
             })?;
         }
+        let problems = installed::Problems::default();
         for (program, entry) in &allowed {
             // Warn now: otherwise a standby node would show the problem only when it has to take over.
             if let Err(problem) = installed::check(entry) {
                 tracing::warn!(program, problem, "the program will fail on this node");
+                problems.set(program, Some(problem));
             }
             if matches!(entry.stop_signal, StopSignal::Kill) && entry.grace.is_some_and(|grace| !grace.0.is_zero()) {
                 tracing::warn!(program, "the stop signal KILL leaves no grace: choose another signal");
@@ -67,7 +72,7 @@ impl Programs {
             }
         }
         let job = args.job.clone().zip(hubs.first().map(|hub| hub.id.clone()));
-        Ok(Self { allowed: Arc::new(allowed), job })
+        Ok(Self { allowed: Arc::new(allowed), problems, job })
     }
 
     pub(crate) fn allowed(&self) -> &AllowList {
@@ -78,6 +83,9 @@ impl Programs {
     /// run on other nodes.
     pub(crate) fn register(&self, hub: HubBuilder) -> HubBuilder {
         let hub = hub.resource(Shared::new(self.allowed.clone())).resource(SettingCheck(check_setting));
+        let problems = self.problems.clone();
+        let is_installed = move |args: Args| problems.of(&args.program).map(ChildError::new).map_or(Ok(()), Err);
+        let hub = hub.move_after_failures::<Program>(FAILURES).precondition::<Program>(is_installed);
         // If the only program is that of `process-hub run`, register the kind as stateless, so the last node to end
         // does not warn of a lost child. Every such node creates the child again if it is missing.
         let is_only_job = self.job.is_some() && self.allowed.len() == 1;
@@ -93,6 +101,7 @@ impl Programs {
                 Ok(()) => {
                     labels.push(label(program));
                     tokio::spawn(report_conflicts(hub.clone(), program.clone(), entry.clone()));
+                    tokio::spawn(self.problems.clone().watch(hub.clone(), program.clone(), entry.clone()));
                 }
                 Err(why) => tracing::info!(program, "the program cannot run in one of the node's hubs: {why}"),
             }

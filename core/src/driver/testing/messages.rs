@@ -335,6 +335,10 @@ impl Draw<'_> {
             pause: (self.byte() > 223).then(|| Pause { version: self.number(), by: self.node(), paused: self.coin() }),
             unreadable: self.some(|draw| WireFailure { id: draw.child(), dot: draw.dot(), reason: "no".into() }),
             grants: self.some(Self::grant),
+            failing: Vec::from_iter(
+                (self.byte() > 223)
+                    .then(|| (WireFailure { id: self.child(), dot: self.dot(), reason: "no".into() }, self.number())),
+            ),
         }
     }
 }

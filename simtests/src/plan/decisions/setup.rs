@@ -266,6 +266,7 @@ impl Setup {
         }
         world.net_faults = NetFaults { jitter: self.jitter, codec: self.codec, ..NetFaults::default() };
         world.altering = self.altering;
+        world.breakages.limit = (self.drill == Some(Drill::Broken)).then_some(1 + (self.seed % 3) as u32);
         (world.disks, world.disks_lag, world.clocks_jump) = (self.disks, self.disks_lag, self.clocks_jump);
         world.slow_disks = self.part.is_some();
         (world.two_releases, world.watch.truth.older_release) = (self.two_releases, self.two_releases);

@@ -221,7 +221,7 @@ enums! {
         0 Tick, 1 Message { from, message }, 1 Frame { from, bytes }, 2 Link(event), 3 Request { id, request },
         4 Child { hub, sequence, event }, 5 Altering { hub, wanted }, 6 Load { hub, sample },
         7 Unreadable { hub, id, reason }, 8 DeferMove { hub, sequence, limit }, 9 Cancel { hub, id },
-        10 Disk { hub, last }, 11 Persisted { hub, number },
+        10 Disk { hub, last }, 11 Persisted { hub, number }, 20 CannotRun { hub, id, reason },
     }
     LinkEvent {
         0 Up { member, addr, dialled, known }, 1 Down { member }, 2 Failed { addr, reason, node }, 3 Congested { member },

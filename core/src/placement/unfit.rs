@@ -1,0 +1,327 @@
+//! Members that cannot run a child: they cannot read its spec, or the child fails there.
+//!
+//! Each member announces these children before it confirms (marks) a view. The member that decides a child's placement
+//! then skips that member, provided that another node can run the child. If no node can, the member tries to start the
+//! child anyway, so that the failure is visible.
+//!
+//! | cause | the member is skipped | it replaces another member | a copy that runs elsewhere |
+//! |---|---|---|---|
+//! | unreadable spec | until it restarts | never | moves there once the member can read the spec |
+//! | failures | until a later pin names it | as a last resort, oldest report first | is pinned where it runs |
+//!
+//! So a child that fails everywhere visits its nodes in turn, and no report needs a timer or a withdrawal.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::ops::Bound;
+
+use smol_str::SmolStr;
+
+use super::Placement;
+use super::decide::Claim;
+use crate::config::Distribution;
+use crate::hashing::Subject;
+use crate::hub::{Step, bounded};
+use crate::id::{ChildId, Member, NodeId};
+use crate::protocol::{Assignment, Phase, RowState};
+use crate::registry::{Dot, Key};
+use crate::site::Site;
+use crate::steering::SteerError;
+use crate::sync::outbox::Outbox;
+use crate::view::Owners;
+
+/// The first protocol version that reports failing children.
+const FAILING_SINCE: u16 = 5;
+
+/// Why a member cannot run a child.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Cause {
+    /// Its release lacks the child's kind, or has other types for the arguments.
+    Unreadable,
+    /// The child failed there under the pin of this [`round`].
+    Failing { round: u64 },
+}
+
+/// A member's report that it cannot run one start of a child.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Report {
+    dot: Dot,
+    cause: Cause,
+    reason: SmolStr,
+}
+
+/// Numbers the pins of a start from 1. A start without a pin is in round 0.
+fn round(pin: Option<&Assignment>) -> u64 {
+    pin.map_or(0, |pin| pin.version.saturating_add(1))
+}
+
+impl Report {
+    pub(crate) fn new(dot: Dot, cause: Cause, reason: SmolStr) -> Self {
+        Self { dot, cause, reason: bounded(reason) }
+    }
+
+    pub(crate) fn reason(&self) -> &SmolStr {
+        &self.reason
+    }
+
+    /// The round in which the child failed; `None` if the spec is unreadable.
+    pub(crate) fn failed_in(&self) -> Option<u64> {
+        match self.cause {
+            Cause::Unreadable => None,
+            Cause::Failing { round } => Some(round),
+        }
+    }
+
+    /// Whether the report speaks against its `node` under this pin. Any other pin than the one under which the child
+    /// failed gives the nodes that it names a new try. That includes an earlier pin: otherwise a home would answer a
+    /// report from a distant round with one pin after another.
+    fn holds(&self, node: &NodeId, pin: Option<&Assignment>) -> bool {
+        self.failed_in().is_none_or(|failed| failed == round(pin) || pin.is_none_or(|pin| !pin.nodes.contains(node)))
+    }
+}
+
+/// The children that this node or other members cannot run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Unfit {
+    mine: BTreeMap<Key, Report>,
+    /// Other members' reports for each child, at most one for each node.
+    theirs: BTreeMap<Key, Vec<(Member, Report)>>,
+    /// The key in `mine` at which this view's announcements continue; `None` once all are sent.
+    unannounced: Option<Bound<Key>>,
+}
+
+impl Unfit {
+    /// Restarts the announcements for a new view, whose members may have missed earlier ones.
+    pub(super) fn announce_again(&mut self) {
+        self.unannounced = (!self.mine.is_empty()).then_some(Bound::Unbounded);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.mine.is_empty() && self.theirs.is_empty()
+    }
+}
+
+impl<'a> Site<'a> {
+    fn winner_of(&self, key: &Key) -> Option<Dot> {
+        self.registry.winner(key).map(|start| start.dot)
+    }
+
+    /// Whether failures move children. A guided child stays on its nodes, and an older home would never replace an
+    /// owner that has given the child up.
+    fn heeds_failures(&self) -> bool {
+        self.config.distribution != Distribution::Guided && self.protocol() >= FAILING_SINCE
+    }
+}
+
+impl Placement {
+    /// Records and announces that the driver cannot read the child's current spec.
+    pub(crate) fn cannot_read(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        id: &ChildId,
+        reason: SmolStr,
+    ) -> Result<(), SteerError> {
+        let key = Key::new(id);
+        let dot = site.winner_of(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
+        self.unfit_here(step, site, outbox, &key, Report::new(dot, Cause::Unreadable, reason));
+        Ok(())
+    }
+
+    /// Handles the driver's report of an unreadable spec, unless this node is leaving or the child is not declared.
+    pub(crate) fn report_unreadable(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        id: &ChildId,
+        reason: SmolStr,
+    ) {
+        if site.phase != Phase::Leaving {
+            let _ = self.cannot_read(step, site, outbox, id, reason);
+        }
+    }
+
+    /// Records and announces that the child's current start fails on this node, or would. An unreadable spec remains
+    /// the cause, since it is the lasting one.
+    pub(crate) fn report_failing(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        key: &Key,
+        reason: SmolStr,
+    ) {
+        let Some(start) = site.registry.winner(key) else { return };
+        if site.phase != Phase::Leaving && self.unreadable_on(site, &site.me.node, key).is_none() {
+            let cause = Cause::Failing { round: round(start.assigned.as_deref()) };
+            self.unfit_here(step, site, outbox, key, Report::new(start.dot, cause, reason));
+        }
+    }
+
+    fn unfit_here(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key, report: Report) {
+        self.unfit.mine.insert(key.clone(), report);
+        if site.phase != Phase::Joining {
+            self.announce_unfit(site, outbox, key);
+        }
+        step.look_at(key);
+    }
+
+    /// Announces the next group of children that this node cannot run. Returns whether more may be left.
+    pub(crate) fn announce_unfit_slice(&mut self, site: &Site<'_>, outbox: &mut Outbox) -> bool {
+        let Some(from) = self.unfit.unannounced.take() else { return false };
+        let slice = self.unfit.mine.range((from, Bound::Unbounded)).take(site.config.slice());
+        let mut keys: Vec<Key> = slice.map(|(key, _)| key.clone()).collect();
+        keys.iter().for_each(|key| self.announce_unfit(site, outbox, key));
+        let is_full = keys.len() == site.config.slice();
+        self.unfit.unannounced = keys.pop().filter(|_| is_full).map(Bound::Excluded);
+        is_full
+    }
+
+    /// If this node cannot run a child, announces that. Skipped if this node lacks the required labels anyway.
+    pub(crate) fn announce_unfit(&self, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
+        let Some(start) = site.registry.winner(key) else { return };
+        let Some(report) = self.unfit_on(site, &site.me.node, key) else { return };
+        if site.attributes.labels.cover(&start.spec.requires) {
+            outbox.unfit(site.registry, &key.id, report.dot, report.reason.clone(), report.failed_in());
+        }
+    }
+
+    /// Records another member's announcement that it cannot run a start.
+    pub(crate) fn unfit_there(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        from: &NodeId,
+        key: Key,
+        report: Report,
+    ) {
+        let is_declared = site.registry.record(&key).is_some_and(|record| record.has(report.dot));
+        let Some(peer) = site.peers.get(from).filter(|_| is_declared) else { return };
+        step.look_at(&key);
+        let members = self.unfit.theirs.entry(key).or_default();
+        members.retain(|(member, _)| member.node != *from && site.peers.contains_key(&member.node));
+        members.push((peer.member.clone(), report));
+    }
+
+    /// The report of `node`, a member of the view, that it cannot run the child's current start.
+    pub(crate) fn unfit_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&Report> {
+        let report = if *node == site.me.node {
+            self.unfit.mine.get(key)?
+        } else {
+            let members = self.unfit.theirs.get(key)?;
+            &members.iter().find(|(member, _)| member.node == *node && site.view.has(member))?.1
+        };
+        let counts = report.cause == Cause::Unreadable || site.heeds_failures();
+        (counts && site.winner_of(key) == Some(report.dot)).then_some(report)
+    }
+
+    /// The reason why `node` cannot read the child's current spec, if it has announced one.
+    pub(super) fn unreadable_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&SmolStr> {
+        self.unfit_on(site, node, key).filter(|report| report.cause == Cause::Unreadable).map(Report::reason)
+    }
+
+    /// The report of `node` that the child's current start has failed there.
+    pub(crate) fn failing_on(&self, site: &Site<'_>, node: &NodeId, key: &Key) -> Option<&Report> {
+        self.unfit_on(site, node, key).filter(|report| report.cause != Cause::Unreadable)
+    }
+
+    /// The owners to skip because they cannot run the child. Empty unless the child already runs on another node, or
+    /// can be assigned to one.
+    pub(super) fn passed_over<'a>(
+        &self,
+        site: &Site<'_>,
+        subject: &Subject<'_>,
+        owners: &Owners<'a>,
+        claims: &[Claim<'_>],
+    ) -> Owners<'a> {
+        let Some(spec) = subject.spec.filter(|_| !self.unfit.is_empty()) else { return Owners::new() };
+        let key = Key::new(&spec.id);
+        let is_unfit =
+            |node: &&NodeId| self.unfit_on(site, node, &key).is_some_and(|it| it.holds(node, subject.assigned));
+        let mut unfit: Owners<'a> = owners.iter().copied().filter(is_unfit).collect();
+        if !unfit.is_empty() && self.substitutes(site, &key, subject, owners, claims).is_empty() {
+            let reads = |node: &NodeId| self.unreadable_on(site, node, &key).is_none();
+            let stays = |claim: &Claim<'_>| {
+                let is_ready = site.view.members().get(claim.node).is_some_and(|seat| seat.phase == Phase::Ready);
+                let is_coming = claim.is(RowState::Starting) && !claim.backs_off;
+                let is_other = !owners.contains(&claim.node) && reads(claim.node);
+                (claim.is(RowState::Running) || claim.is(RowState::Kept) || is_coming) && is_ready && is_other
+            };
+            // A failure may be over, so it does not keep a copy on a node that drains.
+            unfit.retain(|node| !reads(node) && claims.iter().any(stays));
+        }
+        unfit
+    }
+
+    /// Whether a member's claim keeps its place although the member is barred. A member on which the child fails must
+    /// not hold it with a restart, a start that never ends, or a state that only waits there.
+    pub(super) fn keeps_place(&self, site: &Site<'_>, subject: &Subject<'_>, claim: &Claim<'_>) -> bool {
+        let is_idle = !self.unfit.is_empty() && (claim.is(RowState::Starting) || claim.is(RowState::Kept));
+        let report =
+            subject.spec.filter(|_| is_idle).and_then(|spec| self.failing_on(site, claim.node, &Key::new(&spec.id)));
+        !claim.outdated && report.is_none_or(|report| !report.holds(claim.node, subject.assigned))
+    }
+
+    /// The nodes to which the child may be assigned in place of a skipped owner: first those that have it already, then
+    /// the distribution's next choices, then those on which it has failed. A custom distribution chooses as if only the
+    /// members that can run the child were there, so that its constraints hold.
+    pub(super) fn substitutes<'a>(
+        &self,
+        site: &Site<'a>,
+        key: &Key,
+        subject: &Subject<'_>,
+        owners: &Owners<'_>,
+        claims: &[Claim<'a>],
+    ) -> Owners<'a> {
+        let members = site.view.members();
+        let failing: Owners<'a> = members.keys().filter(|node| self.failing_on(site, node, key).is_some()).collect();
+        let is_custom = matches!(site.config.distribution, Distribution::Custom(_));
+        let mut nodes = match site.config.distribution {
+            Distribution::Custom(_) => {
+                let with = |retried: Option<&NodeId>| {
+                    let admits = |node: &NodeId| Some(node) == retried || self.unfit_on(site, node, key).is_none();
+                    site.view.custom_owners_among(subject, admits)
+                };
+                let retried = failing.iter().copied().filter(|node| with(Some(node)).contains(node));
+                with(None).into_iter().chain(retried).collect()
+            }
+            Distribution::ConsistentHashing => site.view.takers(subject),
+            Distribution::CentralizedLoadBalancer(_) if !failing.is_empty() => site.view.takers(subject),
+            Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
+        };
+        // A serving copy stays in place of a failing owner, also on a cordoned node.
+        let may_stay = |node: &NodeId| {
+            let has_share = members.get(node).is_some_and(|seat| seat.attributes.weight > 0);
+            (is_custom || !failing.is_empty() && has_share) && site.view.can_own(node, subject)
+        };
+        for claim in claims.iter().filter(|claim| claim.is(RowState::Running) && may_stay(claim.node)) {
+            if !nodes.contains(&claim.node) {
+                nodes.push(claim.node);
+            }
+        }
+        nodes.retain(|node| !owners.contains(node) && self.unreadable_on(site, node, key).is_none());
+        nodes.sort_by_key(|node| {
+            let failed = self.failing_on(site, node, key).and_then(Report::failed_in);
+            let has_it = |claim: &Claim<'_>| claim.node == *node && (failed.is_none() || claim.is(RowState::Running));
+            (!claims.iter().any(has_it), failed)
+        });
+        nodes
+    }
+
+    /// Whether this node is an owner that is skipped because it cannot run the child.
+    pub(super) fn is_passed_over(&self, site: &Site<'_>, key: &Key) -> bool {
+        let record = self.unfit_on(site, &site.me.node, key).and_then(|_| site.registry.record(key));
+        let Some((record, subject)) = record.and_then(|record| Some((record, record.subject(key)?))) else {
+            return false;
+        };
+        self.passed_over(site, &subject, &site.view.owners(&subject), &site.claims(record)).contains(&&site.me.node)
+    }
+
+    /// Drops the entries of a child that is no longer declared.
+    pub(crate) fn undeclared(&mut self, key: &Key) {
+        self.unfit.mine.remove(key);
+        self.unfit.theirs.remove(key);
+    }
+}
