@@ -158,6 +158,7 @@ impl Node {
                 self.hub_input(&hub, HubInput::HandlerLimits { starts, moves }, effects)
             }
             Input::Unreadable { hub, id, reason } => self.hub_input(&hub, HubInput::Unreadable { id, reason }, effects),
+            Input::CannotRun { hub, id, reason } => self.hub_input(&hub, HubInput::CannotRun { id, reason }, effects),
             Input::Cancel { hub, id } => self.hub_input(&hub, HubInput::Cancel(id), effects),
             Input::Disk { hub, last } => {
                 let disk = Disk::holding(last.map(|last| *last), &hub, self.member());

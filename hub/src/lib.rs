@@ -26,6 +26,7 @@ mod error;
 mod events;
 mod group;
 mod handle;
+mod health_rules;
 mod hooks;
 mod instance;
 mod kinds;

@@ -18,6 +18,7 @@ mod frames;
 mod get_or_start;
 mod groups;
 mod handover;
+mod health;
 mod hooks;
 mod journal;
 #[cfg(feature = "json")]

@@ -142,6 +142,18 @@ pub enum Input {
         /// The timeout of each [`Effect::BeforeMove`](super::Effect::BeforeMove). Zero turns that effect off.
         moves: Duration,
     },
+    /// A declared child would fail on this node, for example because a file is missing. The hub treats the child as if
+    /// it had reached [`HubOptions::move_after_failures`](crate::config::HubOptions::move_after_failures) here, but
+    /// leaves a serving instance alone. To keep the child from moving here, send this when you would send
+    /// [`Input::Unreadable`].
+    CannotRun {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// Why, as text for operators.
+        reason: SmolStr,
+    },
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the

@@ -120,6 +120,10 @@ pub struct Batch {
     /// The acknowledgements that the sender had deferred. Since protocol version 5.
     #[serde(skip)]
     pub acks: Vec<WireAck>,
+    /// Starts that keep failing on the sender, applied with the failures. Each has the version of the start's pin at
+    /// that time plus one, or 0 if it had no pin. Since protocol version 5.
+    #[serde(skip)]
+    pub failing: Vec<(WireFailure, u64)>,
 }
 
 impl Batch {
@@ -127,12 +131,12 @@ impl Batch {
     #[must_use]
     pub fn changes(&self) -> usize {
         let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
-        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len()
+        declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len() + self.failing.len()
     }
 
-    /// Whether the batch allows or carries deferred acknowledgements.
-    pub(crate) fn has_deferred_acks(&self) -> bool {
-        self.prompt != Prompt::All || !self.acks.is_empty()
+    /// Whether the batch uses a field that protocol version 5 has added.
+    pub(crate) fn needs_version_5(&self) -> bool {
+        self.prompt != Prompt::All || !self.acks.is_empty() || !self.failing.is_empty()
     }
 }
 
@@ -149,12 +153,13 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<WireGrant>,
         #[serde(with = "bounded::list")] Vec<WireFailure>,
     ),
-    Acks(
+    Version5(
         Option<Pause>,
         #[serde(with = "bounded::list")] Vec<WireGrant>,
         #[serde(with = "bounded::list")] Vec<WireFailure>,
         Prompt,
         #[serde(with = "bounded::list")] Vec<WireAck>,
+        #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
     ),
 }
 
@@ -165,8 +170,8 @@ impl Serialize for Batch {
 
         let (grants, unreadable) = (self.grants.clone(), self.unreadable.clone());
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
-            (pause, ..) if self.has_deferred_acks() => {
-                Tail::Acks(pause, grants, unreadable, self.prompt.clone(), self.acks.clone())
+            (pause, ..) if self.needs_version_5() => {
+                Tail::Version5(pause, grants, unreadable, self.prompt.clone(), self.acks.clone(), self.failing.clone())
             }
             (None, true, true) => Tail::Empty,
             (Some(pause), true, true) => Tail::Pause(pause),
@@ -188,8 +193,8 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Pause(pause) => (Some(pause), Vec::new(), Vec::new()),
             Tail::Grants(pause, grants) => (pause, grants, Vec::new()),
             Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
-            Tail::Acks(pause, grants, unreadable, prompt, acks) => {
-                return Ok(Batch { pause, grants, unreadable, prompt, acks, ..batch });
+            Tail::Version5(pause, grants, unreadable, prompt, acks, failing) => {
+                return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, ..batch });
             }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })

@@ -110,9 +110,9 @@ impl HubMessage {
     fn with_batch_in(&self, version: u16) -> Option<HubMessage> {
         let older = |batch: &Batch| {
             let mut batch = Cow::Borrowed(batch);
-            if version < DEFERRED_ACKS_SINCE && batch.has_deferred_acks() {
+            if version < 5 && batch.needs_version_5() {
                 let batch = batch.to_mut();
-                (batch.prompt, batch.acks) = (Prompt::All, Vec::new());
+                (batch.prompt, batch.acks, batch.failing) = (Prompt::All, Vec::new(), Vec::new());
             }
             if version == 2 && !batch.unreadable.is_empty() {
                 batch.to_mut().unreadable.clear();

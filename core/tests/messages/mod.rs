@@ -81,6 +81,7 @@ fn batch() -> Batch {
         unreadable: Vec::new(),
         prompt: Prompt::All,
         acks: Vec::new(),
+        failing: Vec::new(),
     }
 }
 
@@ -111,6 +112,10 @@ fn grants(unreadable: Vec<WireFailure>) -> Batch {
 fn acks() -> Batch {
     let ack = WireAck { to: member("n2").node, epoch: 3, number: 300 };
     Batch { prompt: Prompt::Only(ack.to.clone()), acks: vec![ack], ..grants(batch().failures) }
+}
+
+fn failing() -> Batch {
+    Batch { failing: batch().failures.into_iter().map(|failure| (failure, 300)).collect(), ..grants(batch().failures) }
 }
 
 fn attributes() -> Attributes {
@@ -197,6 +202,7 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(Vec::new())) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(grants(batch().failures)) },
         HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(acks()) },
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(failing()) },
         HubMessage::BatchAck { epoch: 2, number: 77, told: (3, 8) },
         HubMessage::Resync { epoch: 2 },
         HubMessage::Pull { round: 4, root: 5, lives: 6 },
@@ -310,6 +316,7 @@ fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
         HubMessage::Batch { batch, .. } if !batch.acks.is_empty() => "batch.acks".into(),
+        HubMessage::Batch { batch, .. } if !batch.failing.is_empty() => "batch.failing".into(),
         HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),
         HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => "batch.grants".into(),
         HubMessage::Batch { .. } => "batch".into(),

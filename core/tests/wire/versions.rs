@@ -27,6 +27,7 @@ fn check_released(version: u16, fixture: &str) {
     let mut compared = 0;
     let is_converted = |name: &str| {
         version <= 3 && matches!(name, "hub.handover.offer_with_id" | "hub.traced_call" | "ping")
+            || name == "hub.batch.failing"
             || version == 2 && name == "hub.batch.unreadable"
             || name == "hub.batch.acks"
     };
@@ -61,17 +62,27 @@ fn older_versions_omit_new_fields_of_batches() {
             ]
         })
     };
-    for (version, new, old) in [(2, "unreadable", "grants"), (2, "acks", "grants"), (4, "acks", "unreadable")] {
-        for (new, old) in ways(batch(&format!("hub.batch.{new}"))).zip(ways(batch(&format!("hub.batch.{old}")))) {
-            let [mut newest, previous] = [PROTOCOL, version].map(|version| {
-                let mut bytes = Vec::new();
-                encode_in(version, &new, &mut bytes).unwrap();
-                bytes
-            });
-            assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
-            newest[0] = previous[0];
-            assert!(decode(&newest).unwrap_err().to_string().contains(&format!("protocol version {version} lacks")));
-        }
+    let cases = [
+        (2, "unreadable", "grants"),
+        (2, "failing", "grants"),
+        (3, "failing", "unreadable"),
+        (4, "failing", "unreadable"),
+        (2, "acks", "grants"),
+        (4, "acks", "unreadable"),
+    ];
+    let cases = cases.into_iter().flat_map(|(older, new, old)| {
+        let [new, old] = [new, old].map(|name| ways(batch(&format!("hub.batch.{name}"))));
+        new.zip(old).map(move |(new, old)| (older, new, old))
+    });
+    for (older, new, old) in cases {
+        let [mut newest, previous] = [PROTOCOL, older].map(|version| {
+            let mut bytes = Vec::new();
+            encode_in(version, &new, &mut bytes).unwrap();
+            bytes
+        });
+        assert_eq!((decode(&newest), decode(&previous)), (Ok(new), Ok(old)));
+        newest[0] = previous[0];
+        assert!(decode(&newest).unwrap_err().to_string().contains(&format!("protocol version {older} lacks")));
     }
 }
 

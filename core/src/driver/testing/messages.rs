@@ -342,6 +342,10 @@ impl Draw<'_> {
                 _ => Prompt::Only(self.node()),
             },
             acks: self.some(|draw| WireAck { to: draw.node(), epoch: draw.short(), number: draw.number() }),
+            failing: Vec::from_iter(
+                (self.byte() > 223)
+                    .then(|| (WireFailure { id: self.child(), dot: self.dot(), reason: "no".into() }, self.number())),
+            ),
         }
     }
 }
