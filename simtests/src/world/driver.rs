@@ -211,7 +211,7 @@ impl World {
 
     /// The member that sends in direction `dir` of `link`, provided that `host` is the receiver and still has that link
     /// open.
-    fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
+    pub(super) fn peer_of(&self, host: HostId, link: u32, dir: usize) -> Option<Member> {
         let ends = &self.net.links.get(&link)?.ends;
         let held = self.net.slot(host, ends[dir].host) == Some(link);
         (held && ends[1 - dir].host == host).then(|| ends[dir].member.clone())

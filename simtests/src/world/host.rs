@@ -235,8 +235,10 @@ pub(crate) struct Host {
     pub(crate) inbox: VecDeque<Arrival>,
     /// The host handles nothing until this time, because it is paused or slow.
     pub(crate) busy_until: u64,
-    /// The time that the host takes for one input, in microseconds.
+    /// The time that the host takes for one input, in microseconds. A step that does much costs a multiple of it.
     pub(crate) service: u64,
+    /// When a slow host finished its last tick.
+    pub(crate) ticked_at: u64,
     pub(crate) wake_at: Option<u64>,
     pub(crate) tick_at: Option<u64>,
     /// The true time of the last step, and how many consecutive steps came at that time.
@@ -268,6 +270,7 @@ impl Host {
             inbox: VecDeque::new(),
             busy_until: 0,
             service: 0,
+            ticked_at: 0,
             wake_at: None,
             tick_at: None,
             spins: (0, 0),

@@ -28,6 +28,7 @@ mod release;
 mod rollout;
 mod second_hub;
 mod settings;
+mod slow_host;
 mod state_file;
 mod steering;
 mod step_size;
@@ -78,9 +79,6 @@ pub(crate) struct NetFaults {
     pub(crate) codec: bool,
 }
 
-/// How long a host may keep handling queued events before it handles an expired timer, in microseconds. The real driver
-/// uses the same limit.
-const TURN: u64 = 5_000;
 /// The number of steps between audits of a registry's counters.
 const AUDIT: u64 = 1_024;
 
@@ -325,25 +323,15 @@ impl World {
             return;
         }
         let restores = self.restores(host);
-        let this = &mut self.hosts[host];
+        let this = &self.hosts[host];
         let is_urgent = matches!(&arrival, Arrival::Frame { letter, .. } if letter.message.is_urgent());
         let waits = if restores { !is_urgent } else { !this.inbox.is_empty() };
         if this.busy_until > self.now || waits {
-            this.inbox.push_back(arrival);
             let at = this.busy_until.max(self.now);
-            self.wake_at(host, at);
-            return;
+            self.queue_up(host, arrival);
+            return self.wake_at(host, at);
         }
         self.take(host, arrival);
-        self.work(host);
-    }
-
-    /// Keeps a slow host busy for its `service` time after an input.
-    fn work(&mut self, host: HostId) {
-        let this = &mut self.hosts[host];
-        if this.service > 0 {
-            this.busy_until = this.busy_until.max(self.now + this.service);
-        }
     }
 
     pub(crate) fn wake_at(&mut self, host: HostId, at: u64) {
@@ -377,17 +365,9 @@ impl World {
                 let Some(arrival) = self.hosts[host].inbox.pop_front() else { return };
                 self.take(host, arrival);
             }
-            self.work(host);
         }
         let until = self.hosts[host].busy_until;
         self.wake_at(host, until);
-    }
-
-    /// Whether a slow host's timer is so overdue that its driver handles it before further arrivals.
-    fn is_overdue(&self, host: HostId) -> bool {
-        let this = &self.hosts[host];
-        this.service > 0
-            && self.node(host).and_then(Node::next_timeout).is_some_and(|at| this.clock.when(at) + TURN <= self.now)
     }
 
     fn tick(&mut self, host: HostId, time: u64) {
@@ -411,7 +391,6 @@ impl World {
             self.count("timer_twice");
             self.step(host, Input::Tick);
         }
-        self.work(host);
     }
 
     /// Schedules a tick for the node's next timeout.
@@ -448,6 +427,7 @@ impl World {
         let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
         let lister = multipart::lister(&input).filter(|_| self.want_moments);
         let Some(life) = self.hosts[host].life.as_mut() else { return };
+        let is_tick = matches!(input, Input::Tick);
         life.node.step(time, input, &mut effects);
         if self.want_moments {
             self.look_for_parts(host, lister.as_ref(), &effects);
@@ -455,6 +435,7 @@ impl World {
         let looked = self.hub(host).map_or(0, Hub::looked).saturating_sub(before);
         let mut tells = 0;
         let count = effects.len();
+        self.charge(host, (count + looked) as u64, is_tick);
         let viewed = self.look_at_view(host);
         let mut changed = Vec::new();
         for effect in effects.drain() {

@@ -15,6 +15,13 @@ impl Cluster {
         self.world.sent.iter().sum()
     }
 
+    /// How many declared children have no running copy, according to `node`.
+    #[must_use]
+    pub fn unplaced(&self, node: &str) -> usize {
+        let rows = self.world.hub(self.host(node)).into_iter().flat_map(|hub| hub.registry().iter());
+        rows.filter(|(_, row)| row.placements.is_empty()).count()
+    }
+
     /// How many instances of children have been started so far.
     #[must_use]
     pub fn started(&self) -> usize {

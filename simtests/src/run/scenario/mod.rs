@@ -205,7 +205,7 @@ impl Cluster {
         self.now() - began
     }
 
-    /// Makes a node spend `service` on each input from now on.
+    /// Makes a node spend `service` on each input from now on, and more in proportion to the work that it causes.
     pub fn slow(&mut self, node: &str, service: Duration) {
         let host = self.host(node);
         self.world.hosts[host].service = micros(service);
