@@ -24,6 +24,8 @@ pub(super) struct Owed {
     taken: BTreeSet<Key>,
     /// Copies whose nodes have reported a failure since they last began to serve.
     reported: BTreeSet<Key>,
+    /// Running copies that were asked for their states since they last began to serve.
+    asked: BTreeSet<Key>,
 }
 
 impl Owed {
@@ -38,8 +40,12 @@ impl Owed {
         }
         if let Seen::Serving { host, sequence } = *seen {
             self.reported.remove(&(host, truth.hosts[host].lives, sequence));
+            self.asked.remove(&(host, truth.hosts[host].lives, sequence));
         }
         match *seen {
+            Seen::Effect { host, effect: Effect::TakeState { sequence, .. } } => {
+                self.asked.insert((host, truth.hosts[host].lives, *sequence));
+            }
             Seen::Effect { host, effect: Effect::Stop { id, sequence, why: StopReason::Moved, .. } } => {
                 let Some(instance) = truth.instance(host, *sequence) else { return };
                 // A copy that its node still considers starting has no state worth handing over.
@@ -52,7 +58,7 @@ impl Owed {
                 // Exempt a copy that has only just started. A node checks its lease before it handles an input, so it
                 // may lose its quorum before it learns that the copy is up.
                 let has_state = instance.serves() && instance.known_up && truth.just_started != Some((host, *sequence));
-                let unasked = has_state && !self.reported.contains(&key);
+                let unasked = has_state && !self.reported.contains(&key) && !self.asked.contains(&key);
                 verdict.check(!unasked, host, id, || format!("{} ends in a lock without its state", instance.pid));
             }
             Seen::Ended { host, sequence } => {
@@ -60,8 +66,10 @@ impl Owed {
                 let Some(instance) = truth.instances.get(&key) else { return };
                 let serves = |other: &Key| truth.instances[other].serves();
                 let outranked = !truth.bounds.merges && truth.live(&instance.id).iter().any(serves);
-                let given =
-                    instance.frozen && matches!(instance.stopping, Some(StopReason::Moved | StopReason::Locked));
+                // A lock also owes a report for a copy that never answered.
+                let is_awaited = self.asked.remove(&key) && instance.stopping == Some(StopReason::Locked);
+                let given = is_awaited
+                    || instance.frozen && matches!(instance.stopping, Some(StopReason::Moved | StopReason::Locked));
                 let declared = truth.ledger.shown(host, &instance.id) == Some(instance.version);
                 let keeps = declared && !self.reported.contains(&key);
                 if given && keeps && !outranked && !self.taken.contains(&key) {
