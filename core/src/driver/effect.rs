@@ -69,7 +69,8 @@ pub enum Effect {
     /// nothing until [`Effect::Serve`]. Answered by [`crate::driver::ChildEvent::State`], which includes its mailbox.
     ///
     /// The instance stays frozen even if the snapshot fails, and [`Effect::Stop`] can still end it. `Effect::Serve`
-    /// cancels a pending snapshot: the core accepts a late answer but ignores its state.
+    /// cancels a pending snapshot: the core accepts a late answer but ignores its state. In a locked hub, a snapshot
+    /// counts until the instance's exit is reported, even after `Effect::Stop`.
     TakeState {
         /// Its hub.
         hub: HubId,

@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 use crate::config::{HubConfig, limits};
 use crate::driver::{Effect, QueuedMessage, StopReason};
+use crate::handover::locked::stop_saving;
 use crate::handover::send::{merges_by_id, send_step};
 use crate::handover::{Identity, Migrations, Next, RETRY, Room, Sending, Source, Stage, Target, emit_serve};
 use crate::hook::HookEvent;
@@ -438,7 +439,11 @@ impl Migrations {
                 report_failed(step, site, &key, "its successor was not ready in time");
                 self.give_up(step.now, site.view, sequence)
             }
-            Stage::Saving => self.save(step, site, &key, sequence, Err(SmolStr::new_static("it took too long"))),
+            // The snapshot may only be waiting in the driver's backlog, so it counts until the instance has ended.
+            Stage::Saving => {
+                stop_saving(step, site.config, source, sequence);
+                None
+            }
             Stage::Ending => None,
             Stage::Kept => {
                 if let Some(until) = self.extended_deadline(now, site, &key, sequence) {

@@ -62,7 +62,7 @@ impl Migrations {
         reason: &str,
     ) -> Option<Next> {
         self.report_lost(step, site, key, reason);
-        self.drop_state(step, site.config, key, sequence)
+        self.drop_state(step, site.config, sequence)
     }
 
     pub(super) fn report_lost(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, reason: &str) {
@@ -74,15 +74,9 @@ impl Migrations {
 
     /// Drops the state of an instance, and stops the instance if it has not ended yet. The instance can still be there
     /// only after the hub has lost its quorum.
-    pub(super) fn drop_state(
-        &mut self,
-        step: &mut Step<'_>,
-        config: &HubConfig,
-        key: &Key,
-        sequence: u64,
-    ) -> Option<Next> {
+    pub(super) fn drop_state(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) -> Option<Next> {
         self.abort_sending(step, config, sequence);
-        self.end_saving(step, config, key, sequence);
+        self.end_saving(step, config, sequence);
         self.proof.forget(sequence);
         if let Some(taker) = self.taker_mut(sequence) {
             taker.inherited = None;

@@ -14,6 +14,14 @@ use crate::protocol::RowState;
 use crate::registry::Key;
 use crate::site::Site;
 
+/// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
+/// because the other members assume that it ends within that time after this node lost its quorum.
+pub(super) fn stop_saving(step: &mut Step<'_>, config: &HubConfig, source: &Source, sequence: u64) {
+    let deadline = (source.since + config.stop_timeout).since(step.now);
+    let (hub, id) = (step.hub.clone(), source.key.id.clone());
+    step.fx.push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
+}
+
 impl Migrations {
     /// Called when the hub loses its quorum: cancels all transfers, and marks every state on this node as unproven
     /// (possibly no longer the newest).
@@ -109,28 +117,30 @@ impl Migrations {
                 return self.lose_state(step, site, key, sequence, &reason);
             }
         };
-        self.end_saving(step, site.config, key, sequence);
+        self.end_saving(step, site.config, sequence);
         self.store_snapshot(site, sequence, state);
         None
     }
 
-    /// Stops an instance that was asked for its last snapshot. The instance gets only the remainder of `stop_timeout`,
-    /// because the other members assume that it ends within that time after this node lost its quorum.
-    pub(super) fn end_saving(&mut self, step: &mut Step<'_>, config: &HubConfig, key: &Key, sequence: u64) {
+    /// Ends the wait for an instance's last snapshot, and stops the instance unless the deadline has done so.
+    pub(super) fn end_saving(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
         let Some(source) = self.source_mut(sequence).filter(|source| source.stage == Stage::Saving) else {
             return;
         };
-        (source.stage, source.until) = (Stage::Ending, None);
-        let deadline = (source.since + config.stop_timeout).since(step.now);
-        let (hub, id) = (step.hub.clone(), key.id.clone());
-        step.fx.push(Effect::Stop { hub, id, sequence, why: StopReason::Locked, deadline });
+        source.stage = Stage::Ending;
+        if source.until.take().is_some() {
+            stop_saving(step, config, source, sequence);
+        }
     }
 
     /// Reports the loss if an instance has ended instead of giving its last snapshot.
     pub(crate) fn saving_copy_exited(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) {
-        if self.is_saving(sequence) {
-            self.report_lost(step, site, key, "it ended without giving its state when the hub locked");
-        }
+        let Some(source) = self.source(sequence).filter(|source| source.stage == Stage::Saving) else { return };
+        let reason = match source.until {
+            Some(_) => "it ended without giving its state when the hub locked",
+            None => "it gave no state when the hub locked: it took too long",
+        };
+        self.report_lost(step, site, key, reason);
     }
 
     /// Called when the hub closes on this node: reports as lost each state that was kept through a loss of quorum and

@@ -272,7 +272,7 @@ impl Migrations {
             }
             Judgement::Delivered => {
                 step.delivered.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
-                return self.drop_state(step, site.config, key, sequence);
+                return self.drop_state(step, site.config, sequence);
             }
             Judgement::InDoubt if self.outage.lasts() => return Some(Next::Wait),
             Judgement::InDoubt => "its successor may have served, and that node is away",

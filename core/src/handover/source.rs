@@ -21,7 +21,8 @@ pub(crate) enum Stage {
     Freezing,
     /// The snapshot is taken, and the copy handles no messages. It resumes if its successor fails to serve.
     Frozen,
-    /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next.
+    /// The hub has lost its quorum. The copy was asked for its last snapshot, and will be asked to stop next. Once the
+    /// deadline has passed and `until` is `None`, it has been asked to stop.
     Saving,
     /// The snapshot is taken, and the copy was asked to stop.
     Ending,

@@ -254,7 +254,9 @@ impl Mailbox {
         if self.is_killed() {
             return Poll::Ready(Next::Killed);
         }
-        if let Some(why) = state.stop.take() {
+        // If the task runs late, a lock's stop may have caught up with its request for the last snapshot.
+        let is_asked = state.commands.as_ref().is_some_and(|commands| commands.freeze.is_some());
+        if let Some(why) = state.stop.take_if(|why| !(is_asked && *why == StopReason::Locked)) {
             return Poll::Ready(Next::Stop(why));
         }
         if let Some(next) = state.commands.as_mut().and_then(|commands| commands.next()) {

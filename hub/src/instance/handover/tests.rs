@@ -103,6 +103,19 @@ fn reply(event: ChildEvent) -> (u64, u64) {
 }
 
 #[tokio::test(start_paused = true)]
+async fn late_task_gives_its_state_before_a_lock_stops_it() {
+    for (mood, state) in [(Mood::Willing, Ok(0)), (Mood::Hanging, Err("it took too long"))] {
+        let mut alone = Alone::new();
+        let mailbox = alone.run::<Sum>(1, mood);
+        assert_eq!(alone.event().await, Started);
+        mailbox.freeze(Freeze { attempt: 7, until: Time::ZERO });
+        assert!(mailbox.stop(StopReason::Locked).is_none(), "the freeze has woken the task");
+        assert_eq!(alone.event().await, prepared(7, state));
+        assert_eq!(alone.event().await, Exited { reason: ExitReason::Shutdown });
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn frozen_instances_return_queued_messages_in_order() {
     let mut alone = Alone::new();
     let mailbox = alone.run::<Sum>(1, Mood::Willing);
