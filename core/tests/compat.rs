@@ -25,7 +25,9 @@ use crate::world::{hub_id, node, spec};
 fn check_frozen_form(packet: &Packet) {
     let frozen = Message::from(packet);
     assert_eq!(Packet::try_from(&frozen).as_ref(), Ok(packet));
-    assert_eq!(frozen.is_urgent(), packet.is_urgent());
+    // The frozen interface knows no urgent messages between hubs.
+    let is_of_hub = matches!(frozen, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. });
+    assert_eq!(frozen.is_urgent(), packet.is_urgent() && !is_of_hub);
     for version in VERSIONS {
         let (mut old, mut new) = (Vec::new(), Vec::new());
         let written = packet.encode_frame(version, &mut new);

@@ -64,7 +64,8 @@ impl Packet {
         codec::encode_frame(version, &self.0, out)
     }
 
-    /// Whether the receiver may handle this packet ahead of its backlog, so that a busy node does not look dead.
+    /// Whether the receiver may handle this packet ahead of its backlog, so that a busy node neither looks dead nor
+    /// loses its lease.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         self.0.is_urgent()

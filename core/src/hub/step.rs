@@ -149,7 +149,9 @@ impl Hub {
         let effects_before = step.fx.len();
         self.review(step);
         let (mut tick, mut only, mut only_calls) = (false, true, self.is_steady() && step.fx.len() == effects_before);
+        let mut is_urgent = false;
         for input in inputs {
+            is_urgent |= matches!(&input, HubInput::Message { body, .. } | HubInput::Relayed { body, .. } if body.is_about_quorum());
             only_calls &= input.is_call();
             tick |= matches!(input, HubInput::Tick);
             only &= matches!(input, HubInput::Tick);
@@ -193,7 +195,7 @@ impl Hub {
         // in `finish` would cost more than the call itself.
         only_calls &= step.decided.is_empty() && step.awaited.is_empty();
         if !only_calls {
-            self.finish(step, tick, only);
+            self.finish(step, tick, only, is_urgent);
         }
         only_calls
     }
@@ -238,7 +240,7 @@ impl Hub {
     ///
     /// Changes are broadcast only on a tick. So if a driver handles many inputs before it ticks, all their changes go
     /// out in one batch.
-    fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool) {
+    fn finish(&mut self, step: &mut Step<'_>, tick: bool, only_ticks: bool, is_urgent: bool) {
         self.stop_locked(step);
         self.join(step);
         if self.presence.may_resume_leave(&self.peers, &self.quorum, &self.outbox) {
@@ -247,8 +249,11 @@ impl Hub {
         // Do this before new work. The other members wait for this node to confirm (mark) the view, and remove the node
         // from it if that takes too long.
         self.continue_claiming(step);
-        self.request_slice(step);
-        self.work_slice(step);
+        // Lease messages overtake the backlog. If each did a slice of it, they would hold each other up.
+        if !is_urgent {
+            self.request_slice(step);
+            self.work_slice(step);
+        }
         self.reconcile_named(step);
         self.complete_view(step);
         self.report_history(step);

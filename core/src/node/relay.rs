@@ -23,7 +23,8 @@ impl Node {
             Route::Direct => (to, Message::Relayed { origin: from, hub, body }),
             Route::Via(_) | Route::Nowhere => (from, Message::RelayFailed { to }),
         };
-        effects.push(Effect::Send { to, lane: Lane::Bulk, message: Packet(message) });
+        let lane = if message.is_urgent() { Lane::Probe } else { Lane::Bulk };
+        effects.push(Effect::Send { to, lane, message: Packet(message) });
     }
 
     /// Reroutes hub messages through a relay if this node has no link to their receiver. A relay decodes each message

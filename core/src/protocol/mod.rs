@@ -103,13 +103,17 @@ impl Message {
         matches!(self, Message::Hub { .. } | Message::Relay { .. } | Message::Relayed { .. } | Message::Part { .. })
     }
 
-    /// Whether a receiver may handle this message ahead of its backlog, so that a busy node does not look dead. An
-    /// announcement that a member leaves is not urgent: any of its messages that it overtook would be dropped.
+    /// Whether a receiver may handle this message ahead of its backlog, so that a busy node neither looks dead nor
+    /// loses its lease. An announcement that a member leaves is not urgent: any of its messages that it overtook would
+    /// be dropped.
     #[must_use]
     pub fn is_urgent(&self) -> bool {
         match self {
             Message::Keepalive | Message::Ping | Message::Refused { .. } => true,
             Message::Swim(bytes) => !crate::swim::is_goodbye(bytes),
+            Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => {
+                body.is_about_quorum()
+            }
             _ => false,
         }
     }

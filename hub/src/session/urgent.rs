@@ -1,4 +1,4 @@
-//! Urgent incoming messages of a link, such as probes, which bypass the driver's input queue.
+//! Urgent incoming messages of a link, such as probes and lease requests, which bypass the driver's input queue.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
