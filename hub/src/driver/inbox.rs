@@ -34,6 +34,8 @@ pub(crate) struct Inbox {
     pub(crate) reports: Vec<ChildReport>,
     pub(crate) news: Vec<SessionEvent>,
     pub(super) alarm: Alarm,
+    /// Whether the last wait gave the thread to other tasks.
+    pub(super) has_slept: bool,
 }
 
 /// The driver's one timer.
@@ -122,6 +124,7 @@ impl Inbox {
             reports,
             news,
             alarm: Alarm::default(),
+            has_slept: false,
         }
     }
 
@@ -137,7 +140,9 @@ impl Inbox {
         if let Some(wake) = wake.filter(|_| !due) {
             self.alarm.set(runtime, wake);
         }
+        let mut was_polled = false;
         poll_fn(|cx| {
+            self.has_slept = std::mem::replace(&mut was_polled, true);
             self.signals.driver.register(cx.waker());
             let signalled = self.signals.bits.swap(0, Ordering::AcqRel) | std::mem::take(&mut self.unregistered);
             let mut any = false;

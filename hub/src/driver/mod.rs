@@ -10,6 +10,7 @@ mod effects;
 mod id_map;
 mod inbox;
 mod journal;
+mod launcher;
 mod leave;
 mod link_events;
 mod links;
@@ -30,11 +31,12 @@ mod unreadable;
 mod wakeups;
 
 use std::collections::VecDeque;
+use std::mem::take;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use process_hub_core::config::HubOptions;
+use process_hub_core::config::{HubOptions, limits};
 use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{HubId, RequestId};
@@ -57,6 +59,7 @@ use crate::driver::start_cause::Unseen;
 use crate::error::OpenHubError;
 use crate::instance::yield_now;
 use crate::record::Recorder;
+use crate::saved::WriteResult;
 use crate::session::{SessionEvent, Stop};
 use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
 
@@ -213,17 +216,21 @@ impl Driver {
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             self.maintained_at = self.read_clock();
             self.journal.stalls.woke(self.maintained_at, wake);
+            if inbox.has_slept {
+                self.yielded_at = self.maintained_at;
+            }
             match woken {
                 Woken::Inputs => self.take(&mut inbox).await,
                 Woken::Time => {}
-                Woken::Busy => self.yield_to_tasks().await,
+                Woken::Busy => {
+                    self.children.wakeups.release();
+                    yield_now().await;
+                    self.read_clock();
+                }
             }
             self.maintain();
-            if self.children.wakeups.len() > 1 {
-                self.children.wakeups.release_together(&mut inbox.alarm, self.maintained_at + TURN).await;
-                self.yielded_at = self.read_clock();
-            } else if self.maintained_at.since(self.yielded_at) >= TURN {
-                self.yield_to_tasks().await;
+            if self.children.wakeups.len() > 1 || self.maintained_at.since(self.yielded_at) >= TURN {
+                self.yield_to_tasks(&mut inbox, self.maintained_at).await;
             } else {
                 self.children.wakeups.release();
             }
@@ -288,10 +295,10 @@ impl Driver {
 
     /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
     /// thread, where no other thread can steal it. Without this yield, that task would starve for as long as inputs
-    /// keep coming.
-    async fn yield_to_tasks(&mut self) {
-        self.children.wakeups.release();
-        yield_now().await;
+    /// keep coming. A plain yield would not do: tokio then checks its sockets only after dozens of turns, which on a
+    /// slow machine outlast a lease.
+    async fn yield_to_tasks(&mut self, inbox: &mut Inbox, now: Time) {
+        self.children.wakeups.release_together(&mut inbox.alarm, now + TURN).await;
         self.yielded_at = self.read_clock();
     }
 
@@ -304,32 +311,40 @@ impl Driver {
         now
     }
 
-    /// Like `maintain_if_due`, but also yields to other tasks once per [`TURN`].
-    async fn maintain_and_yield(&mut self) -> Time {
+    /// Like `maintain_if_due`, but also yields to other tasks once per [`TURN`], and then handles the finished writes.
+    async fn maintain_and_yield(&mut self, inbox: &mut Inbox) -> Time {
         let now = self.maintain_if_due();
         if now.since(self.yielded_at) < TURN {
             return now;
         }
-        self.yield_to_tasks().await;
-        self.yielded_at
+        self.yield_to_tasks(inbox, now).await;
+        self.confirm_writes(inbox.take_written());
+        self.recent_time()
     }
 
-    /// Handles all inputs that the inbox has received.
-    async fn take(&mut self, inbox: &mut Inbox) {
-        for result in inbox.written.drain(..) {
+    /// Confirms finished writes to the core. They go ahead of other inputs, because votes for leases wait for them.
+    fn confirm_writes(&mut self, written: Vec<WriteResult>) {
+        for result in written {
             let now = self.now();
             if let Some(confirmation) = self.persister.as_mut().and_then(|persister| persister.finished(now, result)) {
                 self.handle(now, confirmation);
             }
         }
-        for news in inbox.news.drain(..) {
-            let now = self.maintain_and_yield().await;
+    }
+
+    /// Handles all inputs that the inbox has received.
+    async fn take(&mut self, inbox: &mut Inbox) {
+        self.confirm_writes(take(&mut inbox.written));
+        let (mut news, mut reports, mut commands) =
+            (take(&mut inbox.news), take(&mut inbox.reports), take(&mut inbox.commands));
+        for news in news.drain(..) {
+            let now = self.maintain_and_yield(inbox).await;
             self.news(now, news);
         }
-        for ChildReport { hub, sequence, report } in inbox.reports.drain(..) {
+        for ChildReport { hub, sequence, report } in reports.drain(..) {
             // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
             // for a handover, and a due timer may resume that child.
-            let now = self.maintain_and_yield().await;
+            let now = self.maintain_and_yield(inbox).await;
             match report {
                 Report::Event(event) => self.child_event(now, hub, sequence, event),
                 Report::Served(event) => self.handle(now, Input::Child { hub, sequence, event }),
@@ -342,10 +357,12 @@ impl Driver {
                 }
             }
         }
-        for command in inbox.commands.drain(..) {
-            let now = self.maintain_and_yield().await;
+        for command in commands.drain(..) {
+            let now = self.maintain_and_yield(inbox).await;
             self.command(now, command);
         }
+        // Keep the buffers.
+        (inbox.news, inbox.reports, inbox.commands) = (news, reports, commands);
     }
 
     fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
@@ -373,7 +390,8 @@ impl Driver {
     fn tick(&mut self, now: Time) {
         self.cancel_dropped(now);
         self.children.take_over(now);
-        while let Some((hub, sequence, event, unhandled)) = self.children.overdue(now) {
+        for _ in 0..limits::PASS {
+            let Some((hub, sequence, event, unhandled)) = self.children.overdue(now) else { break };
             self.pass_on(now, &hub, sequence, unhandled);
             self.handle(now, Input::Child { hub, sequence, event });
         }
@@ -464,7 +482,7 @@ impl Driver {
 
     fn step(&mut self, now: Time, input: Input) {
         self.shared.stats.inputs.one();
-        let mut effects = std::mem::take(&mut self.effects);
+        let mut effects = take(&mut self.effects);
         if let Some(recorder) = &mut self.recorder {
             recorder.input(now, &input);
         }

@@ -14,6 +14,7 @@ use process_hub_core::driver::Reply;
 use tokio::sync::oneshot;
 
 use crate::driver::inbox::Alarm;
+use crate::driver::launcher::{BURST, Launcher};
 use crate::runtime::{AnyRuntime, BoxFuture};
 
 enum Wakeup {
@@ -39,6 +40,7 @@ pub(super) struct Wakeups {
     pending: Vec<Wakeup>,
     /// How many messages were delivered since the pending wake-ups were last run.
     messages: usize,
+    launcher: Launcher,
 }
 
 /// Wake-ups that were handed to the runtime. Waking the batch runs them.
@@ -49,15 +51,18 @@ struct Batch {
 
 impl Wakeups {
     pub(super) fn new(runtime: AnyRuntime) -> Self {
-        Self { runtime, pending: Vec::new(), messages: 0 }
+        Self { runtime, pending: Vec::new(), messages: 0, launcher: Launcher::default() }
     }
 
     pub(super) fn len(&self) -> usize {
         self.pending.len()
     }
 
+    /// Spawns an instance's task with the other wake-ups or, if these are many, through the launcher.
     pub(super) fn spawn(&mut self, task: BoxFuture<()>) {
-        self.pending.push(Wakeup::Spawn(task));
+        let has_room = self.pending.len() < BURST && self.launcher.is_idle();
+        let task = if has_room { Some(task) } else { self.launcher.push(&self.runtime, task) };
+        self.pending.extend(task.map(Wakeup::Spawn));
     }
 
     pub(super) fn wake(&mut self, waker: Option<Waker>) {
@@ -132,6 +137,7 @@ impl Drop for Wakeups {
     /// Runs the pending wake-ups, except spawns. A task whose waker is pending would otherwise sleep forever, even
     /// after it was killed.
     fn drop(&mut self) {
+        self.launcher.clear();
         self.pending.retain(|wakeup| !matches!(wakeup, Wakeup::Spawn(_)));
         self.release();
     }
@@ -185,6 +191,27 @@ mod tests {
         let until = wakeups.runtime.now() + Duration::from_millis(5);
         wakeups.release_together(&mut Alarm::default(), until).await;
         assert!(reply.try_recv().is_ok() && wakeups.runtime.now() >= until);
+    }
+
+    #[tokio::test]
+    async fn many_new_tasks_start_in_order_and_let_others_run() {
+        let mut wakeups = Wakeups::new(AnyRuntime::new(TestRuntime::current()));
+        let (starts, mut started) = tokio::sync::mpsc::unbounded_channel();
+        for number in 0..10_000 {
+            let starts = starts.clone();
+            wakeups.spawn(Box::pin(async move { starts.send(number).unwrap() }));
+        }
+        wakeups.release();
+        let bystander = tokio::spawn(async move {
+            let mut order = Vec::new();
+            while order.len() < 10_000 {
+                assert!(started.len() <= BURST, "{} tasks have run since the last turn", started.len());
+                order.extend(std::iter::from_fn(|| started.try_recv().ok()));
+                crate::instance::yield_now().await;
+            }
+            order
+        });
+        assert!(bystander.await.unwrap().is_sorted());
     }
 
     #[tokio::test(start_paused = true)]
