@@ -6,6 +6,10 @@
 #[expect(dead_code, reason = "only the cluster tests use all of it")]
 mod support;
 
+#[cfg(target_os = "linux")]
+#[path = "large/starved.rs"]
+mod starved;
+
 use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
