@@ -18,6 +18,9 @@ fn rounds(hub: &HubConfig, nodes: usize) -> u64 {
     rounds + 3
 }
 
+/// For how many fences a node that has crashed repeatedly may wait before it joins.
+pub(super) const BACK_OFF: u64 = 4;
+
 /// The maximum number of children in any simulation profile.
 const MOST_CHILDREN: u64 = 100;
 
@@ -52,14 +55,15 @@ pub(crate) fn bounds(
     // failed too often waits up to `restart_window` to restart. One more second covers the remaining work.
     let constant = micros(membership.redial_max) + dial_timeout + micros(hub.restart_window) + SECOND;
     // These quorums use leases (time-limited permissions to serve), which add to `quorum_takes` below: a restarted
-    // member waits, consults a quorum, and then waits for the leases from before its restart to expire.
+    // member waits, consults a quorum, and then waits for the leases from before its restart to expire. One that
+    // has crashed repeatedly backs off meanwhile, for longer.
     let leased = matches!(hub.partition, Partition::StaticQuorum { .. } | Partition::MajorityQuorum { .. });
     let fence = micros(hub.lease + hub.pause_bound) + stop;
     let quorum_takes = match hub.partition {
         // Under a dynamic quorum, a side of a partition that has lost its quorum serves again after at most
         // `threshold_time`, when the members that it lost no longer count.
         Partition::DynamicQuorum { threshold_time, .. } => micros(threshold_time),
-        _ if leased => 3 * fence + 2 * micros(hub.lease),
+        _ if leased => (BACK_OFF + 1) * fence + 2 * micros(hub.lease),
         _ => 0,
     };
     let ways = custom::ways(hub);

@@ -8,6 +8,7 @@ use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::RequestId;
 use process_hub_core::steering::Steer;
 
+use super::bounds::BACK_OFF;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 use crate::base::HostId;
@@ -76,7 +77,11 @@ impl MajorityServes {
         }
         verdict.checked();
         let lasts = truth.now.saturating_sub(since.max(self.changed));
-        if lasts > truth.bounds.unlocks {
+        // A joining node may back off, but only while the others are a quorum without it.
+        let is_in = |one: HostId, phase| truth.hosts[one].phase == Some(phase);
+        let ready = part.iter().filter(|one| is_in(**one, Phase::Ready)).count();
+        let may_back_off = is_in(host, Phase::Joining) && ready >= truth.bounds.quorum;
+        if lasts > truth.bounds.unlocks + u64::from(may_back_off) * BACK_OFF * truth.bounds.fence {
             let text = format!("it is locked, and {there} nodes that count have been together for {lasts} us");
             verdict.fails(Some(host), None, format!("{text}; {needed} are needed"));
         }
