@@ -3,8 +3,10 @@
 //! A node's memory (epoch, cluster size and names) survives restarts on its disk, or is read from a quorum, so this
 //! model has no crashes. Any memory may reach any node at any time, or never. The property: two disjoint sets of nodes
 //! never both count as a quorum.
+//!
+//! [`Roll`] adds nodes that leave (`core/src/quorum/leavers.rs`). Its property: in the end no leaver counts.
 
-use std::collections::HashSet;
+use std::collections::{BTreeSet, HashSet};
 
 const NODES: usize = 5;
 
@@ -224,6 +226,111 @@ impl Search {
     }
 }
 
+/// The size below which leaves do not take the cluster.
+const CONFIGURED: u32 = 3;
+/// The node that restarts during a [`Roll`]. Those after it leave for good.
+const RESTARTS: usize = 2;
+
+/// A cluster of five that shrinks to three in the middle of a rolling restart. It takes the steps of a [`Search`] that
+/// the members would choose, with a failure detector that is never wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Roll {
+    cluster: Cluster,
+    down: Set,
+    has_restarted: bool,
+    /// The nodes that the members know to have left, and drop once the cluster is large enough.
+    leavers: Set,
+    has_disk: bool,
+    /// Whether members remember a node that leaves a cluster of the configured size.
+    remembers: bool,
+}
+
+impl Roll {
+    const SEARCH: Search = search(5, u8::MAX, u8::MAX, u8::MAX);
+
+    /// Whether the members would go from the present state to `next`.
+    fn allows(&self, next: &Cluster) -> bool {
+        let (now, counting) = (&self.cluster, self.cluster.those(|node| node.counts));
+        let first = counting.trailing_zeros() as usize;
+        let (leader, after) = (now.nodes[first], next.nodes[first].memory);
+        let has_view = leader.leads == counting && members(counting).all(|at| now.nodes[at].view == now.views);
+        if next.views > now.views {
+            return !has_view && next.nodes[first].view == next.views && next.nodes[first].leads == counting;
+        }
+        if next.steps > now.steps {
+            let Memory { size, names, epoch } = leader.memory;
+            let surplus = names.count_ones().saturating_sub(CONFIGURED) as usize;
+            let dropped = members(self.leavers & names).take(surplus).fold(0, |set, at| set | 1 << at);
+            let is_large = u32::from(size) > names.count_ones().max(CONFIGURED);
+            let size = size - u8::from(dropped == 0 && leader.stepped);
+            let wanted = Memory { epoch: epoch + 1, size, names: names & !dropped };
+            return (dropped != 0 || is_large) && has_view && after == wanted;
+        }
+        // A join that overlaps a step must be repeated. Allow that once, or the search would not end.
+        let is_calm = members(counting).all(|at| now.nodes[at].memory == leader.memory);
+        let overlaps_again = next.joins > now.joins && now.joins > 0 && !is_calm;
+        !overlaps_again && members(self.down).all(|at| next.nodes[at] == now.nodes[at])
+    }
+
+    fn next(self) -> Vec<Self> {
+        let mut clusters = Vec::new();
+        Self::SEARCH.next(self.cluster, &mut clusters);
+        let allowed = clusters.into_iter().filter(|next| self.allows(next));
+        let mut found: Vec<Self> = allowed.map(|cluster| Self { cluster, ..self }).collect();
+        for at in RESTARTS..NODES {
+            let (me, memory, mut next): (Set, _, _) = (1 << at, self.cluster.nodes[at].memory, self);
+            let may_return = at == RESTARTS && !self.has_restarted;
+            // A node leaves only if a quorum stays.
+            let is_spare = (self.cluster.voters(memory) & !me).count_ones() >= memory.needed();
+            if self.down & me == 0 && is_spare && (at != RESTARTS || may_return) {
+                next.cluster.nodes[at] = Node { memory, ..Node::default() };
+                next.down |= me;
+                if self.remembers || (memory.names & !self.leavers).count_ones() > CONFIGURED {
+                    next.leavers |= me;
+                }
+            } else if self.down & me != 0 && may_return {
+                let saved = Node { memory, counts: true, ..Node::default() };
+                next.cluster.nodes[at] = if self.has_disk { saved } else { Node::default() };
+                (next.down, next.leavers, next.has_restarted) = (self.down & !me, self.leavers & !me, true);
+            }
+            found.extend((next != self).then_some(next));
+        }
+        found
+    }
+
+    /// Tries every order of events. Returns each margin with which the roll can end: how many more nodes may fail.
+    fn margins(has_disk: bool, remembers: bool) -> BTreeSet<i64> {
+        let cluster = Self::SEARCH.first();
+        let mut open = vec![Self { cluster, down: 0, has_restarted: false, leavers: 0, has_disk, remembers }];
+        let (mut seen, mut margins) = (HashSet::new(), BTreeSet::new());
+        while let Some(mut roll) = open.pop() {
+            roll.forget_history();
+            if !seen.insert(roll) {
+                continue;
+            }
+            assert!(!roll.cluster.is_split(), "{roll:?}");
+            let next = roll.next();
+            if next.is_empty() {
+                assert!(roll.has_restarted && roll.down == 0b11000, "{roll:?}");
+                let memory = roll.cluster.nodes[0].memory;
+                margins.insert(i64::from(roll.cluster.voters(memory).count_ones()) - i64::from(memory.needed()));
+            }
+            open.extend(next);
+        }
+        margins
+    }
+
+    /// Drops what cannot matter any more, so that fewer states differ.
+    fn forget_history(&mut self) {
+        let Cluster { nodes, views, steps, joins } = &mut self.cluster;
+        for (at, node) in nodes.iter_mut().enumerate() {
+            let is_gone = at > RESTARTS && self.down >> at & 1 == 1;
+            *node = if is_gone { Node::default() } else { Node { view: u8::from(node.view == *views), ..*node } };
+        }
+        (*views, *steps, *joins) = (1, 0, 1.min(*joins));
+    }
+}
+
 const fn search(founders: u8, views: u8, steps: u8, joins: u8) -> Search {
     Search { founders, views, steps, joins, without: None }
 }
@@ -251,4 +358,16 @@ fn omitted_name_rules_make_two_quorums() {
     for (rule, search) in cases {
         assert!(Search { without: Some(rule), ..search }.run().is_err(), "{rule:?}");
     }
+}
+
+#[test]
+fn scaling_down_during_a_roll_ends_with_a_margin_of_one() {
+    for has_disk in [true, false] {
+        assert_eq!(Roll::margins(has_disk, true), [1].into(), "has_disk: {has_disk}");
+    }
+}
+
+#[test]
+fn leaver_that_is_not_remembered_keeps_its_place() {
+    assert_eq!(Roll::margins(true, false), [0, 1].into());
 }
