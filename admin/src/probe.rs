@@ -132,6 +132,9 @@ pub(crate) fn hint(why: NotReady) -> &'static str {
         NotReady::Locked => "`process-hub hubs` and the log name the cause and the remedy",
         NotReady::ConfigMismatch => "give it the settings of the others: the log names those that differ",
         NotReady::Leaving => "ask another node",
+        NotReady::BackingOff => {
+            "it joins by itself if it stays up; the logs of its earlier runs may show why they ended"
+        }
         NotReady::OtherStore => "give it the store of the others: the log names both",
         _ => why.search_hint().unwrap_or("ask again soon"),
     }

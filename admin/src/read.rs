@@ -94,7 +94,8 @@ pub(crate) async fn registry(
     let hub = hub(&node, &name)?;
     if page.exact
         && let Err(why) = hub.readiness()
-        && (matches!(why, NotReady::Joining | NotReady::Comparing) || why.search_hint().is_some())
+        && (matches!(why, NotReady::Joining | NotReady::Comparing | NotReady::BackingOff)
+            || why.search_hint().is_some())
     {
         let hint = "wait for it with `process-hub ready --wait`, or ask another node";
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, why.code(), why, hint));

@@ -15,7 +15,6 @@ mod failure;
 mod gateway;
 mod generate;
 mod input;
-mod leavers;
 mod leaving;
 mod logging;
 mod manifest;

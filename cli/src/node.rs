@@ -95,9 +95,6 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
         programs.offer(&hub).await?;
         first.get_or_insert(hub);
     }
-    for hub in node.hubs().into_iter().filter(|_| args.forget_leavers) {
-        tokio::spawn(crate::leavers::forget(node.clone(), hub));
-    }
     // Other nodes show this one's health, even if its own admin API is off.
     process_hub_admin::shared::answer_peers(&node);
     let addr = bound.as_ref().map(|bound| format!("http://{}", bound.addr));

@@ -73,6 +73,8 @@ pub struct Node {
     /// The search for the cluster. It is over once the node has joined or founded a hub.
     search: Option<Search>,
     leaving: Option<Leaving>,
+    /// Set while this node puts off its leave, to find a member that can take the last copy of a hub's registry.
+    seeks_heir_until: Option<Time>,
     /// The requests to leave that wait for their turn.
     attempts: Vec<Attempt>,
     /// A digest of the node names that the hubs knew when `hide_forgotten` last ran, so that it can skip its work if
@@ -114,6 +116,7 @@ impl Node {
             seeks: config.join.iter().any(|addr| *addr != config.advertise),
             search: Some(Search::new(&config)),
             leaving: None,
+            seeks_heir_until: None,
             attempts: Vec::new(),
             forgotten: None,
             closing: BTreeMap::new(),
@@ -441,7 +444,10 @@ impl Node {
         let closing = self.closing.values().map(|closing| closing.deadline).min();
         let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
         let search = self.search.as_ref().and_then(Search::deadline);
-        [self.membership.next_timeout(), hubs, leaving, closing, attempts, search].into_iter().flatten().min()
+        [self.membership.next_timeout(), hubs, leaving, self.seeks_heir_until, closing, attempts, search]
+            .into_iter()
+            .flatten()
+            .min()
     }
 
     /// A cheaper alternative to `next_timeout` for drivers. If the last step only forwarded a call or its reply,

@@ -44,8 +44,8 @@ pub(crate) struct NodeArgs {
     /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
     #[arg(long, value_name = "VERSION", default_value_t = process_hub_core::wire::PROTOCOL, help_heading = "Cluster")]
     pub(crate) max_protocol: u16,
-    /// Under `majority:N`, forget a node that has left in order whenever more than N nodes count, also if the cluster
-    /// grew only after its leave
+    /// Has no effect: a node that has left in order stops counting without it
+    #[allow(dead_code, reason = "old command lines have the flag")]
     #[arg(long, help_heading = "Cluster")]
     pub(crate) forget_leavers: bool,
 

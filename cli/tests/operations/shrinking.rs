@@ -126,11 +126,12 @@ fn margin_is_shown_before_it_is_used_up() {
 }
 
 #[test]
-fn leaver_is_forgotten_once_the_cluster_has_grown() {
-    let [n1, n2, n3] = majority(&["--forget-leavers"]);
+fn leaver_stops_counting_once_the_cluster_has_grown() {
+    let [n1, n2, n3] = majority(&[]);
     leaves(n3);
     meet(&[&n1, &n2]);
     eventually_says(&n1, &["hubs"], "absent: n3");
+    // The flag has no effect, but is still accepted.
     let n4 = Node::start("n4", &[&MAJORITY[..], &["--forget-leavers", "--join", &n1.listen]].concat());
     for node in [&n1, &n2, &n4] {
         until("three nodes count", || {

@@ -60,6 +60,8 @@ sections! {
     /// The lease votes that this node has given, and its record of the cluster's size and members. They let it count
     /// towards a quorum immediately after a restart.
     quorum: Option<Promises>,
+    /// The nodes that have left in order, but still count in the quorum's size.
+    leavers: Vec<Member>,
 }
 
 #[derive(Serialize, Deserialize)]

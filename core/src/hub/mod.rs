@@ -250,6 +250,7 @@ impl Hub {
         let mut quorum = Quorum::new(&config, now);
         if disk.is_present() {
             quorum.mount(disk.restored().and_then(|state| state.sections().quorum.as_ref()), now);
+            quorum.note_leavers(restored.map_or(&[], |restored| &restored.leavers));
         }
         // A node that remembers other members is not alone, even if it has no addresses to join: it waits for those
         // members to find it.

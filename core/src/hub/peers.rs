@@ -55,7 +55,12 @@ impl Hub {
         // member.
         self.quorum.return_place(member);
         self.member_down(step, member);
-        self.quorum.retire_leaver(topology!(self), &member.node);
+        self.quorum.note_leavers(core::slice::from_ref(member));
+        self.review_leavers(step);
+        // The member that shrinks the quorum may have missed the goodbye.
+        if let Some(first) = self.view.first_ready().and_then(|node| self.peers.get(node)) {
+            self.quorum.send_leavers(step, topology!(self), &first.member);
+        }
     }
 
     pub(super) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
@@ -65,6 +70,7 @@ impl Hub {
         self.requests.doubt_stops(topology!(self), &member.node);
         let Some(peer) = self.peers.remove(&member.node) else { return false };
         self.presence.peer_dropped(self.phase, &mut self.peers, &peer);
+        self.presence.count_crash(step.now, &self.quorum, &peer);
         if sabotaged!(self, RetractInsteadOfFilter) {
             self.defects.retracted.insert(member.clone(), peer.channel.inbound().clone());
         }
@@ -137,6 +143,7 @@ impl Hub {
                 // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
                 // stream, so they may have been lost too.
                 self.quorum.send_memory(step, member);
+                self.quorum.send_leavers(step, topology!(self), member);
                 self.quorum.ask_member(step, topology!(self), &member.node);
             }
         }
@@ -230,7 +237,8 @@ impl Hub {
         // so ask again.
         self.sync.restart_comparison(from);
         self.sync.compare_with(from);
-        if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
+        if let Some(peer) = self.peers.get(from).filter(|peer| self.settings.has_my_rule(peer)) {
+            self.quorum.send_leavers(step, topology!(self), &peer.member);
             self.remember(step, from, &hello.memory);
         }
         self.refuse_joiner(step, from);

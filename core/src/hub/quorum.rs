@@ -1,6 +1,7 @@
 //! Routes messages, timers and disk writes to the quorum, and carries its decisions to the view, the disk, the open
 //! requests and the instances.
 
+use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
 use crate::driver::{Effect, Reply};
@@ -139,6 +140,9 @@ impl Hub {
         if self.quorum.is_mark_due(step.now) {
             self.mark_view(step);
         }
+        if let Some(owed) = self.quorum.end_abstention(step.now, &self.view) {
+            self.answer_again(step, owed);
+        }
         if self.quorum.is_round_due(step.now, self.phase) {
             self.begin_round(step);
         }
@@ -197,6 +201,7 @@ impl Hub {
             return;
         }
         self.tally(step);
+        self.review_leavers(step);
         if self.quorum.shrink(step, topology!(self)) {
             self.requests.recount();
             self.refresh_view(step);
@@ -269,6 +274,13 @@ impl Hub {
         retires
     }
 
+    /// Plans to take the nodes that have left out of the quorum, and saves their list.
+    pub(super) fn review_leavers(&mut self, step: &mut Step<'_>) {
+        if self.quorum.review_leavers(topology!(self), self.presence.incarnations()) {
+            self.persist(step);
+        }
+    }
+
     /// Writes the quorum's promises to the disk, if they have changed.
     fn save_promises(&mut self, step: &mut Step<'_>) {
         if self.quorum.update_promises(&self.me) {
@@ -277,13 +289,17 @@ impl Hub {
         }
     }
 
-    /// Handles a confirmed write: answers again the lease requests that waited for the disk, and counts this node's
-    /// vote in its own round.
     pub(super) fn confirm_write(&mut self, step: &mut Step<'_>, number: u64) {
-        if !self.disk.confirm(step, number) {
-            return;
+        if self.disk.confirm(step, number)
+            && let Some(owed) = self.quorum.write_confirmed(number)
+        {
+            self.answer_again(step, owed);
         }
-        let Some(owed) = self.quorum.write_confirmed(number) else { return };
+    }
+
+    /// Answers again the lease requests that waited for the disk or for a fence, and counts this node's vote in its own
+    /// round.
+    fn answer_again(&mut self, step: &mut Step<'_>, owed: BTreeMap<Member, u64>) {
         for (member, round) in owed {
             if self.quorum.needed().is_some()
                 && self.peers.of(&member).is_some_and(|peer| self.settings.has_my_rule(peer))

@@ -12,7 +12,7 @@ use crate::peers::forget::Crowded;
 use crate::peers::peer::Peer;
 use crate::peers::readiness::NotReady;
 use crate::peers::{Peers, Presence};
-use crate::protocol::RowState;
+use crate::protocol::{Phase, RowState};
 use crate::registry::Key;
 use crate::steering::SharedSettings;
 use crate::supervision::Supervisor;
@@ -52,6 +52,18 @@ impl Hub {
     /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
     pub(crate) fn awaits_turn(&self) -> bool {
         self.presence.objection(&self.config, topology!(self), &self.quorum, true).is_some()
+    }
+
+    /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
+    pub(crate) fn lacks_heir(&self) -> bool {
+        let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));
+        !self.has_disk() && !self.registry.is_empty() && !self.peers.values().any(stays)
+    }
+
+    /// Whether a former member is up, and has not said yet whether it runs the hub.
+    pub(crate) fn awaits_former_member(&self) -> bool {
+        let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
+        self.peers.values().filter(is_silent).any(|peer| self.presence.incarnations().get(&peer.member.node).is_some())
     }
 
     pub(crate) fn has_margin(&self) -> bool {

@@ -353,6 +353,7 @@ impl Hub {
             HubMessage::BatchAck { epoch, number, told } => self.batch_ack(step, &from.node, (epoch, number), told),
             HubMessage::Resync { epoch } => self.begin_epoch(step, &from.node, epoch),
             HubMessage::Pull { round, root, lives } => {
+                self.presence.ask_to_back_off(step, topology!(self), &self.quorum, &from);
                 answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives))
             }
             HubMessage::Same { round, context } => self.pull_same(step, &from, round, &context),
@@ -394,6 +395,11 @@ impl Hub {
                 self.presence.receive_departure(step, topology!(self), &from, (ticket, clock), answer);
             }
             HubMessage::Retire { epoch, node } => self.quorum.retire_asked(topology!(self), epoch, &node),
+            HubMessage::Leavers { members, epoch, size } => {
+                self.quorum.merge_leavers(&members, epoch, size);
+                self.review_leavers(step);
+            }
+            HubMessage::BackOff { span } => self.presence.back_off(step.now, self.phase, &self.quorum, span),
             HubMessage::HistoryAsk { view, since } => self.migrations.history_asked(&from.node, view, since),
             HubMessage::History { view, history } => {
                 self.migrations.history_reported(site!(self), &from.node, view, history)
@@ -415,6 +421,7 @@ impl Hub {
             pause: self.placement.pause().clone(),
             settings: self.settings.saved(),
             quorum: self.quorum.promises(),
+            leavers: self.quorum.leavers(),
             ..self.disk.sections_of(&self.attributes)
         };
         self.disk.write(step, &self.me, sections)

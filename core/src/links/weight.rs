@@ -42,6 +42,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Handover { step: HandoverStep::Taken(Err(reason)), .. } => reason.len(),
         HubMessage::Handover { step: HandoverStep::OfferWithId { includes, .. }, .. } => includes.len() * 8,
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
+        HubMessage::Leavers { members, .. } => members.len() * ENTRY,
         HubMessage::Hello(hello) => hello_weight(hello),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
         // These messages are always small, so `OVERHEAD` covers them.
@@ -53,6 +54,7 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         | HubMessage::LeaseGrant { .. }
         | HubMessage::LeaseRelease { .. }
         | HubMessage::Retire { .. }
+        | HubMessage::BackOff { .. }
         | HubMessage::Load(_)
         | HubMessage::Bye
         | HubMessage::Departure { .. }

@@ -2,6 +2,7 @@
 
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use super::Node;
 use super::attempts::{self, Attempt};
@@ -10,6 +11,9 @@ use crate::hub::{Hub, HubInput};
 use crate::id::{HubId, Member, RequestId};
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;
+
+/// The longest time for which a node with the last copy of a registry looks for a member that is still starting.
+const HEIR_SEARCH: Duration = Duration::from_secs(3);
 
 /// A leave that is in progress or finished.
 #[derive(Debug)]
@@ -21,10 +25,31 @@ pub(super) struct Leaving {
 
 impl Node {
     pub(super) fn leave(&mut self, id: RequestId, deadline: Time, effects: &mut Effects) {
+        if self.leaving.is_none() && self.hubs.values().any(Hub::lacks_heir) {
+            // A restarted member may be running although it has not found this node yet.
+            self.seeks_heir_until = Some(self.now + HEIR_SEARCH);
+            self.membership.dial_absent(self.now);
+        }
+        // Leave most of the time to the children.
+        self.seeks_heir_until = self.seeks_heir_until.min(Some(self.now + deadline.since(self.now) / 3));
         let leaving = self.leaving.get_or_insert(Leaving { callers: Vec::new(), deadline, over: false });
         leaving.callers.push(id);
         leaving.deadline = leaving.deadline.min(deadline);
-        self.step_hubs(&[HubInput::Leave], effects);
+        self.begin_leaves(effects);
+    }
+
+    /// Begins to leave each hub, unless this node has the last copy of its registry and may yet find a member for it.
+    /// Once that member has said hello, the hub itself waits for it.
+    fn begin_leaves(&mut self, effects: &mut Effects) {
+        let until = self.seeks_heir_until.take().filter(|until| *until > self.now);
+        let dials = self.membership.is_dialling_absent();
+        for hub in self.hubs.values_mut().filter(|hub| !hub.presence().is_leaving(hub.phase())) {
+            if until.is_some() && hub.lacks_heir() && (dials || hub.awaits_former_member()) {
+                self.seeks_heir_until = until;
+            } else {
+                hub.step(self.now, HubInput::Leave, effects);
+            }
+        }
     }
 
     pub(super) fn leave_hub(&mut self, caller: RequestId, hub: HubId, deadline: Time, effects: &mut Effects) {
@@ -93,6 +118,9 @@ impl Node {
 
     /// Finishes a leave once all hubs have left or the deadline has passed: answers the callers and sends the goodbye.
     pub(super) fn check_left(&mut self, effects: &mut Effects) {
+        if self.seeks_heir_until.is_some() {
+            self.begin_leaves(effects);
+        }
         let Some(leaving) = &mut self.leaving else { return };
         if leaving.over && leaving.callers.is_empty() {
             return;

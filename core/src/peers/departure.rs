@@ -15,6 +15,7 @@ use crate::config::HubConfig;
 use crate::hub::Step;
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::apart::LastCopies;
+use crate::peers::flapping::BackOff;
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::{HubMessage, Phase};
@@ -147,6 +148,10 @@ impl Presence {
         (ticket, clock): (Option<u64>, u64),
         answer: bool,
     ) {
+        if ticket.is_some() && topology.phase == Phase::Joining {
+            // The member may be waiting for this node to count.
+            self.back_off = BackOff::Over;
+        }
         let departure = &mut self.departure;
         departure.clock = departure.clock.max(clock);
         // Count the answer of a member without a ticket only if it has seen this node's ticket. Until then it could

@@ -34,7 +34,7 @@ impl Presence {
         quorum: &Quorum,
         outbox: &mut Outbox,
     ) -> bool {
-        if quorum.standing() != Standing::Counted {
+        if self.back_off.lasts(now, topology.peers, quorum) || quorum.standing() != Standing::Counted {
             return false;
         }
         let accepted = || topology.peers.accepted();
@@ -138,6 +138,9 @@ impl Presence {
 
     /// When a joining node stops waiting for others.
     pub(crate) fn join_deadline(&self, phase: Phase, quorum: &Quorum) -> Option<Time> {
+        if let Some(until) = self.back_off.deadline().filter(|_| phase == Phase::Joining) {
+            return Some(until);
+        }
         let grace = self.grace.filter(|_| phase == Phase::Joining);
         self.searches_until.into_iter().chain(grace).min().filter(|_| quorum.standing() == Standing::Counted)
     }

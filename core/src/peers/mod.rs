@@ -5,6 +5,7 @@ pub(crate) mod apart;
 mod compact;
 mod datagram;
 pub(crate) mod departure;
+mod flapping;
 pub(crate) mod forget;
 mod hello;
 pub(crate) mod incarnations;
@@ -70,6 +71,8 @@ pub(crate) struct Presence {
     acts_since: Option<Time>,
     was_ready: readiness::WasReady,
     company: alone::Company,
+    crashes: flapping::Crashes,
+    back_off: flapping::BackOff,
 }
 
 impl Presence {
@@ -97,6 +100,8 @@ impl Presence {
             acts_since: None,
             was_ready: readiness::WasReady::default(),
             company: alone::Company::NotSince(now),
+            crashes: flapping::Crashes::default(),
+            back_off: flapping::BackOff::default(),
         }
     }
 

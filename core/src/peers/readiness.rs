@@ -35,6 +35,8 @@ pub enum NotReady {
     LookUpFailed,
     /// The hub keeps its durable children in another store than the one that this node was given.
     OtherStore,
+    /// The node has crashed repeatedly, and waits before it takes children again.
+    BackingOff,
 }
 
 impl NotReady {
@@ -52,6 +54,7 @@ impl NotReady {
             Self::LookingUp => "looking_up",
             Self::LookUpFailed => "look_up_failed",
             Self::OtherStore => "other_store",
+            Self::BackingOff => "backing_off",
         }
     }
 
@@ -86,6 +89,7 @@ impl fmt::Display for NotReady {
             Self::LookingUp => "the node is looking up a name to join",
             Self::LookUpFailed => "a name to join does not resolve",
             Self::OtherStore => "the hub keeps its durable children in another store than this node's",
+            Self::BackingOff => "the node has crashed repeatedly, and waits before it takes children again",
         })
     }
 }
@@ -141,6 +145,9 @@ impl Presence {
             self.obstacle(config, topology.peers, quorum).filter(|_| topology.phase == Phase::Joining)
         {
             return Err(obstacle);
+        }
+        if self.back_off.deadline().is_some() {
+            return Err(NotReady::BackingOff);
         }
         if quorum.is_locked() && (self.was_ready.0 || lacks_members(topology.peers, quorum)) {
             return Err(NotReady::Locked);

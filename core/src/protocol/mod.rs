@@ -10,6 +10,7 @@ mod call;
 mod grant;
 mod handover;
 mod history;
+mod member;
 mod quorum;
 mod seen;
 mod start;
@@ -27,7 +28,7 @@ use smol_str::SmolStr;
 use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Member, NodeId};
 use crate::request::CallError;
-use crate::spec::{ChildSpec, Labels, Role};
+use crate::spec::{ChildSpec, Role};
 use crate::wire::bounded;
 
 pub use batch::{Batch, Snapshot};
@@ -35,6 +36,7 @@ pub use call::{CallInquiry, CallReport, WireTrace};
 pub use grant::{Act, Stamp, WireGrant};
 pub use handover::{HandoverStep, StateUse};
 pub use history::WireHistory;
+pub use member::{Attributes, Phase};
 pub use quorum::{Known, Mark, Standing, WireLoss, WireMemory};
 pub use seen::{WireContext, WireLife, WireSeen};
 pub(crate) use start::Decision;
@@ -113,44 +115,6 @@ impl Message {
             _ => false,
         }
     }
-}
-
-/// A member's attributes, which all members use for placement.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Attributes {
-    /// Counts changes to the attributes in this incarnation. The higher version wins.
-    pub version: u64,
-    /// The member's relative share under consistent hashing: 1 is normal, 0 owns nothing.
-    pub weight: u32,
-    /// The labels that children can require.
-    pub labels: Labels,
-    /// Whether the member takes no new children.
-    pub cordoned: bool,
-    /// How often the member's hub has locked (lost its quorum) in this incarnation. Each lock changes this count, and
-    /// so forces a new view.
-    pub term: u32,
-    /// Whether the member moves its children away and takes no new ones.
-    pub draining: bool,
-    /// The member's rank by age: one more than the highest seniority that it knew when it became ready, or 0 before
-    /// then. Lower is more senior. No clock is involved.
-    pub seniority: u64,
-}
-
-impl Default for Attributes {
-    fn default() -> Self {
-        Self { version: 0, weight: 1, labels: Labels::new(), cordoned: false, term: 0, draining: false, seniority: 0 }
-    }
-}
-
-/// A member's phase in a hub.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub enum Phase {
-    /// The member is still learning which children are declared, and owns none.
-    Joining,
-    /// The member is fully active and can own children.
-    Ready,
-    /// The member is handing its children over, and owns none.
-    Leaving,
 }
 
 /// A message between two members of a hub.
@@ -404,12 +368,30 @@ pub enum HubMessage {
         #[serde(with = "bounded::payload")]
         payload: Bytes,
     },
+    /// Asks a joining node that has crashed repeatedly to stay out of the view for a while.
+    BackOff {
+        /// How long.
+        span: Duration,
+    },
+    /// Names the nodes that have left in order but still count in the quorum's size.
+    Leavers {
+        /// The incarnations that have left.
+        #[serde(with = "bounded::list")]
+        members: Vec<Member>,
+        /// The epoch of the sender's quorum state (`Known::epoch`).
+        epoch: u32,
+        /// The size to which the cluster has yet to shrink, if any.
+        size: Option<u32>,
+    },
 }
 
 impl HubMessage {
     /// Whether the message is about the quorum, and so applies only if both nodes use the same partition strategy.
     pub(crate) fn is_about_quorum(&self) -> bool {
-        matches!(self, Self::LeaseAsk { .. } | Self::LeaseGrant { .. } | Self::Memory(_) | Self::Reset(_))
+        matches!(
+            self,
+            Self::LeaseAsk { .. } | Self::LeaseGrant { .. } | Self::Memory(_) | Self::Reset(_) | Self::Leavers { .. }
+        )
     }
 
     /// Whether this message announces that its sender is leaving, or has left.

@@ -100,12 +100,20 @@ impl Answer {
     }
 }
 
+/// This node's last grant to a member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+struct Grant {
+    at: Time,
+    round: u64,
+    /// Only an earlier incarnation of this node has granted the member a lease, at `at` or before.
+    is_inherited: bool,
+}
+
 /// This node's own lease, and the leases that it has granted to other members.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Lease {
     spans: Spans,
-    /// The time and round of this node's last grant to each member.
-    given: BTreeMap<Member, (Time, u64)>,
+    given: BTreeMap<Member, Grant>,
     round: u64,
     /// The start times of the rounds within the last lease duration. The last entry is that of `round`.
     asked: VecDeque<Time>,
@@ -277,7 +285,7 @@ impl Lease {
         let (until, sooner) = (self.until, self.spans.fence.saturating_sub(spans.fence));
         self.clear();
         self.until = until.map(|until| until.min(now + spans.lease));
-        self.given.values_mut().for_each(|(given, _)| *given += sooner);
+        self.given.values_mut().for_each(|grant| grant.at += sooner);
         self.spans = spans;
     }
 
@@ -307,8 +315,18 @@ impl Lease {
 
     /// Records that this node has granted `to` a lease in `round`.
     pub(super) fn give(&mut self, to: &Member, round: u64, now: Time) {
-        let last = self.given.entry(to.clone()).or_insert((now, round));
-        *last = (now.max(last.0), round.max(last.1));
+        let (at, round) = self.given.get(to).map_or((now, round), |last| (now.max(last.at), round.max(last.round)));
+        self.given.insert(to.clone(), Grant { at, round, is_inherited: false });
+    }
+
+    /// Records that an earlier incarnation of this node has granted `to` a lease, at the latest at `at`.
+    pub(super) fn inherit(&mut self, to: &Member, at: Time) {
+        self.given.insert(to.clone(), Grant { at, round: 0, is_inherited: true });
+    }
+
+    /// Whether only an earlier incarnation of this node has granted `member` a lease.
+    pub(super) fn is_inherited(&self, member: &Member) -> bool {
+        self.given.get(member).is_some_and(|grant| grant.is_inherited)
     }
 
     /// The members whose leases may still rest on this node's grants.
@@ -318,17 +336,22 @@ impl Lease {
 
     /// Forgets the grant to `by`, which has released its leases up to `round`, unless the grant is from a later round.
     pub(super) fn released(&mut self, by: &Member, round: u64) {
-        if self.given.get(by).is_some_and(|(_, last)| *last <= round) {
+        if self.given.get(by).is_some_and(|last| last.round <= round) {
             self.given.remove(by);
         }
     }
 
-    /// The time by which all instances that relied on this node's grants to non-members will have ended; `None` if that
-    /// time has passed.
+    /// The time by which all instances that relied on this incarnation's grants to non-members will have ended; `None`
+    /// if that time has passed. Forgets the grants that have run out.
     pub(super) fn fenced_at(&mut self, now: Time, members: impl Fn(&Member) -> bool) -> Option<Time> {
         let fence = self.spans.fence;
-        self.given.retain(|member, (given, _)| members(member) || *given + fence > now);
-        self.given.iter().filter(|(member, _)| !members(member)).map(|(_, (given, _))| *given + fence).max()
+        self.given.retain(|member, grant| members(member) || grant.at + fence > now);
+        self.last_fence(|member| !members(member) && !self.is_inherited(member))
+    }
+
+    /// The end of the last fence among the grantees that are `wanted`.
+    pub(super) fn last_fence(&self, wanted: impl Fn(&Member) -> bool) -> Option<Time> {
+        self.given.iter().filter(|(member, _)| wanted(member)).map(|(_, grant)| grant.at + self.spans.fence).max()
     }
 
     /// The next deadline: the end of the lease or, if this node `asks` for leases, the next round.

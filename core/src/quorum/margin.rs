@@ -205,9 +205,15 @@ impl Quorum {
         if !self.locked {
             return None;
         }
-        let Some(margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
+        let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
         let has_enough = self.needed().is_some_and(|needed| self.connected >= needed);
-        Some(if has_enough && self.standing == Standing::Counted {
+        Some(if has_enough && self.defers_first_round() {
+            margin.counting.retain(|node| *node != topology.me.node);
+            if let Err(at) = margin.waiting.binary_search(&topology.me.node) {
+                margin.waiting.insert(at, topology.me.node.clone());
+            }
+            Lock::Restarting(margin)
+        } else if has_enough && self.standing == Standing::Counted {
             Lock::NoLease(margin)
         } else if margin.up() >= margin.needed && !margin.waiting.is_empty() {
             Lock::Restarting(margin)

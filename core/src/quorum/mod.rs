@@ -6,6 +6,7 @@
 
 mod exchange;
 mod lease;
+mod leavers;
 pub(crate) mod margin;
 mod memory;
 mod promises;
@@ -67,6 +68,10 @@ pub(crate) struct Quorum {
     /// When this node may announce that it has installed the current view. Set while it waits out a lease that it
     /// granted to a node outside the view.
     mark_at: Option<Time>,
+    /// Until when this node's vote does not help to confirm the view that it has marked. Set while it waits out a lease
+    /// that an earlier incarnation granted to a node outside the view.
+    abstains_until: Option<Time>,
+    leavers: leavers::Leavers,
     /// The ballot in the fencing tokens that this node issues: the part of a token that grows with each confirmed view.
     ballot: u64,
     /// The lineage (the most significant part) of the fencing tokens that this node issues.
@@ -112,6 +117,8 @@ impl Quorum {
             waits_until: now + spans.fence,
             marked: None,
             mark_at: None,
+            abstains_until: None,
+            leavers: leavers::Leavers::default(),
             ballot: 0,
             lineage: 0,
             reset_by_operator: false,
@@ -347,13 +354,20 @@ impl Quorum {
         may_ask && self.needed().is_some() && !self.lease.is_released()
     }
 
-    /// The next deadline: the end of the wait after a restart, the expiry of a recorded loss, a lease timer, or the
-    /// delayed announcement that the view is installed (`mark_at`).
+    /// Whether this node has restarted with its disk, and asks for no lease before it has a view to confirm. It could
+    /// start nothing sooner, and if it crashed again, the members would have to wait out a lease that it never used.
+    fn defers_first_round(&self) -> bool {
+        self.restored_ballot().is_some() && self.standing == Standing::Counted && self.locked && self.lease.round() == 0
+    }
+
+    /// The next deadline: the end of the wait after a restart, the expiry of a recorded loss, a lease timer, or the end
+    /// of a fence.
     pub(crate) fn deadline(&self, takes_part: bool) -> Option<Time> {
         let waits = (self.standing == Standing::Waiting).then_some(self.waits_until);
         let ages = self.memory.ages_at().filter(|_| !self.losses_count_for().is_zero());
-        let lease = self.needed().and_then(|_| self.lease.deadline(self.asks(takes_part)));
-        earlier(earlier(waits, ages), earlier(lease, self.mark_at))
+        let lease =
+            self.needed().and_then(|_| self.lease.deadline(self.asks(takes_part) && !self.defers_first_round()));
+        earlier(earlier(waits, ages), earlier(lease, earlier(self.mark_at, self.abstains_until)))
     }
 }
 

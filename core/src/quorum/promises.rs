@@ -60,8 +60,8 @@ pub(super) struct Writes {
     pending: VecDeque<(u64, Promises)>,
     /// The promises that the disk holds for certain, whichever of the pending writes have reached it.
     held: Option<Promises>,
-    /// For each member whose lease request depends on a pending write, the round to answer again once a write is
-    /// confirmed.
+    /// For each member whose lease request depends on a pending write or on the end of an abstention, the round to
+    /// answer again then.
     owed: BTreeMap<Member, u64>,
     /// The incarnation whose promises this node has taken over.
     restored_from: Option<Boot>,
@@ -69,15 +69,17 @@ pub(super) struct Writes {
     restored_ballot: Option<u64>,
 }
 
-impl Writes {
+impl Quorum {
     pub(super) fn owe_answer(&mut self, to: &Member, round: u64) {
-        if !self.pending.is_empty() {
-            self.owed.insert(to.clone(), round);
+        if !self.writes.pending.is_empty() || self.abstains() {
+            self.writes.owed.insert(to.clone(), round);
         }
     }
-}
 
-impl Quorum {
+    pub(super) fn take_owed(&mut self) -> BTreeMap<Member, u64> {
+        core::mem::take(&mut self.writes.owed)
+    }
+
     /// Makes this node keep its promises on a disk, and takes over `last`, the promises that its previous incarnation
     /// saved.
     pub(crate) fn mount(&mut self, last: Option<&Promises>, now: Time) {
@@ -91,7 +93,13 @@ impl Quorum {
         last.newcomers.iter().for_each(|member| self.memory.promise(member, 0));
         // The disk does not record when each lease was granted, so treat them all as granted now.
         let given = now + last.fence.saturating_sub(self.lease.spans().fence);
-        last.grantees.iter().for_each(|member| self.lease.give(member, 0, given));
+        // A view lacks one of any two incarnations of a name, so more would add no fence. In a crash loop they would
+        // add up without end.
+        for member in &last.grantees {
+            if last.grantees.iter().filter(|other| other.node == member.node && other.boot > member.boot).count() < 2 {
+                self.lease.inherit(member, given);
+            }
+        }
         last.forgotten.iter().for_each(|node| self.plan_removal(node, true, 1));
         self.standing = Standing::Counted;
         (self.writes.latest, self.writes.restored_from) = (Some(last.clone()), Some(last.by));
@@ -133,14 +141,18 @@ impl Quorum {
     }
 
     /// The quorum state to report to other members. If promises must be saved, its parts of fencing tokens (ballot and
-    /// lineage) are the values on the disk, not those in memory.
+    /// lineage) are the values on the disk, not those in memory. A node that abstains reports no ballot above its
+    /// mark's, and so none that confirms the view.
     pub(super) fn recorded(&self) -> Known {
-        let known = self.memory.known();
-        if !self.needs_disk() {
-            return known;
+        let mut known = self.memory.known();
+        if self.needs_disk() {
+            let held = self.writes.held.as_ref().map(|held| held.known).unwrap_or_default();
+            (known.ballot, known.lineage) = (held.ballot, held.lineage);
         }
-        let held = self.writes.held.as_ref().map(|held| held.known).unwrap_or_default();
-        Known { ballot: held.ballot, lineage: held.lineage, ..known }
+        if let Some(mark) = self.marked.filter(|_| self.abstains()) {
+            known.ballot = known.ballot.min(mark.ballot);
+        }
+        known
     }
 
     fn grantees<'a>(&'a self, me: &'a Member) -> impl Iterator<Item = &'a Member> {

@@ -165,8 +165,10 @@ impl Quorum {
                 self.lineage,
                 confirm.lineage
             );
+            // While this node abstains, a quorum of others has confirmed the view.
+            let is_covered = |member| topology.view.has(member) || (self.abstains() && self.lease.is_inherited(member));
             invariant!(
-                self.lease.grantees().all(|member| topology.view.has(member)) || sabotaged!(self.defect, ForgetGrants),
+                self.lease.grantees().all(is_covered) || sabotaged!(self.defect, ForgetGrants),
                 "[fence] a view is confirmed while an outsider's lease may last"
             );
             let mut marks = topology.partners().map(|peer| peer.mark_of(topology.view)).chain([self.marked]);
@@ -202,7 +204,7 @@ impl Quorum {
     }
 
     pub(crate) fn is_round_due(&self, now: Time, phase: Phase) -> bool {
-        self.asks(phase != Phase::Joining) && self.lease.is_due(now)
+        self.asks(phase != Phase::Joining) && !self.defers_first_round() && self.lease.is_due(now)
     }
 
     /// Records the ballot that a member of this node's epoch asks it to confirm.
@@ -240,14 +242,14 @@ impl Quorum {
         Some(Ruling { answer: Answer { round, granted, mark, standing, known }, counts, is_surplus })
     }
 
-    /// Sends the answer to a lease request. If it depends on state that is not saved to disk yet, it is weakened, and
-    /// owed again after the save.
+    /// Sends the answer to a lease request. If it depends on state that is not saved to disk yet, or this node
+    /// abstains, it is weakened, and owed again afterwards.
     pub(crate) fn answer(&mut self, step: &mut Step<'_>, topology: &Topology<'_>, to: &Member, ruling: Ruling) {
         let Ruling { answer: Answer { round, mut granted, mut mark, mut standing, known }, counts, .. } = ruling;
         let votes = if granted { self.votes_for(to) } else { self.has_saved_places() };
         if counts && (!votes || known != self.known()) {
             reached!(AnswerAwaitsDisk);
-            self.writes.owe_answer(to, round);
+            self.owe_answer(to, round);
             // Older protocol versions treat any grant as a vote, and any `mark` as proof that the token ballot is
             // saved. So withhold the mark, and grant only if the grant is a vote.
             if topology.protocol_of(&to.node) < 4 {

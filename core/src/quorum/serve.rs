@@ -1,7 +1,10 @@
 //! Decides when the hub locks and unlocks, and when this node may announce (mark) the view that it has installed.
 
+use alloc::collections::BTreeMap;
+
 use super::Quorum;
 use crate::config::Partition;
+use crate::id::Member;
 use crate::protocol::{Mark, Standing};
 use crate::time::Time;
 use crate::view::View;
@@ -44,22 +47,42 @@ impl Quorum {
 
     /// Withdraws the mark, because another view is installed.
     pub(crate) fn unmark(&mut self) {
-        (self.marked, self.mark_at) = (None, None);
+        (self.marked, self.mark_at, self.abstains_until) = (None, None, None);
     }
 
     /// Marks the view, but only once nothing can still run on a lease that this node has granted to a node outside it
     /// (rule V2 in `docs/placement.md`). Until then it returns `None`, and sets a timer.
+    ///
+    /// The grants of an earlier incarnation delay no mark: each restart begins their fences again, and a quorum of
+    /// other members may know better. This node abstains instead.
     pub(crate) fn mark(&mut self, now: Time, view: &View) -> Option<Mark> {
         self.mark_at = self.lease.fenced_at(now, |member| view.has(member));
+        let fenced_at = self.lease.last_fence(|member| !view.has(member));
         if sabotaged!(self.defect, ForgetGrants) {
             self.mark_at = None;
-        }
-        if self.mark_at.is_some() {
+        } else if self.mark_at.is_some() {
             reached!(MarkAwaitsFence);
             return None;
+        } else {
+            self.abstains_until = fenced_at;
         }
         self.marked = Some(Mark { view: view.hash(), number: view.epoch(), ballot: self.known().ballot });
         self.marked
+    }
+
+    /// Whether this node has marked the view, but withholds its vote to confirm it.
+    pub(super) fn abstains(&self) -> bool {
+        self.abstains_until.is_some()
+    }
+
+    /// Ends the abstention once it is due. Returns the members whose lease requests are to be answered again, each with
+    /// its round.
+    pub(crate) fn end_abstention(&mut self, now: Time, view: &View) -> Option<BTreeMap<Member, u64>> {
+        self.abstains_until.take_if(|until| *until <= now)?;
+        // This drops the grants that have run out. A change of settings may have made the others last longer.
+        self.lease.fenced_at(now, |member| view.has(member));
+        self.abstains_until = self.lease.last_fence(|member| !view.has(member));
+        Some(self.take_owed())
     }
 
     pub(crate) fn is_mark_due(&self, now: Time) -> bool {

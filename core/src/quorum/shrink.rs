@@ -8,7 +8,6 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::Quorum;
-use super::switch::first_size;
 use crate::hub::Step;
 use crate::id::NodeId;
 use crate::peers::Topology;
@@ -24,7 +23,7 @@ pub(super) struct Shrinking {
     /// the other members.
     names: BTreeMap<NodeId, bool>,
     /// The cluster size to shrink to. The size never falls below the number of names that remain.
-    size: Option<u32>,
+    pub(super) size: Option<u32>,
     /// The view's epoch and the `Memory`'s epoch at this node's last shrinking step.
     stepped: Option<(u64, u32)>,
 }
@@ -81,16 +80,7 @@ impl Quorum {
         }
     }
 
-    /// Begins to remove the name of a node that has left, if the cluster is larger than its configured size.
-    pub(crate) fn retire_leaver(&mut self, topology: &Topology<'_>, node: &NodeId) {
-        let configured = first_size(&self.partition);
-        let size = self.memory.shrinking.size.unwrap_or(self.size());
-        if self.grows() && size > configured && topology.protocol() >= 4 && self.is_removable(topology, node) {
-            self.plan_removal(node, false, configured);
-        }
-    }
-
-    fn is_removable(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
+    pub(super) fn is_removable(&self, topology: &Topology<'_>, node: &NodeId) -> bool {
         let is_here = *node == topology.me.node || topology.peers.contains_key(node);
         !is_here && self.needed().is_some() && self.memory.has_place(node)
     }
@@ -130,8 +120,7 @@ impl Quorum {
             return false;
         }
         let known = self.known();
-        let first = topology.view.members().iter().find(|(_, seat)| seat.phase == Phase::Ready);
-        let leads = first.is_some_and(|(node, _)| *node == topology.me.node) && topology.protocol() >= 4;
+        let leads = topology.view.first_ready() == Some(&topology.me.node) && topology.protocol() >= 4;
         let is_settled = topology.view.is_complete() && !self.locked;
         if !(leads && is_settled && self.view_knows(topology, |theirs| theirs.epoch == known.epoch)) {
             return false;

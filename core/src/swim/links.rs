@@ -61,6 +61,22 @@ impl Membership {
         self.report_change(facts);
     }
 
+    /// Dials each known node that has no link or has left, now: it may have restarted since.
+    pub(crate) fn dial_absent(&mut self, now: Time) {
+        self.advance_clock(now);
+        for (_, name) in self.names.iter().filter(|(_, name)| name.link.is_none() || name.id.has_left()) {
+            if name.id.addr != self.addr && !name.is_hidden() {
+                self.sought.insert(name.id.addr.clone());
+                self.dials.at(&name.id.addr, self.now, &mut self.queue);
+            }
+        }
+    }
+
+    /// Whether a dial of [`Membership::dial_absent`] has neither failed nor led to a link yet.
+    pub(crate) fn is_dialling_absent(&self) -> bool {
+        !self.sought.is_empty()
+    }
+
     /// Records that a frame arrived on the link to `from`.
     pub(crate) fn frame_received(&mut self, now: Time, from: &Member, message: &Message) {
         self.advance_clock(now);
@@ -88,9 +104,9 @@ impl Membership {
         }
         self.drop_link(&member.node, facts);
         self.dials.linked(&addr, &mut self.queue);
-        if let Some(alias) = dialled.filter(|dialled| *dialled != addr) {
-            self.dials.linked(&alias, &mut self.queue);
-            self.dials.answered(&alias, &member.node);
+        if let Some(alias) = dialled.as_ref().filter(|dialled| **dialled != addr) {
+            self.dials.linked(alias, &mut self.queue);
+            self.dials.answered(alias, &member.node);
         }
         if self.names.get(&member.node).is_some_and(|name| name.id.boot > member.boot) {
             // Close the link to this outdated incarnation. The handshake has shown the peer that a later incarnation is
@@ -109,6 +125,7 @@ impl Membership {
             Some(known) if known == self.me.boot => self.doubt(),
             _ => self.introduced = true,
         }
+        self.sought.retain(|sought| *sought != addr && Some(sought) != dialled.as_ref());
         if let Some(name) = self.names.get_mut(&member.node) {
             name.linked(member.boot, self.now);
             if name.id.addr != addr {
@@ -248,7 +265,7 @@ impl Membership {
     }
 
     pub(super) fn dial(&mut self, addr: &Addr, facts: &mut Vec<Fact>) {
-        let wanted = self.is_wanted(addr);
+        let wanted = self.is_wanted(addr) || self.sought.contains(addr);
         if self.dials.due(addr, wanted, self.now, &mut self.queue) {
             facts.push(Fact::Dial { addr: addr.clone() });
         }
@@ -275,6 +292,7 @@ impl Membership {
     }
 
     fn dial_failed(&mut self, addr: &Addr, reason: DialFailure, node: Option<NodeId>, facts: &mut Vec<Fact>) {
+        self.sought.remove(addr);
         let here = self.names.iter().filter(|(_, name)| name.id.addr == *addr && name.link.is_none());
         let here: Vec<NodeId> = here.map(|(node, _)| node.clone()).collect();
         match reason {

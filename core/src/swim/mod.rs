@@ -17,6 +17,7 @@ mod relay;
 mod tests;
 mod verdict;
 
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -137,6 +138,8 @@ pub(crate) struct Membership {
     swim: Swim,
     names: Names,
     dials: Dials,
+    /// The addresses at which [`Membership::dial_absent`] has no outcome yet.
+    sought: BTreeSet<Addr>,
     queue: Queue<Due>,
     /// The nodes that are currently suspect, sorted by name.
     suspects: Vec<NodeId>,
@@ -177,6 +180,7 @@ impl Membership {
             swim: Swim::new(Id::new(&me, &config.advertise), &config.membership, seed),
             names: Names::new(),
             dials,
+            sought: BTreeSet::new(),
             queue,
             me,
             stride: stable_hash(&(seed ^ boot.0.rotate_left(32)).to_le_bytes()) % STRIDES,

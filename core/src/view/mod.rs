@@ -456,6 +456,11 @@ impl View {
         !self.among(core::slice::from_ref(node), subject.requires(), 1).is_empty()
     }
 
+    /// The first ready member by name, which takes the steps that shrink a quorum.
+    pub(crate) fn first_ready(&self) -> Option<&NodeId> {
+        self.members.iter().find(|(_, seat)| seat.phase == Phase::Ready).map(|(node, _)| node)
+    }
+
     /// The most senior of the members that can own children.
     pub(crate) fn leader(&self) -> Option<&NodeId> {
         if sabotaged!(self.defect, MissLeader) && self.leaderless {

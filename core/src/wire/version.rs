@@ -89,6 +89,7 @@ impl HubMessage {
             | HubMessage::HistoryAsk { .. }
             | HubMessage::History { .. }
             | HubMessage::Datagram { .. } => 4,
+            HubMessage::BackOff { .. } | HubMessage::Leavers { .. } => 5,
         }
     }
 

@@ -247,6 +247,8 @@ fn bodies() -> Vec<HubMessage> {
             payload: Bytes::from_static(b"add 3"),
             trace: Arc::new(WireTrace { trace_id: [0xfe; 16], span_id: [7; 8], flags: 1, state: "a=b".into() }),
         },
+        HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
+        HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
     ]
 }
 
@@ -323,6 +325,8 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Memory(_) => "memory".into(),
         HubMessage::Reset(_) => "reset".into(),
         HubMessage::Retire { .. } => "retire".into(),
+        HubMessage::BackOff { .. } => "back_off".into(),
+        HubMessage::Leavers { .. } => "leavers".into(),
         HubMessage::Load(_) => "load".into(),
         HubMessage::Departure { .. } => "departure".into(),
         HubMessage::Datagram { .. } => "datagram".into(),

@@ -19,8 +19,7 @@ imagePullSecrets: []
 # Replaces the image's entry point.
 command: []
 # Replaces `node` and all its flags, for a program of your own. It must listen for nodes at port 7401, serve the admin
-# API at 7501, and leave on SIGTERM. Unless it forgets leavers as `--forget-leavers` does, restart no pod during a
-# scale-down. It gets these variables, which `args` can name as $(POD_NAME):
+# API at 7501, and leave on SIGTERM. It gets these variables, which `args` can name as $(POD_NAME):
 #   POD_NAME, POD_IP        the node's name and address
 #   NODE_CLUSTER            the cluster's name
 #   NODE_JOIN               the addresses to join, separated by commas

@@ -1,7 +1,9 @@
 //! Nodes that join, leave, fail and restart.
 
+mod crash_loops;
 mod disks;
 mod incarnations;
+mod leavers;
 mod recovery;
 mod rolling;
 mod views;

@@ -21,7 +21,7 @@ const ALL: Range<usize> = 0..5;
 const LAST: Range<usize> = 4..5;
 const TALLIES: usize = 40;
 const CALL_EVERY: Duration = Duration::from_millis(40);
-const CHART: [&str; 3] = ["--partition=majority:3", "--set=migration=cold:handover", "--forget-leavers"];
+const CHART: [&str; 2] = ["--partition=majority:3", "--set=migration=cold:handover"];
 
 /// A fault's name, the nodes through which callers ask meanwhile, and the fault.
 type Row = (&'static str, Range<usize>, fn(&mut Cluster));

@@ -161,7 +161,7 @@ impl Draw<'_> {
                 2 => HubMessage::Datagram { payload: self.raw(4).into() },
                 _ => HubMessage::LeaseRelease { round: self.number() },
             },
-            20 => match self.below(4) {
+            20 => match self.below(6) {
                 0 => HubMessage::Memory(self.memory()),
                 1 => HubMessage::Reset(self.memory()),
                 2 => HubMessage::Load(LoadSample {
@@ -170,6 +170,11 @@ impl Draw<'_> {
                     children: self.short(),
                     memory_bytes: self.number(),
                 }),
+                3 => HubMessage::BackOff { span: core::time::Duration::from_micros(self.number()) },
+                4 => {
+                    let size = self.coin().then(|| self.short());
+                    HubMessage::Leavers { members: self.some(Self::member), epoch: self.short(), size }
+                }
                 _ => HubMessage::Bye,
             },
             _ => self.handover(),

@@ -151,11 +151,20 @@ fn grant_is_a_vote_only_once_it_is_saved() {
     assert_eq!(a.quorum.write_confirmed(1), Some([(member("b"), 1)].into()));
     assert_eq!(a.asked_by("b"), (true, Standing::Counted));
 
-    // The next incarnation counts at once, and still waits that lease out.
+    // The next incarnation counts at once, and marks at once. But it confirms no view before that lease has run out.
     let mut next = Node::new(begun(largest(3, true), false, a.now), Phase::Ready);
     next.quorum.mount(a.quorum.promises().as_ref(), a.now);
     next.install(&["c"]);
-    assert_eq!((next.quorum.standing(), next.mark()), (Standing::Counted, None));
+    let mark = next.mark().unwrap();
+    next.quorum.record_ballot(mark.ballot + 1);
+    next.quorum.update_promises(&member("a"));
+    next.quorum.write_requested(1);
+    next.quorum.write_confirmed(1);
+    assert_eq!((next.quorum.standing(), next.quorum.recorded().ballot), (Standing::Counted, mark.ballot));
+    let fenced_at = a.now + next.quorum.fence();
+    assert_eq!(next.quorum.end_abstention(Time(fenced_at.0 - 1), &next.view), None);
+    assert!(next.quorum.end_abstention(fenced_at, &next.view).is_some());
+    assert_eq!(next.quorum.recorded().ballot, mark.ballot + 1);
 }
 
 #[test]

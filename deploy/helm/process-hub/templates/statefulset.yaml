@@ -85,7 +85,6 @@ spec:
             - --listen=$(POD_IP):7401
             - --join=$(NODE_JOIN)
             - --partition=$(NODE_PARTITION)
-            - --forget-leavers
             - --cookie-file=$(NODE_COOKIE_FILE)
             - {{ eq $tls "none" | ternary "--accept-plaintext" "--tls=$(NODE_TLS_DIR)" }}
             - --admin={{ .Values.admin.address }}:7501

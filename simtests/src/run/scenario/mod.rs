@@ -16,6 +16,7 @@
 mod counts;
 mod homes;
 mod moves;
+mod outages;
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,0 +1,42 @@
+//! Scenarios with disks, and measurements of how long children are down.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::Hub;
+use process_hub_core::config::HubConfig;
+
+use super::Cluster;
+
+impl Cluster {
+    /// Like [`Cluster::with`]. With `disks`, each node has a disk that survives its crashes.
+    #[must_use]
+    pub fn with_disks(nodes: usize, disks: bool, settings: impl FnOnce(&mut HubConfig)) -> Self {
+        let mut cluster = Self::unbooted(nodes, settings);
+        (cluster.world.disks, cluster.world.disks_lag) = (disks, false);
+        (0..nodes).for_each(|host| cluster.world.boot(host, false));
+        cluster.settle();
+        cluster
+    }
+
+    /// A node's hub, if its process runs.
+    #[must_use]
+    pub fn hub(&self, node: &str) -> Option<&Hub> {
+        self.world.hub(self.host(node))
+    }
+
+    /// The most time that any child has spent without a serving instance since its first one came up.
+    #[must_use]
+    pub fn downtime(&self) -> Duration {
+        let (mut lives, now) = (BTreeMap::<_, Vec<_>>::new(), self.world.now);
+        for instance in self.world.watch.truth.instances.values() {
+            lives.entry(&instance.id).or_default().extend(instance.up.map(|up| (up, instance.gone.unwrap_or(now))));
+        }
+        let down = lives.into_values().map(|mut lives| {
+            lives.sort_unstable();
+            lives.push((now, now));
+            lives.windows(2).map(|pair| pair[1].0.saturating_sub(pair[0].1)).sum()
+        });
+        Duration::from_micros(down.max().unwrap_or(0))
+    }
+}
