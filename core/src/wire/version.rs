@@ -92,6 +92,7 @@ impl HubMessage {
             | HubMessage::HistoryAsk { .. }
             | HubMessage::History { .. }
             | HubMessage::Datagram { .. } => 4,
+            HubMessage::BackOff { .. } | HubMessage::Leavers { .. } => 5,
         }
     }
 
