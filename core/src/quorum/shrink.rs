@@ -138,6 +138,10 @@ impl Quorum {
         let lowers = dropped.is_empty() && *stepped == Some((topology.view.epoch(), known.epoch));
         reached!(SizeLowered, if lowers);
         invariant!(!lowers || names.len() < size as usize, "[shrink] a step lowers the size below the number of names");
+        invariant!(
+            !lowers || names == *memory.names() && stepped.is_some_and(|(view, _)| view == topology.view.epoch()),
+            "[shrink] a step lowers the size although it drops a name, or is the first in its view"
+        );
         self.take_step(step.now, topology, epoch, size - u32::from(lowers), names);
         self.memory.shrinking.stepped = Some((topology.view.epoch(), epoch));
         topology.send_to_all(step, &HubMessage::Memory(self.wire_memory(step.now)));
@@ -166,6 +170,10 @@ impl Quorum {
 
     fn take_step(&mut self, now: Time, topology: &Topology<'_>, epoch: u32, size: u32, names: BTreeSet<NodeId>) {
         invariant!(epoch > self.known().epoch, "[shrink] a step does not begin a new epoch");
+        invariant!(
+            self.standing != Standing::Counted || names.contains(&topology.me.node),
+            "[shrink] a node counts although its name is dropped"
+        );
         self.memory.step_to(epoch, size, names);
         self.lease.discard_votes();
         // Record a grant to each member, so that this node waits out its lease if it is lost: that lease may rest on a

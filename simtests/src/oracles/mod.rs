@@ -43,8 +43,9 @@ mod waits;
 
 use std::collections::BTreeMap;
 
+use bounds::Bounds;
 use seen::{Oracle, Seen, Verdict, Violation, kind};
-use truth::{Bounds, Truth};
+use truth::Truth;
 
 /// The real state of the simulated cluster (the ground truth), and all the oracles that check invariants against it.
 #[derive(Debug)]

@@ -7,93 +7,11 @@ use process_hub_core::id::{ChildId, Member, Pid, Token};
 use process_hub_core::spec::{Restart, Role};
 use process_hub_core::{ExitReason, Phase, StopReason};
 
+use super::bounds::Bounds;
 use super::ledger;
 use super::ledger::Ledger;
 use super::seen::{Census, Seen};
 use crate::base::{HostId, widened};
-
-/// The time bounds (in microseconds) and guarantees that the oracles check.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
-pub(crate) struct Bounds {
-    /// The longest delay of a frame without faults, including relays.
-    pub(crate) delay: u64,
-    /// The longest time until members whose link was cut communicate through a relay.
-    pub(crate) relays: u64,
-    /// How long two copies of a child may both run after the sides of a partition agree on one view again.
-    pub(crate) overlap: u64,
-    /// How long nodes that have just connected wait for each other's registry entries before they act.
-    pub(crate) barrier: u64,
-    /// The longest time from the last fault to convergence.
-    pub(crate) converge: u64,
-    /// How many children move at a time, and (`turn`) how long one such batch takes.
-    pub(crate) at_a_time: u64,
-    pub(crate) turn: u64,
-    /// The longest time for a request, and (`leaves`) for a node's leave, in a healthy cluster.
-    pub(crate) answers: u64,
-    pub(crate) leaves: u64,
-    /// The longest time that an instance takes to end.
-    pub(crate) stop: u64,
-    /// The margin by which a deadline may be missed.
-    pub(crate) slack: u64,
-    /// The maximum number of copies of a child; 0 stands for a single copy.
-    pub(crate) copies: usize,
-    /// Whether one copy of a child is active and the others are not.
-    pub(crate) one_active: bool,
-    /// Whether distribution is guided: callers name the nodes for each child, and the child waits for those nodes.
-    pub(crate) guided: bool,
-    /// Whether owners are computed from a child's spec, so that an undeclared child has none.
-    pub(crate) by_recipe: bool,
-    /// The time window in which restarts count towards `max_restarts`.
-    pub(crate) restart_window: u64,
-    /// The number of restarts allowed in `restart_window`.
-    pub(crate) max_restarts: u32,
-    /// How long the second restart in the window waits; each one after it waits for twice as long.
-    pub(crate) restart_backoff: u64,
-    /// How much too fast a node's clock may run, in millionths.
-    pub(crate) drift: u64,
-    /// The longest time between two frames that keep a link alive.
-    pub(crate) keepalive: u64,
-    /// The interval at which the membership protocol probes members to detect failures.
-    pub(crate) probe: u64,
-    /// The interval of anti-entropy (the periodic comparison and repair of registries).
-    pub(crate) sync: u64,
-    /// The interval at which leases are renewed; zero without leases.
-    pub(crate) lease: u64,
-    /// How long the members wait for the lease of a lost node to end; zero without leases.
-    pub(crate) fence: u64,
-    /// How long instances may outlast their node's lease.
-    pub(crate) after_lease: u64,
-    /// How many members one side of a partition needs in order to serve; zero if there is no fixed quorum.
-    pub(crate) quorum: usize,
-    /// Whether the quorum is a majority of the known nodes, and so grows and shrinks with their number.
-    pub(crate) majority: bool,
-    /// The longest network cut or stall that all children must survive under a quorum; zero if there is no such
-    /// promise.
-    pub(crate) rides_out: u64,
-    /// How long connected nodes that form a quorum may take to start serving again.
-    pub(crate) unlocks: u64,
-    /// Whether the quorum promises that tokens only grow.
-    pub(crate) tokens: bool,
-    /// Whether the quorum also guarantees that only one side of a partition serves. This holds only if no stall is
-    /// longer than the hub's `pause_bound`.
-    pub(crate) mutex: bool,
-    /// Whether a moving child's new copy starts only after its old copy has ended (cold swap).
-    pub(crate) cold: bool,
-    /// Whether a moving child's new copy starts before its old copy has ended (hot swap).
-    pub(crate) hot: bool,
-    /// Whether a moving child may hand over its state.
-    pub(crate) hands_over: bool,
-    /// Whether every child hands over its state.
-    pub(crate) all_hand_over: bool,
-    /// Whether the states of two sides of a partition are merged.
-    pub(crate) merges: bool,
-    /// Whether two copies briefly serve during a move, as under hot swap without handover or with autonomous nodes.
-    pub(crate) overlaps: bool,
-    /// The minimum time for which a node keeps the state of an ended copy.
-    pub(crate) keeps: u64,
-    /// Whether the migration strategy is `Autonomous`.
-    pub(crate) autonomous: bool,
-}
 
 /// Identifies an instance: its host, the host's incarnation, and its sequence number there.
 pub(crate) type Key = (HostId, u32, u64);

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use super::profile::Profile;
 use super::{Options, Plan};
 use crate::base::random::{Random, Stream};
-use crate::oracles::truth::Bounds;
+use crate::oracles::bounds::Bounds;
 
 /// A procedure that a run ends with, once its cluster has converged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]

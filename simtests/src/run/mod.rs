@@ -7,9 +7,9 @@ use process_hub_viewer::{About, History};
 
 use crate::base::HostId;
 use crate::oracles::Watch;
+use crate::oracles::bounds::Bounds;
 use crate::oracles::census::{state_size, take_census};
 use crate::oracles::seen::{Census, Seen, Violation};
-use crate::oracles::truth::Bounds;
 use crate::plan::client::Client;
 use crate::plan::decisions::{Decisions, Setup};
 use crate::plan::faults::Chaos;

@@ -60,8 +60,8 @@ use self::settings::Settings;
 use self::trace::Trace;
 use crate::base::HostId;
 use crate::oracles::Watch;
+use crate::oracles::bounds::Bounds;
 use crate::oracles::seen::{Seen, StepSize};
-use crate::oracles::truth::Bounds;
 
 /// Network faults other than cuts.
 #[derive(Clone, Debug, Default)]

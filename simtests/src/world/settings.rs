@@ -11,8 +11,7 @@ use process_hub_core::{Hub, Phase};
 
 use super::World;
 use crate::base::HostId;
-use crate::oracles::bounds::bounds;
-use crate::oracles::truth::Bounds;
+use crate::oracles::bounds::{Bounds, bounds};
 
 /// Tracks settings that differ from the world's initial ones.
 #[derive(Debug, Default)]

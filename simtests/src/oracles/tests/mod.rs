@@ -28,9 +28,9 @@ use process_hub_core::steering::Steering;
 use process_hub_core::{ExitReason, Phase, StopReason};
 
 use super::Watch;
+use super::bounds::Bounds;
 use super::ledger::args;
 use super::seen::{Census, Seen};
-use super::truth::Bounds;
 use crate::base::HostId;
 use crate::base::names::{child_id, counter, hub_id};
 
