@@ -65,3 +65,16 @@ async fn start_that_waits_moves_when_its_node_gives_up() {
     assert_eq!(started.unwrap().errors, []);
     assert_ne!(hub.child(&slow).pid().unwrap().node, first);
 }
+
+#[tokio::test(start_paused = true)]
+async fn new_children_find_the_only_node_that_meets_their_precondition() {
+    let network = Network::default();
+    let nodes =
+        [member(&network, "n1", true).await, member(&network, "n2", true).await, member(&network, "n3", false).await];
+    let hub = &nodes[2].1;
+    for n in 0..30 {
+        let name = format!("c{n}");
+        assert_eq!(hub.start_children([ChildSpec::of::<Counter>(&name, 1).unwrap()]).await.unwrap().errors, []);
+        assert_eq!(hub.child(&id(&name)).pid().unwrap().node.as_str(), "n3", "{name}");
+    }
+}

@@ -116,6 +116,7 @@ impl Hub {
     pub(super) fn assigned(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, assignment: Assignment) -> Assigned {
         let taken = self.registry.assign(key, dot, assignment);
         if taken == Assigned::Taken {
+            self.placement.renew_report(step, site!(self), &mut self.outbox, key);
             step.look_at(key);
             // Recheck a waiting start request: the report of a running copy may have arrived before the assignment that
             // makes its node an owner.

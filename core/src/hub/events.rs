@@ -159,8 +159,10 @@ impl Hub {
     /// cannot run the child.
     fn count_failure(&mut self, step: &mut Step<'_>, key: &Key, dot: Dot, reason: SmolStr) {
         let start = self.registry.winner(key).filter(|start| start.dot == dot);
-        let limit = start.and_then(|start| self.options.move_after_failures.get(&start.spec.kind));
-        if limit.is_some_and(|limit| self.streaks.failed(key, dot, step.now, *limit)) {
+        let limit = start.and_then(|start| self.options.move_after_failures.get(&start.spec.kind).copied());
+        // A kind with only a precondition must not stay on a node that was tried as a last resort.
+        let limit = limit.or_else(|| start.and(self.placement.failing_on(site!(self), &self.me.node, key)).map(|_| 1));
+        if limit.is_some_and(|limit| self.streaks.failed(key, dot, step.now, limit)) {
             self.placement.report_failing(step, site!(self), &mut self.outbox, key, reason);
         }
     }

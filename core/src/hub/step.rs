@@ -191,7 +191,7 @@ impl Hub {
                     self.placement.report_unreadable(step, site!(self), &mut self.outbox, &id, reason)
                 }
                 HubInput::CannotRun { id, reason } => {
-                    self.placement.report_failing(step, site!(self), &mut self.outbox, &Key::new(&id), reason)
+                    self.placement.cannot_run(step, site!(self), &mut self.outbox, &Key::new(&id), reason)
                 }
                 HubInput::DeferMove { sequence, limit } => {
                     self.placement.set_deferral(step, &self.supervisor, sequence, limit)

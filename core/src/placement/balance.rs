@@ -92,7 +92,11 @@ impl Placement {
         // they run.
         while nodes.len() < site.view.copies() && !site.quorum.is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
-            let Some(chosen) = self.balancer.choose(&candidates, &options) else { break };
+            let mut fit = candidates.clone();
+            fit.retain(|node| self.failing_on(site, node, key).is_none());
+            let Some(chosen) = self.balancer.choose(if fit.is_empty() { &candidates } else { &fit }, &options) else {
+                break;
+            };
             nodes.push(chosen);
         }
         (nodes.len() > owners).then_some(nodes)

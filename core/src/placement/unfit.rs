@@ -48,6 +48,9 @@ pub(crate) struct Report {
     dot: Dot,
     cause: Cause,
     reason: SmolStr,
+    /// This node's first report of a start that it has not tried to run. A home may have pinned the child here before
+    /// the report arrived.
+    is_first: bool,
 }
 
 /// Numbers the pins of a start from 1. A start without a pin is in round 0.
@@ -57,7 +60,7 @@ fn round(pin: Option<&Assignment>) -> u64 {
 
 impl Report {
     pub(crate) fn new(dot: Dot, cause: Cause, reason: SmolStr) -> Self {
-        Self { dot, cause, reason: bounded(reason) }
+        Self { dot, cause, reason: bounded(reason), is_first: false }
     }
 
     pub(crate) fn reason(&self) -> &SmolStr {
@@ -157,6 +160,32 @@ impl Placement {
         if site.phase != Phase::Leaving && self.unreadable_on(site, &site.me.node, key).is_none() {
             let cause = Cause::Failing { round: round(start.assigned.as_deref()) };
             self.unfit_here(step, site, outbox, key, Report::new(start.dot, cause, reason));
+        }
+    }
+
+    /// Handles the driver's report that the child would fail on this node.
+    pub(crate) fn cannot_run(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+        key: &Key,
+        reason: SmolStr,
+    ) {
+        let is_first = self.unfit_on(site, &site.me.node, key).is_none();
+        self.report_failing(step, site, outbox, key, reason);
+        if let Some(report) = self.unfit.mine.get_mut(key) {
+            report.is_first = is_first;
+        }
+    }
+
+    /// Repeats a first report that a new pin has overridden, since the two may have crossed. A pin for a child that
+    /// serves elsewhere is an operator's, and gives this node a new try.
+    pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
+        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.is_first) else { return };
+        let pin = site.registry.winner(key).and_then(|start| start.assigned.as_deref());
+        if !report.holds(&site.me.node, pin) && !site.serves_elsewhere(key) {
+            self.report_failing(step, site, outbox, key, report.reason.clone());
         }
     }
 

@@ -114,7 +114,8 @@ impl Message {
             Message::Keepalive | Message::Ping | Message::Refused { .. } => true,
             Message::Swim(bytes) => !crate::swim::is_goodbye(bytes),
             Message::Hub { body, .. } | Message::Relay { body, .. } | Message::Relayed { body, .. } => {
-                body.is_about_quorum()
+                // The list of leavers must not overtake the hello that admits its sender.
+                body.is_about_quorum() && !matches!(body, HubMessage::Leavers { .. })
             }
             _ => false,
         }

@@ -182,10 +182,11 @@ impl Quorum {
         confirmed
     }
 
-    /// Whether the view is complete, all members have answered from within it, and a quorum has recorded this epoch.
+    /// Whether the view is complete, and all members have answered from within it in this epoch.
     pub(crate) fn is_view_in_epoch(&self, topology: &Topology<'_>) -> bool {
         let epoch = self.known().epoch;
-        !self.locked && topology.view.is_complete() && self.view_knows(topology, |known| known.epoch == epoch)
+        let all_know = self.lease.answers().values().all(|answer| answer.known.epoch == epoch);
+        !self.locked && topology.view.is_complete() && all_know && self.view_knows(topology, |_| true)
     }
 
     /// Whether all members have answered from within the installed view, and a quorum of them has recorded a state that

@@ -148,3 +148,19 @@ fn state_survives_a_move_to_a_node_where_the_child_fails() {
         world.assert_converged(1);
     }
 }
+
+#[test]
+fn child_with_only_a_precondition_leaves_a_last_resort_that_fails() {
+    let mut world = World::with(&[], config(&[]));
+    NAMES.iter().for_each(|name| world.join(name, 1, *name == "n1"));
+    world.start_ok("n1", 1);
+    for name in NAMES {
+        world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
+    }
+    world.run_for(1_000);
+    for _ in 0..4 {
+        let before = place(&world);
+        fail(&mut world, 1);
+        assert_ne!(place(&world), before);
+    }
+}

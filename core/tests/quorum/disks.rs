@@ -129,6 +129,15 @@ const SAVED: &[u8] =
     \x03\x02n1\x02n2\x02n3\x00\x03\x02n1\x0a\x02n3\x0a\x02n2\x0a\x00";
 
 #[test]
+fn released_format_of_leavers_is_read() {
+    // The state of n2 with boot number 10, which has seen n4 leave with boot number 7.
+    let saved = b"\x01h\x02n2\x0a\x01\x07leavers\x05\x01\x02n4\x07";
+    let mut again = Vec::new();
+    SavedState::decode(saved).unwrap().encode(&mut again).unwrap();
+    assert_eq!(again, saved);
+}
+
+#[test]
 fn released_format_of_promises_is_read() {
     let state = SavedState::decode(SAVED).unwrap();
     let mut again = Vec::new();
