@@ -14,10 +14,12 @@ use process_hub_core::id::{ChildId, RequestId};
 use process_hub_core::internals::{HubMessage, Message, WireEntry};
 use process_hub_core::request::{ChildFailure, GetOrStartOutcome, OnFailure, StartOutcome, StopOutcome};
 use process_hub_core::spec::ChildSpec;
+use process_hub_core::steering::Steer;
 
 use super::seen::Seen;
 use super::truth::Truth;
 use crate::base::HostId;
+use crate::base::names::node_name;
 
 /// The child arguments that carry `version`, the unique number of a start.
 #[must_use]
@@ -139,6 +141,8 @@ pub(crate) struct Ledger {
     /// The versions (unique numbers) of the starts that the latest reply to a start request acknowledged.
     pub(crate) just_acked: Vec<u64>,
     hosts: Vec<LifeLedger>,
+    /// For each host that an operator has asked to forget, its latest incarnation at that time.
+    forgotten: BTreeMap<HostId, u32>,
 }
 
 impl Ledger {
@@ -154,6 +158,11 @@ impl Ledger {
     #[must_use]
     pub(crate) fn shown(&self, host: HostId, id: &ChildId) -> Option<u64> {
         self.hosts[host].shown.get(id).copied()
+    }
+
+    /// Whether an operator has asked to forget this incarnation, or a later one.
+    pub(crate) fn is_forgotten(&self, (host, life): LifeKey) -> bool {
+        self.forgotten.get(&host).is_some_and(|last| life <= *last)
     }
 
     /// Whether the host's current incarnation declared or received this start.
@@ -321,6 +330,10 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
             }
             let ids = ids.iter().map(|id| (id.clone(), ledger.shown(host, id).filter(|_| !joins))).collect();
             ledger.hosts[host].stops.insert(*id, OpenStop { ids });
+        }
+        Input::Request { request: Request::Steer { act: Steer::Forget { node }, .. }, .. } => {
+            let gone = (0..).zip(&truth.hosts).find(|(host, _)| node_name(*host) == *node);
+            truth.ledger.forgotten.extend(gone.map(|(host, gone)| (host, gone.lives)));
         }
         Input::Request { request: Request::Restore { part, .. }, .. } => part.children().for_each(|spec| {
             truth.ledger.learn(host, &spec.id, version(spec));

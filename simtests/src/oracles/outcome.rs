@@ -7,7 +7,7 @@ use process_hub_core::id::{ChildId, NodeId, Pid};
 use process_hub_core::registry::Lookup;
 use process_hub_core::steering::NodeSteering;
 
-use super::ledger::LifeKey;
+use super::ledger::{LifeKey, Start};
 use super::seen::{Census, Oracle, Seen, Verdict, kind};
 use super::steering::misplaced;
 use super::truth::Truth;
@@ -29,6 +29,13 @@ fn declared(truth: &Truth) -> BTreeMap<ChildId, u64> {
 /// Whether this node incarnation is still running, on one of the hosts that survive the faults and must converge.
 fn survives(truth: &Truth, life: LifeKey) -> bool {
     truth.core.contains(&life.0) && truth.hosts[life.0].lives == life.1
+}
+
+/// Whether a surviving node holds the start. A forgotten incarnation's starts do not count, even if its successor has
+/// read them from the disk: the operator has given them up.
+fn is_held(truth: &Truth, start: &Start) -> bool {
+    let is_given_up = |host| start.holders.iter().any(|life| life.0 == host && truth.ledger.is_forgotten(*life));
+    start.holders.iter().any(|life| survives(truth, *life) && !is_given_up(life.0))
 }
 
 /// Whether the effect of an acknowledged request must have survived the loss of nodes since then. Invariant R6 promises
@@ -178,7 +185,7 @@ impl Oracle for NoneLost {
         let declared = declared(truth);
         for (version, start) in truth.ledger.starts.iter().filter(|(_, start)| start.is_wanted()) {
             let Some(id) = &start.id else { continue };
-            if start.holders.iter().any(|life| survives(truth, *life)) {
+            if is_held(truth, start) {
                 verdict.check(declared.contains_key(id), start.by.0, id, || format!("start {version} is lost"));
             }
         }
@@ -317,7 +324,7 @@ impl Oracle for StopScope {
         }
         for (version, start) in truth.ledger.starts.iter().filter(|(_, start)| start.is_wanted()) {
             let Some(id) = start.id.as_ref().filter(|id| stopped.contains_key(id)) else { continue };
-            if start.holders.iter().any(|life| survives(truth, *life)) {
+            if is_held(truth, start) {
                 verdict.check(declared.contains_key(id), start.by.0, id, || {
                     format!("start {version} was removed by a stop that cannot have observed it")
                 });
