@@ -1,5 +1,6 @@
 //! Ends the faults, and chooses the core: the hosts that must converge afterwards.
 
+use process_hub_core::Phase;
 use process_hub_core::config::Partition;
 use process_hub_core::quorum::{grants, most_names};
 
@@ -125,7 +126,9 @@ impl Run {
     pub(super) fn resume(&mut self, core: &[HostId], at: u64) {
         let due = (at..at + PROBE).contains(&self.world.now) && !self.world.steered;
         let paused = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.steering().paused);
-        if let Some(host) = core.first().copied().filter(|_| due && core.iter().all(paused)) {
+        // A node that is still joining refuses the command.
+        let is_ready = |host: &HostId| self.world.hub(*host).is_some_and(|hub| hub.phase() == Phase::Ready);
+        if let Some(host) = core.iter().copied().find(|host| due && is_ready(host) && core.iter().all(paused)) {
             // Not recorded as a decision, so that a shrunk run resumes in the same way.
             Act::Operate { host, what: Operation::Resume }.carry_out(&mut self.world);
         }

@@ -91,6 +91,8 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
+        // A driver opens its hub before it restores it, however slow its host is.
+        let service = std::mem::take(&mut self.hosts[host].service);
         self.check_disk(host);
         self.mount(host);
         self.request(host, Request::OpenHub(hub.into(), options.clone()));
@@ -101,6 +103,7 @@ impl World {
         let has_all = self.disks && !self.disks_lag && !self.watch.truth.older_release;
         let has_all = has_all && self.hosts[host].restored != Some(self.hosts[host].lives);
         self.restore(host);
+        self.hosts[host].service = service;
         // Look at the disk only after `restore`, which empties a disk that has failed.
         self.tell(&Seen::Recalled { host, all: has_all && !self.hosts[host].disk.is_empty() });
         if self.want_moments {
