@@ -23,6 +23,8 @@ pub(super) struct Outage {
     open: BTreeSet<(HostId, HostId)>,
     /// When the last cut or stall ended.
     ended: u64,
+    /// Until when an operator's last command, such as a move, may still take effect.
+    steered_until: u64,
 }
 
 impl Outage {
@@ -42,7 +44,7 @@ impl Outage {
     pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth) {
         match *seen {
             Seen::Probe => {
-                self.is_healthy = is_healthy(truth);
+                self.is_healthy = self.steered_until <= truth.now && is_healthy(truth);
                 if self.is_healthy {
                     self.began = None;
                 }
@@ -52,7 +54,7 @@ impl Outage {
             Seen::View { .. } => self.is_healthy = false,
             Seen::Booted { .. } | Seen::Died { .. } | Seen::Disturbed { .. } => *self = Self::default(),
             Seen::Input { input: Input::Request { request, .. }, .. } if !is_of_caller(request) => {
-                *self = Self::default();
+                *self = Self { steered_until: truth.now + REST, ..Self::default() };
             }
             _ => {}
         }
