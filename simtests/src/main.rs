@@ -486,12 +486,12 @@ fn many(seeds: Range<u64>, options: &Options, jobs: Option<usize>, json: bool) -
 
 fn print_summary(summary: &Summary, commit: Option<&str>) {
     println!(
-        "{} seeds, {} runs, {} failed, {} inputs, {} simulated seconds",
+        "{} seeds, {} failed, {} inputs, {} simulated seconds, {} runs",
         summary.seeds,
-        summary.runs,
         summary.failed.len(),
         summary.inputs,
-        summary.simulated / 1_000_000
+        summary.simulated / 1_000_000,
+        summary.runs
     );
     print_commit(commit);
     let (ratio, seed) = summary.worst_convergence;

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::StopReason;
-use process_hub_core::driver::{Effect, Effects};
+use process_hub_core::driver::{ChildEvent, Effect, Effects};
 use process_hub_core::hook::HookKind;
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::internals::{HandoverStep, HubInput, HubMessage, RowState};
 use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
+use process_hub_core::{ExitReason, StopReason};
 
 use crate::world::build::{children, config, steer};
 use crate::world::{World, id, node};
@@ -290,6 +290,12 @@ fn snapshot_and_stop_share_the_stop_timeout() {
         effects.into_iter().filter_map(deadline).collect::<Vec<_>>()
     };
     assert_eq!([0, 2_499, 2_600].map(&mut tick), [vec![("take", 2_500); count], vec![], vec![("stop", 2_400); count]]);
+    // A snapshot may still arrive, until its instance has ended.
+    assert_eq!(hub.lost_states(), 0);
+    for sequence in hub.local().map(|(_, sequence)| sequence).collect::<Vec<_>>() {
+        let event = ChildEvent::Exited { reason: ExitReason::Shutdown };
+        hub.step(locked + Duration::from_secs(5), HubInput::Child { sequence, event }, &mut Effects::new());
+    }
     assert_eq!(hub.lost_states(), count as u64);
 }
 

@@ -202,15 +202,16 @@ mod tests {
             wakeups.spawn(Box::pin(async move { starts.send(number).unwrap() }));
         }
         wakeups.release();
-        let bystander = tokio::spawn(async move {
+        let (done, bystander) = oneshot::channel();
+        wakeups.runtime.spawn(Box::pin(async move {
             let mut order = Vec::new();
             while order.len() < 10_000 {
                 assert!(started.len() <= BURST, "{} tasks have run since the last turn", started.len());
                 order.extend(std::iter::from_fn(|| started.try_recv().ok()));
                 crate::instance::yield_now().await;
             }
-            order
-        });
+            done.send(order).unwrap();
+        }));
         assert!(bystander.await.unwrap().is_sorted());
     }
 

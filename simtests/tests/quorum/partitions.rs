@@ -559,11 +559,12 @@ fn cut_off_with_drift(ppm: i64) -> Vec<&'static str> {
     report.violations.iter().map(|violation| violation.oracle).collect()
 }
 
-/// A quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, two nodes serve one child.
+/// A quorum's guarantee needs clocks that run at nearly the same rate. With 10 % drift, the others take over
+/// while the node's children may still run.
 #[test]
 fn mutual_exclusion_needs_bounded_drift() {
     assert_eq!(cut_off_with_drift(200), [""; 0]);
-    assert!(cut_off_with_drift(100_000).contains(&"S4"));
+    assert!(cut_off_with_drift(100_000).contains(&"FENCE"));
 }
 
 /// A restarted member must not admit more nodes than the quorum allows, or both sides of a later partition could hold a
