@@ -80,10 +80,13 @@ impl Oracle for Fence {
     }
 }
 
-/// BALLOT: no two different views are confirmed under one lineage and ballot.
+/// BALLOT: no two different views are confirmed under one lineage and ballot, while a node or disk remembers that
+/// lineage.
 #[derive(Debug, Default)]
 pub(super) struct Ballots {
     views: BTreeMap<(u32, u64), u64>,
+    /// The lineage of each running node's last confirmed view.
+    lineages: BTreeMap<HostId, u32>,
 }
 
 impl Oracle for Ballots {
@@ -97,9 +100,14 @@ impl Oracle for Ballots {
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Died { .. } if truth.all_have_forgotten() => self.views.clear(),
+            Seen::Died { host } => {
+                self.lineages.remove(&host);
+                let remembered = self.lineages.values().max();
+                self.views.retain(|(lineage, _), _| truth.disks || Some(lineage) <= remembered);
+            }
             Seen::Confirmed { host, ballot } if applies(truth) => {
                 verdict.checked();
+                self.lineages.insert(host, ballot.0);
                 let view = truth.hosts[host].view_hash;
                 if *self.views.entry(ballot).or_insert(view) != view {
                     verdict.fails(Some(host), None, format!("another view was confirmed under {ballot:?}"));
