@@ -25,6 +25,8 @@ const OPERATION: u64 = u64::MAX / 2;
 const REFUSED: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
+/// How long the last node without a disk dials absent nodes that do not answer, before it leaves.
+const HEIR_SEARCH: u64 = 3 * SECOND;
 /// The timeout of a trial's requests, and the deadline of its leaves.
 pub(super) const TRIAL_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -187,7 +189,8 @@ impl Run {
             self.world.request(host, Request::Leave { deadline: TRIAL_TIMEOUT });
             self.run_until(self.world.now + random.between(0, gap));
         }
-        let within = self.bounds().leaves * core.len() as u64 / 2;
+        let seeks_heir = !self.setup.disks && core.len() < self.world.hosts.len();
+        let within = self.bounds().leaves * core.len() as u64 / 2 + if seeks_heir { HEIR_SEARCH } else { 0 };
         self.expect_within(core[0], "a shutdown of all", within, |run| {
             let left = core.iter().filter(|host| run.world.is_up(**host)).count();
             (left > 0).then(|| format!("{left} are still there"))
