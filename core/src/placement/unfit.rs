@@ -48,9 +48,9 @@ pub(crate) struct Report {
     dot: Dot,
     cause: Cause,
     reason: SmolStr,
-    /// This node's first report of a start that it has not tried to run. A home may have pinned the child here before
-    /// the report arrived.
-    is_first: bool,
+    /// This node's first report of a start that has not served since. A home may have pinned the child here before the
+    /// report arrived.
+    may_cross: bool,
 }
 
 /// Numbers the pins of a start from 1. A start without a pin is in round 0.
@@ -60,7 +60,7 @@ fn round(pin: Option<&Assignment>) -> u64 {
 
 impl Report {
     pub(crate) fn new(dot: Dot, cause: Cause, reason: SmolStr) -> Self {
-        Self { dot, cause, reason: bounded(reason), is_first: false }
+        Self { dot, cause, reason: bounded(reason), may_cross: false }
     }
 
     pub(crate) fn reason(&self) -> &SmolStr {
@@ -172,19 +172,26 @@ impl Placement {
         key: &Key,
         reason: SmolStr,
     ) {
-        let is_first = self.unfit_on(site, &site.me.node, key).is_none();
+        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.serves_elsewhere(key);
         self.report_failing(step, site, outbox, key, reason);
         if let Some(report) = self.unfit.mine.get_mut(key) {
-            report.is_first = is_first;
+            report.may_cross = may_cross;
         }
     }
 
-    /// Repeats a first report that a new pin has overridden, since the two may have crossed. A pin for a child that
-    /// serves elsewhere is an operator's, and gives this node a new try.
+    /// Notes that a copy of the child serves. The next pin that names this node is then a new try: the node may have
+    /// been repaired since its report.
+    pub(crate) fn child_serves(&mut self, key: &Key) {
+        if let Some(report) = self.unfit.mine.get_mut(key) {
+            report.may_cross = false;
+        }
+    }
+
+    /// Repeats a first report that a new pin has overridden, if the two may have crossed.
     pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
-        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.is_first) else { return };
+        let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_cross) else { return };
         let pin = site.registry.winner(key).and_then(|start| start.assigned.as_deref());
-        if !report.holds(&site.me.node, pin) && !site.serves_elsewhere(key) {
+        if !report.holds(&site.me.node, pin) {
             self.report_failing(step, site, outbox, key, report.reason.clone());
         }
     }

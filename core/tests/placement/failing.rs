@@ -164,3 +164,28 @@ fn child_with_only_a_precondition_leaves_a_last_resort_that_fails() {
         assert_ne!(place(&world), before);
     }
 }
+
+#[test]
+fn repaired_node_gets_a_try_although_it_once_failed_its_precondition() {
+    for is_down in [false, true] {
+        let (mut world, repaired) = plain();
+        let second = others(&repaired)[0];
+        let migrate = Steer::Migrate { id: id("c0"), to: node(second), timeout: Duration::from_secs(5) };
+        world.request("n1", steer(migrate));
+        world.run_for(1_000);
+        if is_down {
+            // The second restart is delayed, so the reports come while no copy serves.
+            fail(&mut world, 1);
+            world.exit(second, "c0", ExitReason::Error("no disk".into()));
+            assert!(world.live.is_empty());
+        }
+        for name in others(second) {
+            world.input(name, HubInput::CannotRun { id: id("c0"), reason: "no file".into() });
+        }
+        world.failing.extend(others(second).into_iter().filter(|name| *name != repaired).map(node));
+        world.run_for(61_000);
+        assert_eq!(place(&world), second);
+        fail(&mut world, 3);
+        assert_eq!(place(&world), repaired);
+    }
+}
