@@ -1,6 +1,5 @@
 //! `pre_*` handlers that run before their action.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub::core::hook::{HookEvent, HookKind};
@@ -9,22 +8,12 @@ use process_hub::prelude::*;
 use process_hub::{HookError, HookHandler, NodeHandle, Partition};
 use tokio::time::{Instant, sleep};
 
+use crate::support::notes::Notes;
 use crate::support::{Ask, Counter, Network, cluster_of, config, id, node, until};
 
 const LONG: Duration = Duration::from_secs(600);
 
-#[derive(Clone, Default)]
-struct Notes(Arc<Mutex<Vec<String>>>);
-
 impl Notes {
-    fn add(&self, note: impl Into<String>) {
-        self.0.lock().unwrap().push(note.into());
-    }
-
-    fn all(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
-    }
-
     /// A handler that takes `seconds`, and then notes the event and the number of children on its node.
     fn counting(&self, seconds: u64) -> HookHandler {
         let notes = self.clone();

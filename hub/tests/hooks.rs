@@ -3,7 +3,6 @@
 #[path = "../../fuzz/bodies/hooks.rs"]
 mod any_order;
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use process_hub::core::config::{HubConfig, Redundancy};
@@ -14,21 +13,10 @@ use process_hub::{HookError, HookHandler, Hub, HubEvent, NodeHandle, OpenHubErro
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 
+use crate::support::notes::Notes;
 use crate::support::{self, Ask, Counter, Network, cluster, cluster_of, id, node, until};
 
-/// A log that handlers append to, in the order in which they run.
-#[derive(Clone, Default)]
-struct Notes(Arc<Mutex<Vec<String>>>);
-
 impl Notes {
-    fn add(&self, note: impl Into<String>) {
-        self.0.lock().unwrap().push(note.into());
-    }
-
-    fn all(&self) -> Vec<String> {
-        self.0.lock().unwrap().clone()
-    }
-
     /// A handler that logs its id and the event's key.
     fn handler(&self, id: &str) -> HookHandler {
         let (notes, name) = (self.clone(), id.to_owned());

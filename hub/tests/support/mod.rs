@@ -5,6 +5,7 @@
 pub mod log;
 mod memory;
 pub mod moves;
+pub mod notes;
 mod runtime;
 
 use std::time::Duration;
