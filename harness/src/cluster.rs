@@ -169,7 +169,7 @@ impl Cluster {
                 self.world.fail(violation.promise, violation.text);
             }
             if self.world.now() > deadline {
-                self.world.fail(Promise::Progress, format!("waited two simulated minutes in vain: {what}"));
+                self.world.fail(Promise::Progress, format!("still not true after two simulated minutes: {what}"));
             }
             self.sleep(Duration::from_millis(5)).await;
         }

@@ -12,7 +12,8 @@ pub enum Promise {
     Assertion,
     /// No child, hook handler or node panics.
     NoPanic,
-    /// After the faults, the nodes form one cluster and answer calls.
+    /// After the faults, the nodes form one cluster and answer calls, and each condition that the scenario awaits
+    /// becomes true.
     Progress,
     /// Once the cluster has settled, each child runs once, or as many times as its redundancy setting requires.
     EachChildOnce,
@@ -41,7 +42,7 @@ impl fmt::Display for Promise {
         f.write_str(match self {
             Self::Assertion => "the test's own assertions hold",
             Self::NoPanic => "no child, hook handler or node panics",
-            Self::Progress => "after the faults, the nodes form one cluster and answer calls",
+            Self::Progress => "after the faults, the cluster answers calls, and what the test awaits happens",
             Self::EachChildOnce => "at rest, each child runs once, or as often as its redundancy says",
             Self::RegistriesAgree => "at rest, all registries are equal and list the instances that really run",
             Self::AnsweredOnce => "children answer each attempt of a call at most once",

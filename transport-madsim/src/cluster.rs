@@ -40,7 +40,7 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
     let mut waited = Duration::ZERO;
     while !done() {
         if waited > TIMEOUT {
-            panic!("waited two simulated minutes in vain: {what}");
+            panic!("still not true after two simulated minutes: {what}");
         }
         let step = Duration::from_millis(5);
         sleep(step).await;

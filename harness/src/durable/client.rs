@@ -108,7 +108,7 @@ impl Cluster {
                 return;
             }
             if waited > LONGEST_SAGA {
-                self.world.fail(Promise::Progress, format!("waited ten simulated minutes in vain: {what}"));
+                self.world.fail(Promise::Progress, format!("still not true after ten simulated minutes: {what}"));
             }
             self.sleep(FIRST_ATTEMPT.max(waited / 8)).await;
         }

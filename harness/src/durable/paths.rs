@@ -17,7 +17,7 @@ impl Paths {
     pub(super) fn stored(&mut self, kind: &str, turn: &Applied) {
         let alarm = |name| format!("the alarm \"{name}\" of {kind}");
         let result = |pending: &Pending, is_ok| {
-            format!("a {} of {} in {kind}", if is_ok { "success" } else { "failure" }, request(pending))
+            format!("a {} of {} in {kind}", if is_ok { "success" } else { "final failure" }, request(pending))
         };
         for order in &turn.orders {
             match order {

@@ -4,9 +4,22 @@ use process_hub_durable::simulation::{Applied, Cause, Order, Pending};
 
 use super::oracle::spelled;
 
-/// Names a request, such as `the activity "charge"`.
+/// Names a sort of request, such as `the activity "charge"`.
 pub(super) fn request(pending: &Pending) -> String {
-    format!("the {} \"{}\"", if pending.key().is_some() { "activity" } else { "ask of" }, pending.name)
+    match pending.key() {
+        Some(_) => format!("the activity \"{}\"", pending.name),
+        None => format!("an ask to {}", pending.name),
+    }
+}
+
+/// Names a request's result. A child may await several asks to one kind, so an ask is named in full.
+fn result(pending: &Pending) -> String {
+    let ask = pending.asked().map(|id| format!("its ask {} to {} \"{id}\"", spelled(&pending.request), pending.name));
+    match (pending.result(), ask) {
+        (Some(Err(failure)), ask) => format!("the failure of {} ({failure})", ask.unwrap_or_else(|| request(pending))),
+        (Some(Ok(reply)), Some(ask)) => format!("the reply {} to {ask}", spelled(&reply)),
+        _ => format!("the success of {}", request(pending)),
+    }
 }
 
 pub(super) fn cause(turn: &Applied) -> String {
@@ -15,10 +28,7 @@ pub(super) fn cause(turn: &Applied) -> String {
         Cause::Send(_, message) => format!("the message {}", spelled(message)),
         Cause::Alarm(name) => format!("the alarm \"{name}\""),
         Cause::Report(number) => format!("the failure of its message {number}"),
-        Cause::Result(_, pending) => match pending.result() {
-            Some(Err(failure)) => format!("the failure of {} ({failure})", request(pending)),
-            _ => format!("the success of {}", request(pending)),
-        },
+        Cause::Result(_, pending) => result(pending),
     }
 }
 

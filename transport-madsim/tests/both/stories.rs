@@ -6,6 +6,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime};
 
 use process_hub::{Child, ChildError, Context, Restart};
+use process_hub_durable::{Durable, DurableBuilder, Results, Turn};
+use serde::{Deserialize, Serialize};
 
 use super::durable::{Account, Ask, accounts};
 use crate::sim::{Cluster, Fault, Faults, Promise, Simulation, note};
@@ -135,4 +137,50 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     let lines: Vec<_> = printed.lines().collect();
     assert_eq!(lines[0], format!("{name}: seed 5 fails: too many. To repeat it: SIM_CASE=5"));
     assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
+}
+
+/// Sends `Hello` as an ask to the child that it is told to greet.
+#[derive(Default, Serialize, Deserialize)]
+struct Greeter;
+
+#[derive(Clone, Serialize, Deserialize)]
+enum Greeting {
+    Greet(String),
+    Hello,
+    Answered,
+}
+
+impl Durable for Greeter {
+    const KIND: &'static str = "greeter";
+    type Message = Greeting;
+    type Query = ();
+    type Reply = u8;
+
+    fn results(on: &mut Results<Self>) {
+        on.ask::<Self>(|_, _| Greeting::Answered);
+    }
+
+    async fn handle(&mut self, greeting: Greeting, ctx: &mut Turn<Self>) -> u8 {
+        if let Greeting::Greet(id) = greeting {
+            ctx.ask::<Self>(id, Greeting::Hello).unwrap();
+        }
+        7
+    }
+
+    fn query(&self, (): ()) -> u8 {
+        0
+    }
+}
+
+#[test]
+fn story_names_each_ask_with_its_reply() {
+    let greet = |cluster: Arc<Cluster>| async move {
+        cluster.call_durable::<Greeter>("ann", Greeting::Greet("bob".into())).await.unwrap();
+        cluster.sleep(Duration::from_secs(1)).await;
+        assert_eq!(cluster.query_durable::<Greeter>("ann", ()).await.unwrap(), 1);
+    };
+    let simulation = Simulation::of(|hub| hub.durable::<Greeter>()).nodes(1).faults(Faults::none());
+    let failure = simulation.seeds(0..1).try_run(greet).unwrap_err();
+    let result = r#"greeter "ann" handles the reply 7 to its ask "Hello" to greeter "bob""#;
+    assert!(failure.story.iter().any(|line| line.contains(result)), "{failure}");
 }
