@@ -55,8 +55,16 @@ impl Verb {
 #[must_use]
 pub struct Grant {
     pub(super) principal: Arc<str>,
-    /// Each is a kind, a prefix of ids and a verb.
-    allowed: Vec<(String, String, Verb)>,
+    allowed: Vec<Permission>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+struct Permission {
+    kind: String,
+    id_prefix: String,
+    verb: Verb,
+    /// The name of one call or query; `None` for all of the verb's routes.
+    name: Option<String>,
 }
 
 impl Grant {
@@ -68,26 +76,49 @@ impl Grant {
 
     /// Allows these verbs on the children of a kind whose id begins with `id_prefix`. End a prefix with a separator
     /// that no name contains: `ann` also covers `anna:1`, and `ann:` does not.
-    pub fn allow(mut self, kind: &str, id_prefix: &str, verbs: &[Verb]) -> Self {
-        self.allowed.extend(verbs.iter().map(|verb| (kind.to_owned(), id_prefix.to_owned(), *verb)));
+    ///
+    /// [`Verb::Call`] covers every exposed call of the kind, and [`Verb::Query`] every query. If some of them are not
+    /// for this principal, use [`Grant::allow_calls`] and [`Grant::allow_queries`] instead.
+    pub fn allow(self, kind: &str, id_prefix: &str, verbs: &[Verb]) -> Self {
+        verbs.iter().fold(self, |grant, verb| grant.with(kind, id_prefix, *verb, None))
+    }
+
+    /// Like [`Grant::allow`], for the calls that are exposed under these names.
+    pub fn allow_calls(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
+        names.iter().fold(self, |grant, name| grant.with(kind, id_prefix, Verb::Call, Some(name)))
+    }
+
+    /// Like [`Grant::allow`], for the queries that are exposed under these names.
+    pub fn allow_queries(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
+        names.iter().fold(self, |grant, name| grant.with(kind, id_prefix, Verb::Query, Some(name)))
+    }
+
+    fn with(mut self, kind: &str, id_prefix: &str, verb: Verb, name: Option<&str>) -> Self {
+        let (kind, id_prefix, name) = (kind.to_owned(), id_prefix.to_owned(), name.map(str::to_owned));
+        self.allowed.push(Permission { kind, id_prefix, verb, name });
         self
     }
 
-    pub(super) fn prefixes(&self, kind: &str, verb: Verb) -> impl Iterator<Item = &str> {
-        self.allowed.iter().filter(move |it| it.0 == kind && it.2 == verb).map(|(_, prefix, _)| prefix.as_str())
+    /// The prefixes of the ids for which a route is allowed. Only calls and queries have a `name`.
+    pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
+        let covers = move |it: &&Permission| {
+            it.kind == kind && it.verb == verb && (it.name.is_none() || it.name.as_deref() == name)
+        };
+        self.allowed.iter().filter(covers).map(|it| it.id_prefix.as_str())
     }
 
     /// Checks an id, or a prefix of ids.
-    pub(super) fn require(&self, kind: &str, verb: Verb, id: &str) -> Result<(), ApiError> {
-        if self.prefixes(kind, verb).any(|prefix| id.starts_with(prefix)) {
+    pub(super) fn require(&self, kind: &str, verb: Verb, name: Option<&str>, id: &str) -> Result<(), ApiError> {
+        if self.prefixes(kind, verb, name).any(|prefix| id.starts_with(prefix)) {
             return Ok(());
         }
-        let hint = match (Vec::from_iter(self.prefixes(kind, verb)), verb) {
+        let hint = match (Vec::from_iter(self.prefixes(kind, verb, name)), verb) {
             (prefixes, _) if prefixes.is_empty() => "ask for a token that does".to_owned(),
             (prefixes, Verb::Search) => format!("set `id_prefix` to one of {prefixes:?}"),
             (prefixes, _) => format!("use an id that begins with one of {prefixes:?}"),
         };
-        let message = format!("the token does not allow `{}` on {kind} {id:?}", verb.name());
+        let route = name.map_or_else(|| verb.name().to_owned(), |name| format!("{}/{name}", verb.name()));
+        let message = format!("the token does not allow `{route}` on {kind} {id:?}");
         Err(ApiError::new(StatusCode::FORBIDDEN, "forbidden", message, hint))
     }
 

@@ -87,6 +87,7 @@ pub(super) fn failed(error: DurableError) -> ApiError {
         KeyReused => return crate::durable::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
         IndexOutdated => ("the index is being rebuilt", "try again later, or set `partial`"),
+        Newer => ("a later release has written the child", "try another gateway, or again after the upgrade"),
         Overloaded | Timeout | Store | OtherStore | Closed | Maintenance => {
             ("the service cannot answer at the moment", "try again, and give a call the same Idempotency-Key")
         }
@@ -117,7 +118,7 @@ async fn allowed_child(route: &Route, grant: &Grant, parts: &mut Parts) -> Resul
     // A router that nests this one may have parameters of its own, which come first.
     let Path(parameters) = parts.extract::<Path<Vec<(String, String)>>>().await?;
     let id = child_id(parameters.last().map_or("", |(_, id)| id))?;
-    grant.require(route.kind, route.verb, id.as_str()).map(|()| id)
+    grant.require(route.kind, route.verb, route.name(), id.as_str()).map(|()| id)
 }
 
 #[derive(Deserialize)]
@@ -191,11 +192,11 @@ impl Service {
         let (grant, _) = self.admit(&parts, None).await?;
         let _permits = (self.requests.take(&grant.principal)?, self.searches.take(&grant.principal)?);
         let mut search: Search = parse(&self.read(body).await?)?;
-        if let ([only], "") = (&Vec::from_iter(grant.prefixes(kind, Verb::Search))[..], search.scope().1) {
+        if let ([only], "") = (&Vec::from_iter(grant.prefixes(kind, Verb::Search, None))[..], search.scope().1) {
             search = search.id_prefix(*only);
         }
         let (name, id_prefix) = search.scope();
-        grant.require(kind, Verb::Search, id_prefix)?;
+        grant.require(kind, Verb::Search, None, id_prefix)?;
         if !names.iter().any(|exposed| exposed == name) {
             let message = format!("{kind} cannot be searched by {name:?}");
             return Err(ApiError::bad("bad_search", message, format!("use one of {names:?}")));

@@ -53,6 +53,24 @@ async fn a_customer_reads_finds_calls_and_follows_nothing_of_another() {
 }
 
 #[tokio::test]
+async fn a_grant_of_named_routes_reaches_no_others() {
+    let shop = Shop::open().await;
+    let orders = Exposed::<Order>::new().ask::<Add>("add").ask::<Charged>("clear").read::<Total>("add");
+    let gateway = Gateway::new(shop.hub.clone()).expose(orders.read::<Total>("total").events());
+    let url = serve(gateway.tokens(shop.tokens.clone())).await;
+    let grant = Grant::new("eve").allow_calls("order", "eve:", &["add"]).allow_queries("order", "", &["total"]);
+    shop.tokens.insert(token("eve"), grant).unwrap();
+    let eve = client(&url, "eve");
+    let (own, other) = (eve.child("order", "eve:1"), eve.child("order", "bob:1"));
+    assert_eq!(own.call("add", &5).await, Ok(5));
+    assert_eq!(code(own.call::<()>("clear", &()).await), "forbidden");
+    assert_eq!(code(own.query::<i64>("add", &()).await), "forbidden");
+    assert_eq!(code(own.subscribe::<i64>().await), "forbidden");
+    assert_eq!(code(other.call::<i64>("add", &1).await), "forbidden");
+    assert_eq!((own.query("total", &()).await, other.query("total", &()).await), (Ok(5), Ok(0)));
+}
+
+#[tokio::test]
 async fn only_the_named_parts_of_a_kind_are_exposed() {
     let shop = Shop::open().await;
     let (url, bare) = (serve(shop.gateway()).await, serve(Gateway::new(shop.hub.clone())).await);
