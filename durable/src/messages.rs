@@ -31,7 +31,12 @@ pub trait QueryTo<D: Durable> {
 /// Declares a durable kind's messages and queries, each with its reply type and the method that handles it.
 ///
 /// It generates the enums for [`Durable::Message`], [`Durable::Query`] and [`Durable::Reply`], with a variant named
-/// after each type, and a method `dispatch` on the first two. The calling crate must depend on `serde` with `derive`.
+/// after each type, and a method `dispatch` on the first two. Attributes before `enum` apply to all three. The calling
+/// crate must depend on `serde` with `derive`.
+///
+/// Queries that read maps or logs go into a third section, `rows`. Their methods are `async` and also take the
+/// [`Rows`](crate::Rows). Implement [`Durable::query_rows`] with `question.dispatch_rows(self, rows).await`, since
+/// `dispatch` has no rows, and panics on such a query.
 ///
 /// ```
 /// use process_hub_durable::prelude::*;
@@ -89,6 +94,7 @@ macro_rules! messages {
         $vis:vis enum $messages:ident, $queries:ident -> $replies:ident for $kind:ty {
             calls { $($handle:ident($message:ident) -> $reply:ty;)+ }
             queries { $($read:ident($query:ident) -> $answer:ty;)* }
+            $(rows { $($read_rows:ident($row_query:ident) -> $row_answer:ty;)* })?
         }
     ) => {
         #[derive(::serde::Serialize, ::serde::Deserialize)]
@@ -103,6 +109,7 @@ macro_rules! messages {
         $(#[$attribute])*
         $vis enum $queries {
             $($query($query),)*
+            $($($row_query($row_query),)*)?
         }
 
         #[derive(::serde::Serialize, ::serde::Deserialize)]
@@ -111,6 +118,7 @@ macro_rules! messages {
         $vis enum $replies {
             $($message($reply),)+
             $($query($answer),)*
+            $($($row_query($row_answer),)*)?
         }
 
         impl $messages {
@@ -128,8 +136,23 @@ macro_rules! messages {
             $vis fn dispatch(self, state: &$kind) -> $replies {
                 match self {
                     $(Self::$query(query) => $replies::$query(state.$read(query)),)*
+                    $($(Self::$row_query(_) => ::std::panic!(
+                        "`{}` reads rows: implement `Durable::query_rows` with `dispatch_rows`",
+                        ::std::stringify!($row_query),
+                    ),)*)?
                 }
             }
+
+            $(
+                /// Calls the method that answers this query, with the rows if it reads any.
+                #[allow(unreachable_patterns, unused_variables)]
+                $vis async fn dispatch_rows(self, state: $kind, rows: &$crate::Rows) -> $replies {
+                    match self {
+                        $(Self::$row_query(query) => $replies::$row_query(state.$read_rows(query, rows).await),)*
+                        query => query.dispatch(&state),
+                    }
+                }
+            )?
         }
 
         $(impl $crate::MessageTo<$kind> for $message {
@@ -142,7 +165,11 @@ macro_rules! messages {
             $crate::messages!(@unwrap $replies::$message);
         })+
 
-        $(impl $crate::QueryTo<$kind> for $query {
+        $($crate::messages!(@query $kind, $queries::$query, $replies, $answer);)*
+        $($($crate::messages!(@query $kind, $queries::$row_query, $replies, $row_answer);)*)?
+    };
+    (@query $kind:ty, $queries:ident::$query:ident, $replies:ident, $answer:ty) => {
+        impl $crate::QueryTo<$kind> for $query {
             type Reply = $answer;
 
             fn into_query(self) -> $queries {
@@ -150,7 +177,7 @@ macro_rules! messages {
             }
 
             $crate::messages!(@unwrap $replies::$query);
-        })*
+        }
     };
     (@unwrap $replies:ident::$variant:ident) => {
         #[allow(unreachable_patterns)]

@@ -13,6 +13,8 @@ mod manual {
     mod payment {}
     #[doc = include_str!("../../../docs/recipe-transfer.md")]
     mod transfer {}
+    #[doc = include_str!("../../../docs/recipe-reservation.md")]
+    mod reservation {}
     #[doc = include_str!("../../../docs/recipe-history.md")]
     mod history {}
     #[doc = include_str!("../../../docs/recipe-search.md")]
