@@ -18,7 +18,10 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     // The name of a custom partition strategy does not parse, so the check of the strategy is skipped for it.
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
     view(all, node, row, about);
-    quorum(row, about);
+    // A node that backs off is locked by its own choice, which `condition` reports.
+    if why_not_ready(node, row) != Some("backing_off") {
+        quorum(row, about);
+    }
     if let Some(partition) = &partition {
         partition_strategy(partition, row.nodes.len(), node.checkup.as_ref().is_some_and(|it| it.data_dir), about);
     }
@@ -64,12 +67,16 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
     history(own, about);
 }
 
+/// The code of the reason why a node is not ready in this hub.
+fn why_not_ready<'a>(node: &'a Report, row: &HubRow) -> Option<&'a str> {
+    Some(&node.checkup.as_ref()?.hubs.get(&row.name)?.not_ready.as_ref()?.code)
+}
+
 fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
     let in_hub = all.iter().filter(|node| node.hubs.iter().any(|hub| hub.row.name == row.name));
     // A node enters the view once it has joined, which may take a quorum, and quits the view before it stops.
     let is_passing = |node: &Report| {
-        let why = node.checkup.as_ref().and_then(|checkup| checkup.hubs.get(&row.name)?.not_ready.as_ref());
-        why.is_some_and(|why| ["joining", "leaving"].contains(&&*why.code))
+        matches!(why_not_ready(node, row), Some("joining" | "backing_off" | "leaving"))
             || row.quorum.as_ref().is_some_and(|quorum| quorum.waiting.contains(&node.health.node))
     };
     let names = in_hub.filter(|other| !is_passing(node) && !is_passing(other)).map(|other| &other.health.node);

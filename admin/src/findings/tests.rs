@@ -134,6 +134,8 @@ fn strategies_are_checked() {
 #[test]
 fn hubs_are_checked() {
     let not_ready = |code| json!({"checkup.hubs.h.not_ready": {"code": code, "message": "m", "hint": "h"}});
+    let mut backing_off = not_ready("backing_off");
+    (backing_off["hub.locked"], backing_off["hub.nodes"]) = (json!(true), json!(["n1"]));
     let differs = json!([{"setting": "distribution", "here": "guided", "there": "custom"}]);
     assert_rows(&[
         (json!({"hub.nodes": ["n1", "n2"]}), "error split"),
@@ -148,6 +150,7 @@ fn hubs_are_checked() {
         (not_ready("rejected"), "error not_ready"),
         (not_ready("joining"), "warning not_ready"),
         (not_ready("locked"), ""),
+        (backing_off, "error not_ready"),
         (json!({"checkup.hubs.h.down_children": 1}), "error children_down"),
         (json!({"checkup.hubs.h.unsaved_ms": 2_000}), ""),
         (json!({"checkup.hubs.h.unsaved_ms": 11_000}), "error not_saved"),

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub_core::id::HubId;
-use process_hub_core::{Hub, Time};
+use process_hub_core::{Hub, NotReady, Time};
 
 use crate::driver::Driver;
 use crate::log_backoff::Trouble;
@@ -67,12 +67,21 @@ impl Driver {
 
 impl Troubles {
     fn log_lock(&mut self, now: Time, core: &Hub) {
-        let lock = core.lock_cause();
-        self.lock.take_if(|(code, ..)| lock.as_ref().is_none_or(|lock| lock.code() != *code));
-        let Some(lock) = lock else { return };
-        let (cause, since, trouble) = self.lock.get_or_insert_with(|| (lock.code(), now, Trouble::default()));
+        let Some(lock) = core.lock_cause() else {
+            self.lock = None;
+            return;
+        };
+        // A node that backs off stays locked whatever the quorum does, so the quorum's cause would mislead.
+        let back_off = core.readiness().err().filter(|why| *why == NotReady::BackingOff);
+        let code = back_off.map_or(lock.code(), |why| why.code());
+        self.lock.take_if(|(cause, ..)| *cause != code);
+        let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
         if now.since(*since) >= LASTING && trouble.happened(now).is_some() {
-            tracing::warn!(hub = %core.config().id, cause, "the hub is still locked: {lock}; {}", lock.remedy());
+            let hub = &core.config().id;
+            match back_off {
+                Some(why) => tracing::warn!(%hub, cause, "{why}"),
+                None => tracing::warn!(%hub, cause, "the hub is still locked: {lock}; {}", lock.remedy()),
+            }
         }
     }
 
