@@ -143,6 +143,10 @@ impl Strategies {
             let wrong = |problem: &dyn std::fmt::Display| Problem::Arguments(format!("--set {pair}: {problem}"));
             let (option, value) =
                 pair.split_once('=').ok_or_else(|| wrong(&"not an option and its value: write --set lease=2s"))?;
+            let known = [HubConfig::SETTINGS, HubConfig::LOCAL_SETTINGS, MembershipConfig::SETTINGS].concat();
+            if !known.contains(&option) {
+                return Err(wrong(&format!("there is no such option: use {}", known.join(", "))));
+            }
             if MembershipConfig::SETTINGS.contains(&option) == of_membership {
                 set(option, value).map_err(|error| wrong(&error))?;
             }

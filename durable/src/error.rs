@@ -52,10 +52,11 @@ impl DurableError {
     }
 
     pub(crate) fn unknown_kind(kind: &str, known: &[&str]) -> Self {
-        let known = if known.is_empty() { "none".to_owned() } else { format!("`{}`", known.join("`, `")) };
-        let text = format!(
-            "the hub has no durable kind `{kind}` on this node, which knows {known}: give the node a store, and register the kind"
-        );
+        let (known, remedy) = match known {
+            [] => ("none".to_owned(), "give the node a store, and register the kind"),
+            _ => (format!("`{}`", known.join("`, `")), "correct the name, or ask a node that has registered the kind"),
+        };
+        let text = format!("the hub has no durable kind `{kind}` on this node, which knows {known}: {remedy}");
         Self::new(ErrorKind::UnknownKind, text)
     }
 

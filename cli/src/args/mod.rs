@@ -111,7 +111,7 @@ pub(crate) enum Command {
     Stop(StopArgs),
     /// Send a message to a child and print its reply
     Call(CallArgs),
-    /// Call, show, list, search, delete, export and import durable children
+    /// Call, find, delete, back up, restore and move durable children
     #[command(subcommand)]
     Durable(DurableCommand),
     /// Print a hub's events as one node sees them, until ctrl-c

@@ -94,7 +94,7 @@ fn the_limits_are_those_of_the_guide() {
         limits::WAITING_MESSAGES,
         limits::WINDOW,
     ];
-    assert_eq!(told, real, "docs/configuration.md and docs/messaging.md tell the limits");
+    assert_eq!(told, real, "docs/limits.md states the limits");
 }
 
 #[test]
