@@ -308,7 +308,7 @@ impl Hub {
     pub(super) fn child_is_up(&mut self, step: &mut Step<'_>, key: &Key, row: &Row) {
         let pid = self.registry.pid(row);
         self.supervisor.clear_failure(key, &pid.node);
-        self.placement.child_serves(key);
+        self.placement.child_serves(key, row.dot());
         self.changed(step, &key.id);
         if sabotaged!(self, HookTwice) {
             step.hook(HookEvent::ChildRegistered { id: key.id.clone(), pid: pid.clone() });

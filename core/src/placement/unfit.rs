@@ -24,7 +24,7 @@ use crate::hashing::Subject;
 use crate::hub::{Step, bounded};
 use crate::id::{ChildId, Member, NodeId};
 use crate::protocol::{Assignment, Phase, RowState};
-use crate::registry::{Dot, Key};
+use crate::registry::{Dot, Key, Row};
 use crate::site::Site;
 use crate::steering::SteerError;
 use crate::sync::outbox::Outbox;
@@ -172,17 +172,18 @@ impl Placement {
         key: &Key,
         reason: SmolStr,
     ) {
-        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.serves_elsewhere(key);
+        let serves = |row: &Row| row.state == RowState::Running && Some(row.dot()) == site.winner_of(key);
+        let may_cross = self.unfit_on(site, &site.me.node, key).is_none() && !site.registry.theirs(key).any(serves);
         self.report_failing(step, site, outbox, key, reason);
         if let Some(report) = self.unfit.mine.get_mut(key) {
             report.may_cross = may_cross;
         }
     }
 
-    /// Notes that a copy of the child serves. The next pin that names this node is then a new try: the node may have
-    /// been repaired since its report.
-    pub(crate) fn child_serves(&mut self, key: &Key) {
-        if let Some(report) = self.unfit.mine.get_mut(key) {
+    /// Notes that a copy of the start `dot` serves. The next pin that names this node is then a new try: the node may
+    /// have been repaired since its report.
+    pub(crate) fn child_serves(&mut self, key: &Key, dot: Dot) {
+        if let Some(report) = self.unfit.mine.get_mut(key).filter(|report| report.dot == dot) {
             report.may_cross = false;
         }
     }
