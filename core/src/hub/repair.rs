@@ -4,9 +4,9 @@ use alloc::vec::Vec;
 
 use smallvec::SmallVec;
 
-use crate::handover::WINDOW;
 use crate::hub::{Hub, Step};
 use crate::id::{Boot, Member, NodeId};
+use crate::peers::incarnations::FORGOTTEN_WINDOW;
 use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
 use crate::registry::{ALL, BUCKETS, Context, Dot};
@@ -120,7 +120,7 @@ impl Hub {
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.presence.incarnations().count();
         self.presence.merge_incarnations(topology!(self), from, &wire.names);
-        if wire.names.len() >= WINDOW && self.presence.incarnations().count() > known {
+        if wire.names.len() >= FORGOTTEN_WINDOW && self.presence.incarnations().count() > known {
             // The list of incarnations may be incomplete, so queue another comparison, which brings its next part.
             self.sync.compare_with(from);
         }

@@ -65,10 +65,10 @@ const MAX_NAMES: usize = if cfg!(test) { 8_192 } else { 1 << 20 };
 const RECENT: usize = 256;
 /// How many forgotten node names a list of incarnations includes, besides the recent ones. Each round of anti-entropy
 /// lists the next group of names.
-pub(crate) const WINDOW: usize = 1_024;
+pub(crate) const FORGOTTEN_WINDOW: usize = 1_024;
 /// How many node names that are not forgotten fit into a list of incarnations, after room is reserved for the forgotten
 /// names.
-const OTHERS: usize = limits::BATCH - RECENT - WINDOW;
+const OTHERS: usize = limits::BATCH - RECENT - FORGOTTEN_WINDOW;
 
 /// The window of `size` entries to list in this round, or all entries if there are at most `size`.
 fn window(
@@ -200,13 +200,14 @@ impl Incarnations {
 
     /// Whether there are too many forgotten node names for `list` to include them all.
     pub(crate) fn is_abridged(&self) -> bool {
-        self.forgotten.len() > WINDOW
+        self.forgotten.len() > FORGOTTEN_WINDOW
     }
 
     /// The incarnations to send in this round of anti-entropy, sorted by name. They fit into one message.
     pub(crate) fn list(&self, round: u32) -> Vec<WireLife> {
         let recent = self.recent.iter().filter_map(|node| self.forgotten.get_key_value(node));
-        let listed = window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, WINDOW)).chain(recent);
+        let listed =
+            window(&self.names, round, OTHERS).chain(window(&self.forgotten, round, FORGOTTEN_WINDOW)).chain(recent);
         listed.collect::<BTreeMap<_, _>>().into_iter().map(to_wire).collect()
     }
 
