@@ -27,7 +27,8 @@ fn go(pair: &mut Pair, steps: usize) -> bool {
     for step in 0..steps {
         while !pair.is_busy() {
             idle += 1;
-            if idle > 10 {
+            // Long enough for the deferred acknowledgements, which are steps of the move too.
+            if idle > 35 {
                 return false;
             }
             (0..2).for_each(|side| pair.next(Next::Late(side, MOMENT)));
