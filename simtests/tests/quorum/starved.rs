@@ -15,8 +15,11 @@ fn three(children: usize, slice: Option<usize>) -> Cluster {
         hub.migration = Migration::cold_swap().with_handover();
         hub.slice = slice;
     });
-    c.start("n1", &(0..children).map(|number| format!("c{number}")).collect::<Vec<_>>());
-    c.settle();
+    // These starts take no simulated time, and S27 limits the steps of one moment.
+    for ids in (0..children).map(|number| format!("c{number}")).collect::<Vec<_>>().chunks(10_000) {
+        c.start("n1", ids);
+        c.settle();
+    }
     c
 }
 
