@@ -112,7 +112,8 @@ fn records_are_bounded_and_report_gaps() {
     let done = outcome(records);
     assert!(done["replayed"].as_u64().unwrap() > 0 && done["missing"].as_u64().unwrap() > 0, "{done}");
     assert!(done["not_replayed"].as_u64().unwrap() > 0 && done["equal"] == true, "{done}");
-    let (status, _, errors) = replay(&[&kept.last().unwrap().0]);
+    // The kill may also leave the last file without its head.
+    let (status, _, errors) = replay(&[&kept[kept.len() - 2].0]);
     assert!(status == 2 && errors.contains("the record's first file is missing"), "{errors}");
 }
 
