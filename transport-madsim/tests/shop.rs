@@ -1,5 +1,6 @@
 //! `examples/shop` under every fault. `examples/shop/plant-bugs` shows that this test finds mistakes in it.
 #![cfg(madsim)]
+#![allow(clippy::unwrap_used, reason = "a test")]
 
 #[allow(dead_code, unreachable_pub)]
 #[path = "../../examples/shop/src/bank.rs"]
