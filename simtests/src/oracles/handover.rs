@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{Effect, Input, Packet, Reply, Request};
 use process_hub_core::hook::HookEvent;
-use process_hub_core::id::{ChildId, Member, Pid};
+use process_hub_core::id::{ChildId, Member, Pid, RequestId};
 use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::registry::Lookup;
 use process_hub_core::steering::Steer;
@@ -139,6 +139,8 @@ pub(super) struct StateMoves {
     dropped: BTreeSet<Key>,
     /// The deadline of each leaving host.
     leaving: BTreeMap<HostId, u64>,
+    /// The deadlines of the open `TryLeave` requests. Once such a leave has begun, its deadline applies too.
+    attempts: BTreeMap<(HostId, RequestId), u64>,
     owed: Owed,
     newest: Newest,
 }
@@ -243,7 +245,9 @@ impl StateMoves {
 
     /// Checks a host that reports that it has left. Any state that it still keeps is now lost.
     fn gone_away(&mut self, host: HostId, truth: &Truth, verdict: &mut Verdict<'_>) {
-        let in_time = self.leaving.remove(&host).is_some_and(|until| truth.now + truth.bounds.slack < until);
+        let attempts = self.attempts.extract_if(.., |(of, _), _| *of == host).map(|(_, until)| until);
+        let first = attempts.min().unwrap_or(u64::MAX);
+        let in_time = self.leaving.remove(&host).is_some_and(|until| truth.now + truth.bounds.slack < until.min(first));
         let here = truth.hosts[host].lives;
         let running = truth.live.values().flatten().find(|key| in_time && (key.0, key.1) == (host, here));
         if let Some(key) = running {
@@ -351,7 +355,17 @@ impl Oracle for StateMoves {
                 let earliest = self.leaving.entry(host).or_insert(until);
                 *earliest = until.min(*earliest);
             }
-            Seen::Died { host } => drop(self.leaving.remove(&host)),
+            Seen::Input { host, input: Input::Request { id, request: Request::TryLeave { deadline, .. } } } => {
+                let deadline = u64::try_from(deadline.as_micros()).unwrap_or(u64::MAX);
+                self.attempts.insert((host, *id), truth.now.saturating_add(deadline));
+            }
+            Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Stayed(_) } } => {
+                self.attempts.remove(&(host, *id));
+            }
+            Seen::Died { host } => {
+                self.leaving.remove(&host);
+                self.attempts.retain(|(of, _), _| *of != host);
+            }
             Seen::Effect { host, effect: Effect::Reply { reply: Reply::Left(_) | Reply::HubLeft(Ok(_)), .. } } => {
                 self.gone_away(host, truth, verdict);
             }

@@ -12,14 +12,14 @@ use crate::oracles::truth::Key;
 
 mod delays;
 
-fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
+pub(super) fn bench(set: impl FnOnce(&mut Bounds)) -> Bench {
     let mut bench = Bench::settled(2);
     set(&mut bench.watch.truth.bounds);
     bench
 }
 
 /// Sets up a copy on host 0 that has ended for a move, and has left its state for a successor.
-fn left() -> Bench {
+pub(super) fn left() -> Bench {
     let mut bench = bench(cold);
     bench.run(0, 1, 10);
     bench.show(0, Some(&row(10, &[pid(0, 1)])), 0);
@@ -57,7 +57,7 @@ impl Bench {
         self.see(&Seen::Serving { host, sequence });
     }
 
-    fn end(&mut self, host: HostId, sequence: u64, why: StopReason) {
+    pub(super) fn end(&mut self, host: HostId, sequence: u64, why: StopReason) {
         let deadline = Duration::from_secs(1);
         self.effect(host, &Effect::Stop { hub: hub_id(), id: child(), sequence, why, deadline });
     }
@@ -326,65 +326,6 @@ fn s16_a_state_that_is_not_merged() {
         bench.see(&Seen::Healed { core: &[0, 1] });
         bench.see(&Seen::Converged);
         assert_eq!(bench.fired().contains(&"S16"), merges, "{:?}", bench.watch.violations);
-    }
-}
-
-/// Asks host 0 to leave within `seconds`.
-fn leaves(bench: &mut Bench, seconds: u64) {
-    let request = Request::Leave { deadline: Duration::from_secs(seconds) };
-    bench.input(0, &Input::Request { id: RequestId(7), request });
-}
-
-#[test]
-fn s16_node_leaves_with_running_child() {
-    for (seconds, ended) in [(20, false), (20, true), (1, false)] {
-        let mut bench = bench(|_| {});
-        bench.run(0, 1, 10);
-        leaves(&mut bench, 20);
-        leaves(&mut bench, seconds);
-        bench.wait(SECOND);
-        if ended {
-            bench.end(0, 1, StopReason::Leaving);
-            bench.exit(0, 1, ExitReason::Shutdown);
-        }
-        bench.reply(0, 7, Reply::Left(0));
-        assert_eq!(bench.fired().contains(&"S16"), seconds == 20 && !ended, "{:?}", bench.watch.violations);
-    }
-}
-
-/// If `apart`, the next owner lost contact with the leaving node and started the child afresh. The leaving node may
-/// then drop its state, except under `Divergence`, which must merge it.
-#[test]
-fn s16_node_leaves_with_unmerged_state() {
-    for (apart, merges) in [(true, false), (true, true), (false, false)] {
-        let mut bench = left();
-        bench.watch.truth.bounds.merges = merges;
-        bench.ask_start(0, 1, 10, true);
-        bench.started(0, 1, &[pid(0, 1)]);
-        if apart {
-            bench.view(1, &[1]);
-            bench.run(1, 1, 10);
-            bench.view(1, &[0, 1]);
-        }
-        leaves(&mut bench, 20);
-        let before = bench.watch.violations.len();
-        bench.reply(0, 7, Reply::Left(0));
-        assert_eq!(bench.watch.violations.len() > before, merges || !apart, "{:?}", bench.watch.violations);
-    }
-}
-
-/// Even under a quorum with leases, a node must not leave before it hands over a state, unless it has lost the quorum.
-#[test]
-fn s16_a_node_that_leaves_with_a_state() {
-    for locked in [false, true] {
-        let mut bench = left();
-        bench.ask_start(0, 1, 10, true);
-        bench.started(0, 1, &[pid(0, 1)]);
-        (bench.watch.truth.bounds.quorum, bench.watch.truth.bounds.lease) = (2, SECOND);
-        leaves(&mut bench, 20);
-        bench.watch.truth.hosts[0].locked = locked;
-        bench.reply(0, 7, Reply::Left(0));
-        assert_eq!(bench.fired().contains(&"S16"), !locked, "{:?}", bench.watch.violations);
     }
 }
 

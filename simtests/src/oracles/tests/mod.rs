@@ -8,6 +8,7 @@ mod guided;
 mod handover;
 mod hooks;
 mod leases;
+mod leaving;
 mod needless;
 mod outcome;
 mod quorum;
