@@ -145,7 +145,8 @@ impl Migrations {
             self.proof.history.begin_after(restored);
         }
         let hands_over = site.config.migration.hands_over() || matches!(site.config.migration, Migration::Custom(_));
-        if !hands_over || leased_rule(site.quorum).is_none() {
+        // A leaver that has released its lease still votes, and still reports the children that it has started.
+        if !hands_over || (leased_rule(site.quorum).is_none() && !site.quorum.has_released()) {
             (self.proof.history, self.proof.recorded) = Default::default();
             return false;
         }
