@@ -139,7 +139,7 @@ fn a_failing_seed_and_the_progress_get_past_the_test_runner() {
     assert!(lines[1].contains("shrinking has left 5000 of 5000 faults and operations: SIM_CASE=5"), "{printed}");
 }
 
-/// Sends `Hello` as an ask to the child that it is told to greet.
+/// On `Greet(id)`, sends `Hello` as an ask to the child `id`.
 #[derive(Default, Serialize, Deserialize)]
 struct Greeter;
 
