@@ -146,8 +146,7 @@ impl Hub {
     }
 
     /// Reissues this node's child starts under a boot (incarnation number) above `closed`; otherwise they would count
-    /// as removed. Needed when another node has already compacted the boot in their ids as a past incarnation, which
-    /// means that this node's clock was set back.
+    /// as removed once a node compacts the incarnations up to `closed`. Needed when this node's clock was set back.
     pub(super) fn mint_above(&mut self, closed: Boot) {
         let (former, new) = self.presence.raise_start_boot(&self.me, closed);
         self.outbox.close();

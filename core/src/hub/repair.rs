@@ -133,9 +133,12 @@ impl Hub {
     pub(super) fn context(&mut self, wire: &WireContext) -> Context {
         let mut context = Context::default();
         for seen in &wire.seen {
-            let is_closed = seen.upto == ALL && seen.origin.boot <= Boot::MAX;
-            if is_closed && seen.origin.node == self.me.node && seen.origin.boot >= self.presence.start_boot() {
-                self.mint_above(seen.origin.boot);
+            // Closing an incarnation closes all lower boots too. So move above an earlier incarnation even if it is
+            // open here: an absent node may have closed it already.
+            let (boot, mine) = (seen.origin.boot, self.presence.start_boot());
+            let covers_mine = boot > mine || (boot == mine && seen.upto == ALL);
+            if seen.origin.node == self.me.node && covers_mine && boot <= Boot::MAX {
+                self.mint_above(boot);
             }
             self.sync.read_seen(&self.me, &self.presence, &mut self.registry, &mut context, seen);
         }
