@@ -21,8 +21,11 @@ fn together(truth: &Truth, one: &(Key, &Instance), other: &(Key, &Instance)) -> 
     let settled = truth.settled_together(one.0.0, other.0.0)?;
     // If the old copy serves until the new one is up, a slow start does not count as overlap.
     let there = |copy: &Instance| copy.up.filter(|_| truth.bounds.overlaps).unwrap_or(copy.asked);
-    let on_purpose = truth.bounds.overlaps || [one, other].iter().any(|(_, copy)| copy.standby && copy.up.is_none());
-    let fenced = if on_purpose { fence_ends(truth, one.0.0).min(truth.now) } else { 0 };
+    // A standby may wait for a fence. Once it serves, that wait still does not count against the copy that it replaces.
+    let waited =
+        [one, other].into_iter().filter(|(_, copy)| copy.standby).map(|(_, copy)| copy.up.unwrap_or(truth.now));
+    let on_purpose_until = if truth.bounds.overlaps { Some(truth.now) } else { waited.max() };
+    let fenced = on_purpose_until.map_or(0, |until| fence_ends(truth, one.0.0).min(until));
     Some(settled.max(there(one.1)).max(there(other.1)).max(fenced))
 }
 
