@@ -19,7 +19,10 @@ impl Run {
         match &mut self.source {
             Source::Drawn { chaos, .. } => {
                 self.world.run_until(end);
-                let (act, serves) = (chaos.heal(&self.world), serving_part(&self.world).is_some());
+                // A part that serves under another partition rule than the rest may have to adopt their rule, under
+                // which it has no quorum.
+                let serves = serving_part(&self.world).is_some() && self.world.has_one_partition_rule();
+                let act = chaos.heal(&self.world);
                 self.decide(end, act);
                 self.reset_size(end, serves);
                 self.cut_links_permanently();
@@ -61,7 +64,9 @@ impl Run {
         let (Some(needed), Some(most)) = (grants(partition, size), most_names(partition, size)) else { return true };
         let (needed, most) = (needed as usize, most as usize);
         // Recovery needs all possible nodes, or a quorum of nodes that never restarted, or an operator's size reset.
-        let remembers = |host: &&HostId| self.world.is_up(**host) && self.world.hosts[**host].boots.len() == 1;
+        // The end of the faults restarts the nodes that are leaving.
+        let stays = |host: HostId| self.world.hosts[host].life.as_ref().is_some_and(|life| life.leaving.is_none());
+        let remembers = |host: &&HostId| stays(**host) && self.world.hosts[**host].boots.len() == 1;
         let boots = |act: &Act| matches!(act, Act::Boot { .. });
         let resets = |act: &Act| matches!(act, Act::ResetSize { .. });
         let since = self.done.iter().rev().map(|done| &done.act).take_while(|act| !boots(act));

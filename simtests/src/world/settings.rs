@@ -207,6 +207,12 @@ impl World {
         self.settings.base.is_some()
     }
 
+    /// Whether the same partition rule is in effect on all running hosts.
+    pub(crate) fn has_one_partition_rule(&self) -> bool {
+        let rules = self.up().into_iter().filter_map(|host| Some(&self.hub(host)?.config().partition));
+        rules.collect::<Vec<_>>().windows(2).all(|pair| pair[0] == pair[1])
+    }
+
     /// Whether the running hosts disagree about the shared settings, counting both the settings in effect and those in
     /// each node's own configuration.
     pub(crate) fn settings_differ(&self) -> bool {
