@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Serialize};
 
 pub use crate::disk::SavedState;
-use crate::id::{HubId, Member};
+use crate::id::{Boot, HubId, Member};
 use crate::protocol::{WireAssign, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
@@ -59,6 +59,13 @@ impl SavedPart {
     #[must_use]
     pub fn by(&self) -> &Member {
         &self.by
+    }
+
+    /// The boot of the incarnation that wrote this part. `by` has the boot in the ids of its starts, which is higher if
+    /// it has moved them above an earlier incarnation's.
+    pub(crate) fn writer_boot(&self) -> Boot {
+        let writer = self.context.names.iter().find(|life| life.member.node == self.by.node);
+        writer.map_or(self.by.boot, |life| life.member.boot.min(self.by.boot))
     }
 
     /// The specs of the children in this part.

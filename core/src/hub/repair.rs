@@ -186,7 +186,7 @@ impl Hub {
         self.presence.outlive_saved(&self.me, &part);
         if from == 0 {
             if part.by.node == self.me.node {
-                self.had_incarnation(part.by.boot);
+                self.had_incarnation(part.writer_boot());
             }
             self.quorum.saw_token(part.token.saturating_add(TOKENS).min(1 << 62));
             self.quorum.saw_lineage(part.lineage);
