@@ -364,7 +364,7 @@ fn ended(truth: &mut Truth, host: HostId, sequence: u64, reason: &ExitReason, by
     // An instance that is frozen for a handover passes its state to a successor. Its exit ends the child only if that
     // state is refused.
     let goes_on = instance.frozen;
-    let (id, version, asked) = (instance.id.clone(), instance.version, instance.stopping.is_some());
+    let (id, version, asked) = (instance.id.clone(), instance.version, instance.is_being_ended());
     truth.ledger.observe_all(host, &id);
     if !asked && let Some(start) = truth.ledger.starts.get_mut(&version) {
         start.maybe_stopped = true;

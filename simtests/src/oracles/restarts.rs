@@ -38,7 +38,7 @@ impl RestartRule {
         let Some(instance) = truth.instance(host, sequence) else { return };
         // Ignore an instance that was ordered to stop, or frozen for a handover. A frozen instance passes its state to
         // a successor, which may later run on this host.
-        if instance.stopping.is_some() || instance.frozen {
+        if instance.is_being_ended() || instance.frozen {
             return;
         }
         if instance.ends_its_child(reason) {

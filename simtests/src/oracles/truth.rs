@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use process_hub_core::driver::{ChildEvent, Effect, Input};
+use process_hub_core::hook::HookEvent;
 use process_hub_core::id::{ChildId, Member, Pid, Token};
 use process_hub_core::spec::{Restart, Role};
 use process_hub_core::{ExitReason, Phase, StopReason};
@@ -47,6 +48,8 @@ pub(crate) struct Instance {
     pub(crate) gone: Option<u64>,
     /// The reason why it was ordered to stop, if it was.
     pub(crate) stopping: Option<StopReason>,
+    /// Whether its hub has locked since it started. The order to stop then follows its last snapshot.
+    pub(crate) locked_out: bool,
 }
 
 impl Instance {
@@ -54,6 +57,11 @@ impl Instance {
     #[must_use]
     pub(crate) fn serves(&self) -> bool {
         self.up.is_some() && !self.frozen && self.down.is_none() && self.gone.is_none()
+    }
+
+    /// Whether its node has begun to end it, so that its exit does not fall under its restart rule.
+    pub(crate) fn is_being_ended(&self) -> bool {
+        self.stopping.is_some() || self.locked_out
     }
 
     /// Whether an exit for `reason` ends the child for good under its restart rule.
@@ -378,6 +386,7 @@ impl Truth {
                     down: None,
                     gone: None,
                     stopping: None,
+                    locked_out: false,
                 };
                 self.instances.insert(key, instance);
                 self.pids.insert(pid.clone(), key);
@@ -388,6 +397,11 @@ impl Truth {
             Effect::Stop { sequence, why, .. } => {
                 if let Some(instance) = self.instance_mut(host, *sequence) {
                     instance.stopping = Some(*why);
+                }
+            }
+            Effect::Hook { event: HookEvent::QuorumLost { .. }, .. } => {
+                for key in self.live.values().flatten().filter(|key| key.0 == host) {
+                    self.instances.entry(*key).and_modify(|instance| instance.locked_out = true);
                 }
             }
             Effect::Serve { sequence, token, .. } => {
