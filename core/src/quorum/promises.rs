@@ -85,6 +85,11 @@ impl Quorum {
         }
     }
 
+    /// Drops the answer that is owed to a member for a round up to `upto`. It would grant a released lease again.
+    pub(super) fn cancel_answer(&mut self, to: &Member, upto: u64) {
+        self.writes.owed.retain(|member, round| member != to || *round > upto);
+    }
+
     pub(super) fn take_owed(&mut self) -> BTreeMap<Member, u64> {
         core::mem::take(&mut self.writes.owed)
     }

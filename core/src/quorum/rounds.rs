@@ -228,8 +228,8 @@ impl Quorum {
     /// Decides on a member's lease request, and records the grant or the place that it promises. `None` if the request
     /// needs no answer.
     pub(crate) fn rule(&mut self, now: Time, topology: &Topology<'_>, to: &Member, round: u64) -> Option<Ruling> {
-        // The member may have released its lease before its request arrived, or while the answer waited for the disk.
-        // Do not grant it again: the next view would have to wait out a lease that the member no longer uses.
+        // The member may have released its lease before its request arrived. Do not grant it again: the next view
+        // would have to wait out a lease that the member no longer uses.
         if topology.peers.of(to).is_some_and(|peer| peer.has_released(round)) {
             return None;
         }
@@ -308,6 +308,7 @@ impl Quorum {
     pub(crate) fn released(&mut self, from: &Member, round: u64) -> bool {
         self.lease.released(from, round);
         self.memory.return_place(from, round);
+        self.cancel_answer(from, round);
         self.mark_at.is_some()
     }
 
