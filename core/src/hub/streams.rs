@@ -16,9 +16,10 @@ impl Hub {
     /// listing of all this node's instances. The member fetches the other declared children by anti-entropy (a
     /// comparison).
     pub(super) fn begin_epoch(&mut self, step: &mut Step<'_>, node: &NodeId, above: u32) {
+        let mut opening = Outbox::of(&self.config);
+        self.placement.open_with_unfit(site!(self), &mut opening);
         let Some(peer) = self.peers.get_mut(node) else { return };
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
-        let mut opening = Outbox::of(&self.config);
         let phase = self.presence.greeting_phase(self.phase);
         opening.phase(phase);
         if phase != self.phase {

@@ -216,6 +216,14 @@ impl Placement {
         is_full
     }
 
+    /// Adds this node's reports to the opening of a new stream, whose listing repeats the mark of the view. The member
+    /// may have dropped the stream that had them. Only one slice fits: a later child may get one more try here.
+    pub(crate) fn open_with_unfit(&self, site: &Site<'_>, opening: &mut Outbox) {
+        if site.phase != Phase::Joining {
+            self.unfit.mine.keys().take(site.config.slice()).for_each(|key| self.announce_unfit(site, opening, key));
+        }
+    }
+
     /// If this node cannot run a child, announces that. Skipped if this node lacks the required labels anyway.
     pub(crate) fn announce_unfit(&self, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
         let Some(start) = site.registry.winner(key) else { return };
