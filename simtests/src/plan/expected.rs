@@ -152,8 +152,7 @@ pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 31] = [
     "trial_setting",
 ];
 
-/// Returns the counter names of the drills that a sweep must run. Some drills fit only one seed in a hundred, so a
-/// sweep of the `swarm` profile needs a thousand seeds to run them all.
+/// Returns the counter names of the drills that a sweep must run. Some drills fit only one seed in two hundred.
 pub(crate) fn expected_drills() -> impl Iterator<Item = &'static str> {
     <Drill as clap::ValueEnum>::value_variants().iter().map(|drill| drill.counter())
 }

@@ -19,10 +19,12 @@ use crate::plan::{Options, strategies};
 /// A sweep of at least this many seeds must produce every common fault and exercise every common oracle.
 const MUST_SEE_ALL: u64 = 200;
 
-/// A sweep of at least this many seeds must draw every pair of strategies; about one in 150 seeds draws the rarest
-/// pair. With the `swarm` profile it must also run every drill (scripted final procedure), and reach the core's rarely
-/// taken code branches.
-const MUST_SEE_PAIRS: u64 = 1_000;
+/// A sweep of the `swarm` profile with at least this many seeds must reach the core's rarely taken code branches.
+const MUST_SEE_BRANCHES: u64 = 1_000;
+
+/// A sweep of at least this many seeds must draw every pair of strategies, and with the `swarm` profile must run every
+/// drill (scripted final procedure). The rarest come up about five times in a thousand seeds.
+const MUST_SEE_PAIRS: u64 = 3_000;
 
 /// A sweep of at least this many seeds must also produce the rare faults, which occur once in several hundred seeds.
 const MUST_SEE_RARE: u64 = 5_000;
@@ -178,13 +180,13 @@ impl Summary {
                 let pairs = strategies::all_pairs();
                 self.never.extend(pairs.into_iter().filter(|pair| !self.pairs.contains_key(pair)));
             }
-            if self.seeds >= MUST_SEE_PAIRS && drawn && options.profile == Profile::Swarm {
+            if self.seeds >= MUST_SEE_BRANCHES && drawn && options.profile == Profile::Swarm {
                 let may_miss =
                     |branch: &str| RARELY_TAKEN.iter().any(|(rare, seeds)| *rare == branch && self.seeds < *seeds);
                 let unreached = self.branches.iter().filter(|(branch, count)| **count == 0 && !may_miss(branch));
                 self.never.extend(unreached.map(|(branch, _)| format!("branch {branch}")));
-                self.never
-                    .extend(expected_drills().filter(|drill| !self.faults.contains_key(drill)).map(str::to_owned));
+                let drills = expected_drills().filter(|_| self.seeds >= MUST_SEE_PAIRS);
+                self.never.extend(drills.filter(|drill| !self.faults.contains_key(drill)).map(str::to_owned));
             }
         }
         let found: usize = self.failed.iter().map(|report| report.violations.len()).sum();
