@@ -86,6 +86,8 @@ pub(crate) struct Start {
     pub(crate) rolled_back: Option<u64>,
     /// The node incarnations whose registry has ever shown this start as declared.
     pub(crate) holders: Vec<LifeKey>,
+    /// An operator has asked to forget the only node that knew of the start.
+    pub(crate) given_up: bool,
 }
 
 impl Start {
@@ -333,7 +335,11 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
         }
         Input::Request { request: Request::Steer { act: Steer::Forget { node }, .. }, .. } => {
             let gone = (0..).zip(&truth.hosts).find(|(host, _)| node_name(*host) == *node);
-            truth.ledger.forgotten.extend(gone.map(|(host, gone)| (host, gone.lives)));
+            let Some((host, gone)) = gone else { return };
+            truth.ledger.forgotten.insert(host, gone.lives);
+            for start in truth.ledger.starts.values_mut().filter(|start| !start.holders.is_empty()) {
+                start.given_up |= start.holders.iter().all(|life| life.0 == host);
+            }
         }
         Input::Request { request: Request::Restore { part, .. }, .. } => part.children().for_each(|spec| {
             truth.ledger.learn(host, &spec.id, version(spec));

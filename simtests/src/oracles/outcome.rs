@@ -32,10 +32,10 @@ fn survives(truth: &Truth, life: LifeKey) -> bool {
 }
 
 /// Whether a surviving node holds the start. A forgotten incarnation's starts do not count, even if its successor has
-/// read them from the disk: the operator has given them up.
+/// read them from the disk and passed them on: the operator has given them up.
 fn is_held(truth: &Truth, start: &Start) -> bool {
     let is_given_up = |host| start.holders.iter().any(|life| life.0 == host && truth.ledger.is_forgotten(*life));
-    start.holders.iter().any(|life| survives(truth, *life) && !is_given_up(life.0))
+    !start.given_up && start.holders.iter().any(|life| survives(truth, *life) && !is_given_up(life.0))
 }
 
 /// Whether the effect of an acknowledged request must have survived the loss of nodes since then. Invariant R6 promises
