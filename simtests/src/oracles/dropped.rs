@@ -29,7 +29,8 @@ pub(super) struct Dropped {
     /// Instances that were given a state and have not accepted it yet. The node may then abandon the handover, since
     /// the child may be slow or refuse the state.
     giving: BTreeMap<Key, ChildId>,
-    /// When each instance was last given a state while the previous one was still pending.
+    /// When each instance last turned out to be slow: it was given a state while the previous one was still pending, or
+    /// did not return its own state in time. It takes no other state meanwhile.
     slow: BTreeMap<Key, u64>,
     /// For each source instance, the targets that its state was offered to, with the time of the first offer.
     offered: BTreeMap<Key, BTreeMap<Key, u64>>,
@@ -164,7 +165,7 @@ impl Oracle for Dropped {
                 self.given_up(truth, host, id, verdict);
                 let its = |key: &Key| key.0 == host && truth.instances[key].id == *id;
                 self.frozen.retain(|key, _| !its(key));
-                self.asked.retain(|key, _| !its(key));
+                self.slow.extend(self.asked.extract_if(.., |key, _| its(key)).map(|(key, _)| (key, truth.now)));
             }
             _ => {}
         }
