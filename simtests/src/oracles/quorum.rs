@@ -192,8 +192,17 @@ impl Oracle for TokenOrder {
         match *seen {
             // No node or disk remembers the earlier tokens, so they may start over.
             Seen::Died { .. } if truth.all_have_forgotten() => *self = Self::default(),
-            Seen::Effect { host, effect: Effect::Start { spec, token, .. } } if truth.bounds.copies == 0 => {
+            Seen::Effect { host, effect: Effect::Start { spec, token, standby: false, .. } }
+                if truth.bounds.copies == 0 =>
+            {
                 self.handed(host, &spec.id, token, verdict);
+            }
+            // A standby's token counts once the standby serves. Until then its predecessor may restart with a later
+            // token, and then aborts it.
+            Seen::Effect { host, effect: Effect::Serve { id, sequence, token, .. } }
+                if truth.bounds.copies == 0 && truth.instance(host, *sequence).is_some_and(|it| it.up.is_none()) =>
+            {
+                self.handed(host, id, token, verdict);
             }
             // Passive copies have tokens in any order, but a promoted copy gets a higher one. A repeated promotion with
             // the same token is allowed.

@@ -107,6 +107,22 @@ fn s5_a_token_that_does_not_grow() {
     }
 }
 
+#[test]
+fn s5_checks_a_standby_when_it_serves() {
+    for (counter, fires) in [(5, true), (6, false)] {
+        let mut bench = Bench::quorate();
+        bench.run_with(0, 1, 0, 5);
+        let (pid, spec) = (pid(1, 1), Arc::new(spec(10)));
+        let token = Token { lineage: 0, counter, ..token(&pid) };
+        bench.announce(1);
+        let start = Effect::Start { hub: hub_id(), spec, pid, token: token.clone(), role: Role::Active, standby: true };
+        bench.effect(1, &start);
+        assert!(!bench.fired().contains(&"S5"));
+        bench.effect(1, &Effect::Serve { hub: hub_id(), id: child(), sequence: 1, token });
+        assert_eq!(bench.fired().contains(&"S5"), fires, "{counter}");
+    }
+}
+
 /// Tokens may start over only if no node and no disk remembers them.
 #[test]
 fn s5_tokens_reset_after_total_loss() {
