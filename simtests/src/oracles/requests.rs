@@ -216,7 +216,7 @@ impl Oracle for Honest {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::PHASE
+        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::PHASE | kind::DIED
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {

@@ -46,14 +46,18 @@ impl Confirmed {
 
     pub(super) fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
-            Seen::Input { host, input: Input::Request { id, request: Request::Stop { ids, options, .. } } }
-                if options.wait =>
-            {
+            Seen::Input { host, input: Input::Request { id, request: Request::Stop { ids, .. } } } => {
                 let members = truth.hosts[host].view.iter().filter_map(|member| truth.members.get(member).copied());
                 let shown = |id: &ChildId| Some((id.clone(), (truth.ledger.shown(host, id)?, false)));
-                let starts = ids.iter().filter_map(shown).collect();
+                // A start that an earlier stop of this node names is removed by that stop. This one may stay queued.
+                let is_first = |(id, (version, _)): &(ChildId, (u64, bool))| {
+                    let mut here = self.open.iter().filter(|((at, _), _)| *at == host);
+                    !here.any(|(_, open)| open.starts.get(id).is_some_and(|start| start.0 == *version))
+                };
+                let starts = ids.iter().filter_map(shown).filter(is_first).collect();
                 self.open.insert((host, *id), Open { asked: truth.now, members: members.collect(), starts });
             }
+            Seen::Died { host } => self.open.retain(|(at, _), _| *at != host),
             Seen::Row { host, id, lookup, .. } if lookup.is_none_or(|row| row.spec.is_none()) => {
                 let here = self.open.iter_mut().filter(|((at, _), _)| *at == host);
                 for (_, open) in here.filter(|(_, open)| open.asked == truth.now) {

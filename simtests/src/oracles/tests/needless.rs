@@ -202,6 +202,21 @@ fn s22_a_stopped_child_serves_at_the_answer() {
 }
 
 #[test]
+fn s22_credits_a_removal_to_the_first_stop() {
+    for (answered, fires) in [(1, true), (2, false)] {
+        let mut bench = Bench::settled(2);
+        bench.show(0, Some(&row(10, &[])), 1);
+        bench.ask_stop(0, 1);
+        bench.ask_stop(0, 2);
+        bench.show(0, None, 1);
+        let result = StopResult { status: Status::Ok, stopped: vec![(child(), Vec::new())], errors: Vec::new() };
+        bench.reply(0, answered, Reply::Stop(Ok(StopOutcome::Done(result))));
+        bench.start(1, 1, 10);
+        assert_eq!(bench.fired().contains(&"S22"), fires, "{answered}");
+    }
+}
+
+#[test]
 fn s22_a_member_starts_a_child_after_its_stop() {
     let mut bench = Bench::settled(2);
     bench.confirm_stop();
