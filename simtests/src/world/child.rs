@@ -129,7 +129,7 @@ impl World {
         let Some(running) = this.instances.get_mut(&sequence) else { return };
         let (step, after) = match running.stage {
             Stage::Stopping => return,
-            Stage::Starting if gives_up => (ChildStep::Fail, takes.min(deadline)),
+            Stage::Starting if gives_up => (ChildStep::GiveUp, takes.min(deadline)),
             Stage::Starting => {
                 running.doomed = true;
                 // Like the real driver, kill an instance that is still starting at the deadline.
@@ -162,14 +162,12 @@ impl World {
         let Some(running) = this.instances.get_mut(&sequence) else { return };
         match (step, running.stage) {
             (ChildStep::Up, Stage::Starting) => self.child_up(host, life, sequence),
-            (ChildStep::Fail, Stage::Starting | Stage::Stopping) => {
-                let stopped = running.stage == Stage::Stopping;
-                let reason = if stopped { "stopped while it started" } else { "told to fail" };
-                let event = ChildEvent::StartFailed { reason: reason.into() };
-                if !stopped {
-                    self.count("child_start_fails");
-                }
-                self.child_gone(host, sequence, event);
+            (ChildStep::Fail, Stage::Starting) => {
+                self.count("child_start_fails");
+                self.child_gone(host, sequence, ChildEvent::StartFailed { reason: "told to fail".into() });
+            }
+            (ChildStep::GiveUp, Stage::Stopping) => {
+                self.child_gone(host, sequence, ChildEvent::StartFailed { reason: "stopped while it started".into() });
             }
             (ChildStep::Killed, Stage::Starting) => {
                 let event = ChildEvent::StartFailed { reason: "killed as it started".into() };

@@ -47,6 +47,8 @@ pub(crate) enum ChildStep {
     Up,
     /// The instance failed to start.
     Fail,
+    /// The instance was asked to stop while it started, and abandoned its start.
+    GiveUp,
     /// The instance stopped on request.
     Stopped,
     /// The instance did not stop in time and is killed.
