@@ -293,7 +293,8 @@ impl Outbound {
     /// The oldest unacknowledged batches, for a retransmission after a timeout.
     pub(crate) fn retry(&mut self, now: Time) -> Vec<(u64, Arc<Batch>)> {
         self.progress = now;
-        let most = if self.next_is_unsent() { BURST } else { PROBES };
+        // After a lost rumor the peer drops most later ones, so it needs all at once to catch up with a busy origin.
+        let most = if self.next_is_unsent() { usize::MAX } else { PROBES };
         self.tries += u32::from(most == PROBES);
         let repeated = self.oldest(most);
         self.repeated = repeated.last().map(|(number, _)| (*number, self.next));
@@ -306,12 +307,13 @@ impl Outbound {
         if number < repeated {
             return Vec::new();
         }
-        let mut batches = self.oldest(BURST);
-        batches.retain(|(number, _)| *number < end);
+        let left = self.unacked.iter().take(BURST).take_while(|sent| sent.number < end).count();
+        let batches = self.oldest(left);
         self.repeated = batches.last().map(|(number, _)| (*number, end));
         batches
     }
 
+    /// Takes the oldest batches to send. They count as sent from now on, so the caller must send them all.
     fn oldest(&mut self, most: usize) -> Vec<(u64, Arc<Batch>)> {
         let send = |sent: &mut Sent| {
             sent.is_sent = true;

@@ -169,10 +169,21 @@ fn slow_gossip_falls_back_to_direct_sends() {
     let mut out = Outbound::new(3, limits::WINDOW, at(0));
     (1..=20).for_each(|op| assert!(out.push_unsent(&Arc::default(), 10, op, at(0)).is_some()));
     assert_eq!(out.deadline(), Some(at(100)));
-    assert_eq!(out.retry(at(100)).len(), BURST);
+    assert_eq!(out.retry(at(100)).len(), 20);
     assert_eq!(out.deadline(), Some(at(600)), "the first direct send causes no back-off");
     assert_eq!(out.retry(at(600)).len(), PROBES);
     assert_eq!(out.deadline(), Some(at(1_600)));
+}
+
+#[test]
+fn a_batch_behind_a_direct_send_waits_only_for_gossip() {
+    let mut out = Outbound::new(3, limits::WINDOW, at(0));
+    out.push_unsent(&Arc::default(), 10, 1, at(0));
+    assert_eq!(numbers(&out.retry(at(100))), [0]);
+    out.push_unsent(&Arc::default(), 10, 2, at(101));
+    out.ack(3, 0, (0, 0), at(102));
+    assert_eq!(numbers(&out.go_on(0)), [0; 0]);
+    assert_eq!(out.deadline(), Some(at(202)));
 }
 
 #[test]
