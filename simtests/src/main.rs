@@ -341,7 +341,7 @@ fn known(command: &str, shown: &str, check: Option<&Path>) -> ExitCode {
     match std::fs::read_to_string(path) {
         Ok(text) if text == shown => ExitCode::SUCCESS,
         Ok(_) => {
-            println!("{} is not what the simulation shows: write it anew with `{command}`", path.display());
+            println!("{} is not what the simulation shows: regenerate it with `{command}`", path.display());
             ExitCode::FAILURE
         }
         Err(error) => {

@@ -86,7 +86,7 @@ fn bad_arguments_are_rejected_with_a_reason() {
 #[ignore = "long"]
 fn outdated_golden_file_is_reported() {
     let (status, said, _) = sim("golden --check Cargo.toml");
-    assert!(status == 1 && said.contains("is not what the simulation shows: write it anew"), "{said}");
+    assert!(status == 1 && said.contains("is not what the simulation shows: regenerate it"), "{said}");
 }
 
 /// A failing seed prints a command line, and running that line reproduces the violation.
