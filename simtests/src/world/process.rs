@@ -78,6 +78,8 @@ impl World {
         self.tell(&Seen::Booted { host, member: &member });
         self.trace.mark(self.now, host, "boot", boot.0);
         let options = self.install_release(host);
+        // A driver opens its hub before it restores it, however slow its host is.
+        let service = std::mem::take(&mut self.hosts[host].service);
         self.begin_look_ups(host);
         let mut hub = self.config.hub.clone();
         hub.first_start = self.hosts[host].lives == 1;
@@ -91,8 +93,6 @@ impl World {
             self.apply_flags(host, &mut hub);
         }
         self.note_wish(host, &hub);
-        // A driver opens its hub before it restores it, however slow its host is.
-        let service = std::mem::take(&mut self.hosts[host].service);
         self.check_disk(host);
         self.mount(host);
         self.request(host, Request::OpenHub(hub.into(), options.clone()));
