@@ -75,7 +75,7 @@ pub(crate) const OF_OTHERS: [&str; 4] = ["S9", "S11", "L1", "L6"];
 fn all() -> Vec<Box<dyn Oracle>> {
     vec![
         Box::new(starts::OnePerNode),
-        Box::new(overlap::SettledSingleton),
+        Box::new(overlap::SettledSingleton::default()),
         Box::new(overlap::DuplicateWindow::default()),
         Box::new(quorum::Mutex::default()),
         Box::new(quorum::TokenOrder::default()),

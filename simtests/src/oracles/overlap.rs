@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use process_hub_core::driver::Effect;
+use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::id::ChildId;
+use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::{HostTruth, Instance, Key, Truth};
-use crate::base::HostId;
+use crate::base::{HostId, micros};
 
 /// The instances of a child that serve.
 fn serving<'a>(truth: &'a Truth, id: &ChildId) -> Vec<(Key, &'a Instance)> {
@@ -40,8 +41,11 @@ fn fence_ends(truth: &Truth, host: HostId) -> u64 {
 /// S2: no surplus copy comes up among nodes that have been connected and agreed on the membership for longer than the
 /// `overlap` time limit. If a child is started again while it is still being stopped, its old copies do not count; S3
 /// limits how long they last.
-#[derive(Debug)]
-pub(super) struct SettledSingleton;
+#[derive(Debug, Default)]
+pub(super) struct SettledSingleton {
+    /// Recent `migrate` requests under autonomous migration: the child, and the request's deadline.
+    migrations: Vec<(ChildId, u64)>,
+}
 
 impl Oracle for SettledSingleton {
     fn id(&self) -> &'static str {
@@ -49,10 +53,16 @@ impl Oracle for SettledSingleton {
     }
 
     fn wants(&self) -> u32 {
-        kind::SERVING
+        kind::SERVING | kind::REQUEST
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        if let Seen::Input { input: Input::Request { request, .. }, .. } = seen
+            && let Request::Steer { act: Steer::Migrate { id, timeout, .. }, .. } = request
+            && truth.bounds.autonomous
+        {
+            self.migrations.push((id.clone(), truth.now.saturating_add(micros(*timeout))));
+        }
         let Seen::Serving { host, sequence } = *seen else { return };
         let Some(instance) = truth.instance(host, sequence) else { return };
         let long = |since: u64| truth.now.saturating_sub(since) > truth.overlap();
@@ -66,7 +76,10 @@ impl Oracle for SettledSingleton {
         // Allow twice as many copies under hot swap without handover and under autonomous migration, where a copy and
         // its predecessor briefly both serve. Invariant S3 limits for how long.
         let most = truth.copies(host) * (1 + usize::from(truth.bounds.overlaps));
-        let other = beside.nth(most - 1);
+        // An autonomous node acts on the first pin that it sees, so each further concurrent `migrate` may add a copy.
+        self.migrations.retain(|(_, deadline)| !long(*deadline));
+        let rivals = self.migrations.iter().filter(|(id, _)| *id == instance.id).skip(1).count();
+        let other = beside.nth(most + rivals - 1);
         verdict.check(other.is_none(), host, &instance.id, || {
             let pid = other.map(|(_, other)| other.pid.to_string()).unwrap_or_default();
             format!("{} serves beside {pid} in a long settled component", instance.pid)

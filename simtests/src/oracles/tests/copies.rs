@@ -4,6 +4,7 @@ use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
 use process_hub_core::driver::Effect;
 use process_hub_core::spec::Restart;
+use process_hub_core::steering::Steer;
 
 use super::*;
 use crate::oracles::seen::StepSize;
@@ -37,6 +38,24 @@ fn s2_is_silent_while_a_fault_is_fresh() {
     bench.see(&Seen::Disturbed { host: 1 });
     bench.run(1, 1, 10);
     assert!(!bench.fired().contains(&"S2"));
+}
+
+#[test]
+fn s2_allows_a_copy_for_each_concurrent_autonomous_migration() {
+    for (migrations, delay, fires) in [(1, 0, true), (2, 0, false), (2, 3 * SECOND, true)] {
+        let mut bench = Bench::settled(3);
+        (bench.watch.truth.bounds.overlaps, bench.watch.truth.bounds.autonomous) = (true, true);
+        bench.run(0, 1, 10);
+        bench.wait(SECOND);
+        for host in 1..=migrations {
+            let act = Steer::Migrate { id: child(), to: name(host), timeout: Duration::from_secs(1) };
+            let request = Request::Steer { hub: hub_id(), act };
+            bench.input(host, &Input::Request { id: RequestId(2), request });
+        }
+        bench.wait(delay);
+        (1..3).for_each(|host| bench.run(host, 1, 10));
+        assert_eq!(bench.fired().contains(&"S2"), fires, "{migrations} migrations, {delay} us ago");
+    }
 }
 
 #[test]
