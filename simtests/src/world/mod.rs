@@ -144,6 +144,8 @@ pub(crate) struct World {
     /// Whether each node has a second hub. `of_neighbour` holds the requests sent to that hub.
     pub(crate) has_neighbour: bool,
     pub(crate) of_neighbour: BTreeSet<RequestId>,
+    /// Whether the second hub has accepted a start of its children since the faults ended.
+    pub(crate) neighbour_refilled: bool,
     pub(crate) watch: Watch,
     pub(crate) trace: Trace,
     /// Records the history for the viewer, if requested.
@@ -203,6 +205,7 @@ impl World {
             insider: None,
             has_neighbour: false,
             of_neighbour: BTreeSet::new(),
+            neighbour_refilled: false,
             overheard: VecDeque::new(),
             watch,
             trace: Trace::new(seed),

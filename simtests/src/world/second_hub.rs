@@ -3,7 +3,7 @@
 
 use bytes::Bytes;
 use process_hub_core::config::{HubConfig, HubOptions};
-use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Request};
+use process_hub_core::driver::{ChildEvent, Effect, Input, Packet, Reply, Request};
 use process_hub_core::id::{ChildId, HubId};
 use process_hub_core::internals::Message;
 use process_hub_core::request::StartOptions;
@@ -115,6 +115,7 @@ impl World {
             effect @ (Effect::Send { .. } | Effect::SampleLoad { .. }) => {
                 return self.carry(host, life, effect, &mut Vec::new());
             }
+            Effect::Reply { reply: Reply::Start(Ok(_)), .. } => return self.neighbour_refilled = self.healed,
             // Ignore all other effects: the second hub's children have no mailboxes and receive no calls.
             _ => return,
         };
@@ -147,12 +148,16 @@ impl World {
         }
         let wanted: usize = first.registry().iter().map(|(id, _)| first.owners(id).len()).sum();
         let runs: usize = hubs.iter().map(|hub| hub.local_len()).sum();
-        // Zero declared children is valid too: the hub rejects every start request while it has no quorum or uses the
-        // guided distribution.
+        // Faults may lose any number of children, since this hub has no disk. A later start declares them all again,
+        // but the hub rejects it while it has no quorum or uses the guided distribution.
         let declared = first.registry().iter().count();
-        let at_rest = hubs.iter().all(|hub| hub.is_settled());
-        let right = at_rest && runs == wanted && (declared == 0 || declared == CHILDREN);
-        (!right).then(|| format!("{runs} of {wanted} copies of {declared} children run, or some hub is not at rest"))
+        if self.neighbour_refilled && declared != CHILDREN {
+            return Some(format!("{declared} of {CHILDREN} children are declared"));
+        }
+        if runs != wanted {
+            return Some(format!("{runs} of {wanted} copies run"));
+        }
+        hubs.iter().any(|hub| !hub.is_settled()).then(|| "some node is not at rest".to_owned())
     }
 }
 
