@@ -67,19 +67,19 @@ impl<'a> Site<'a> {
 
     pub(super) fn claims(&self, record: &Record) -> Several<Claim<'a>> {
         let winner = record.winner().map(|start| start.dot);
+        // An owner that acts without grants never ends its copy, so no other copy may outrank it during a pause.
+        let alone = |row: &Row| {
+            let node = self.registry.node_of(row);
+            let boot = self.presence.started_alone(self.config, self.peers, self.supervisor, node, row);
+            boot.filter(|_| !self.acts_alone())
+        };
         let claim = |row: &Row| Claim {
             node: self.registry.node_of(row),
             stamp: row.stamp(),
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
-            alone: self.presence.started_alone(
-                self.config,
-                self.peers,
-                self.supervisor,
-                self.registry.node_of(row),
-                row,
-            ),
+            alone: alone(row),
         };
         record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
     }
