@@ -11,6 +11,7 @@ use super::moment::Moment;
 use super::net::{Frame, Letter};
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
+use crate::oracles::seen::Seen;
 
 impl World {
     /// Carries out one effect of the current step.
@@ -184,6 +185,10 @@ impl World {
                     return;
                 };
                 self.count("relayed_frame_astray");
+                // A frame that crosses a cut makes the link look alive, so the relays take over that much later.
+                if self.net.is_cut(from, host) {
+                    self.tell(&Seen::Disturbed { host });
+                }
                 self.hand_over(host, member, letter);
             }
             Arrival::Child { hub, sequence, event } => self.step(host, Input::Child { hub, sequence, event }),
