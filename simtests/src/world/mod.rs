@@ -144,7 +144,7 @@ pub(crate) struct World {
     /// Whether each node has a second hub. `of_neighbour` holds the requests sent to that hub.
     pub(crate) has_neighbour: bool,
     pub(crate) of_neighbour: BTreeSet<RequestId>,
-    /// Whether the second hub has accepted a start of its children since the faults ended.
+    /// Whether the second hub has accepted a start of its children since the faults ended, and has kept running.
     pub(crate) neighbour_refilled: bool,
     pub(crate) watch: Watch,
     pub(crate) trace: Trace,

@@ -41,6 +41,9 @@ impl World {
         if !self.has_neighbour {
             return;
         }
+        // A drill may restart all nodes at once, which loses the children again.
+        let has_all = |hub: &Hub| hub.registry().iter().count() == CHILDREN;
+        self.neighbour_refilled &= (0..self.hosts.len()).any(|other| self.neighbour(other).is_some_and(has_all));
         self.ask_neighbour(host, Request::OpenHub(HubConfig { id: name(), ..config }.into(), options));
         self.start_neighbours_children(host);
     }
