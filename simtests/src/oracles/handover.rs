@@ -175,7 +175,9 @@ impl StateMoves {
             let member = truth.hosts[other].member.as_ref();
             member.is_some_and(|member| truth.hosts[host].view.contains(member))
         };
-        let must_know = |other: &Key| truth.bounds.mutex || other.0 == host || sees(other.0);
+        // That source may move its copy on to a third node, which may have met the first target meanwhile.
+        let was_lost = |other: &Key| truth.hosts[state.of.0].lost[other.0] > truth.instances[other].asked;
+        let must_know = |other: &Key| truth.bounds.mutex || other.0 == host || sees(other.0) && !was_lost(other);
         let serves = |other: &&Key| **other != key && truth.instances[*other].serves();
         let twice = truth.live(id).iter().filter(serves).find(|other| must_know(other) && has_it(other));
         verdict.check(twice.is_none(), host, id, || format!("the state of {:?} is in {twice:?} already", state.of));

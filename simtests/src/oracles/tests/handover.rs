@@ -197,6 +197,23 @@ fn s16_connected_nodes_adopt_same_state() {
 }
 
 #[test]
+fn s16_source_hands_over_again_only_after_losing_its_target() {
+    for has_lost in [false, true] {
+        let mut bench = Bench::settled(3);
+        hot(&mut bench.watch.truth.bounds);
+        bench.run(0, 1, 10);
+        bench.took(0, 1, (2, 1, 7), 2, true);
+        bench.wait(1);
+        if has_lost {
+            bench.view(2, &[1, 2]);
+        }
+        bench.wait_by(1, 8, 10);
+        bench.took(1, 8, (2, 1, 7), 2, false);
+        assert_eq!(bench.fired().contains(&"S16"), !has_lost);
+    }
+}
+
+#[test]
 fn s16_a_frozen_copy_that_handles_a_message() {
     let mut bench = half_way();
     bench.apply(0, 1, 3);
