@@ -155,14 +155,15 @@ impl Hub {
     /// concurrent. It is the child's home, the node that decides where the child runs.
     ///
     /// Returns `None` while the starter of an earlier view may have declared the child without this node knowing. That
-    /// is the case until the view is complete, until this node has compared its declared children with each member's,
-    /// and while another node has a copy of the child.
+    /// is the case until the view is complete, until this node has compared its declared children with each member's
+    /// since it last missed changes from that member, and while another node has a copy of the child.
     #[must_use]
     pub fn starter(&self, id: &ChildId) -> Option<Member> {
         let key = Key::new(id);
         let has_copy = self.registry.theirs(&key).next().is_some();
         let compared = self.sync.pulls().deadline().is_none() || topology!(self).partners().all(Peer::was_compared);
-        if has_copy || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
+        let has_gap = self.sync.pulls().gaps().iter().any(|node| self.view.members().contains_key(node));
+        if has_copy || has_gap || !compared || self.phase == Phase::Joining || !self.view.is_complete() {
             return None;
         }
         if sabotaged!(self, EveryStarter) {

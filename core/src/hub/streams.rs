@@ -110,7 +110,7 @@ impl Hub {
         for gone in peer.channel.begin_listing(&self.registry, epoch, staged) {
             self.retire(gone, &member);
         }
-        self.sync.compare_with(from);
+        self.sync.compare_after_gap(from);
         if had_installed {
             self.doubt_view(step, from);
         }

@@ -222,6 +222,7 @@ impl Synchronizer {
     pub(crate) fn end_comparison(&mut self, now: Time, peer: &NodeId) -> Option<Context> {
         let round = self.pulls.take(peer)?;
         if round.ranges.is_empty() {
+            self.pulls.complete(&round);
             return round.context;
         }
         self.pulls.go_on(round, now);

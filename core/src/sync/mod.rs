@@ -114,6 +114,11 @@ impl Synchronizer {
         self.pulls.want(peer);
     }
 
+    /// Queues a comparison with a peer whose stream has begun again, so that changes may be missing.
+    pub(crate) fn compare_after_gap(&mut self, peer: &NodeId) {
+        self.pulls.note_gap(peer);
+    }
+
     /// Restarts the comparison with a peer, if one is under way.
     pub(crate) fn restart_comparison(&mut self, peer: &NodeId) {
         self.pulls.again(peer);

@@ -1,7 +1,7 @@
 //! Schedules anti-entropy: which peers to compare with, and the progress of the current comparisons. They run one at a
 //! time, except that a silent peer does not block the others.
 
-use alloc::collections::VecDeque;
+use alloc::collections::{BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -32,6 +32,8 @@ pub(crate) struct Round {
     asked: Time,
     /// Whether the last request was a retransmission.
     again: bool,
+    /// Whether it began after the last gap in the peer's changes, and so finds all that the gap has hidden.
+    closes_gap: bool,
 }
 
 impl Round {
@@ -56,6 +58,8 @@ pub(crate) struct Pulls {
     /// The comparisons under way, at most one with each peer.
     rounds: Vec<Round>,
     number: u32,
+    /// The peers of which this node may have missed changes. Each has a comparison queued or under way.
+    gaps: BTreeSet<NodeId>,
 }
 
 impl Pulls {
@@ -63,6 +67,17 @@ impl Pulls {
         if !self.queue.contains(peer) {
             self.queue.push_back(peer.clone());
         }
+    }
+
+    /// Queues a comparison with a peer of which this node may have missed changes.
+    pub(crate) fn note_gap(&mut self, peer: &NodeId) {
+        self.rounds.iter_mut().filter(|round| round.peer == *peer).for_each(|round| round.closes_gap = false);
+        self.gaps.insert(peer.clone());
+        self.want(peer);
+    }
+
+    pub(crate) fn gaps(&self) -> &BTreeSet<NodeId> {
+        &self.gaps
     }
 
     /// Restarts the comparison under way with a peer, if any, because its messages may have been lost. The peer goes to
@@ -77,6 +92,7 @@ impl Pulls {
     /// Forgets a peer; a comparison with it ends.
     pub(crate) fn forget(&mut self, peer: &NodeId) {
         self.queue.retain(|queued| queued != peer);
+        self.gaps.remove(peer);
         self.take(peer);
     }
 
@@ -87,8 +103,8 @@ impl Pulls {
         }
         let peer = self.queue.remove(self.next()?)?;
         self.number = self.number.wrapping_add(1);
-        let (number, ranges) = (self.number, VecDeque::new());
-        let round = Round { peer: peer.clone(), number, context: None, ranges, asked: now, again: false };
+        let (number, ranges, closes_gap) = (self.number, VecDeque::new(), self.gaps.contains(&peer));
+        let round = Round { peer: peer.clone(), number, context: None, ranges, asked: now, again: false, closes_gap };
         self.rounds.push(round);
         Some(peer)
     }
@@ -119,6 +135,13 @@ impl Pulls {
         Some(self.rounds.remove(at))
     }
 
+    /// Records that a comparison which [`Pulls::take`] removed is complete.
+    pub(crate) fn complete(&mut self, round: &Round) {
+        if round.closes_gap {
+            self.gaps.remove(&round.peer);
+        }
+    }
+
     /// Puts back a comparison that [`Pulls::take`] removed, and restarts its timer for the next request.
     pub(crate) fn go_on(&mut self, round: Round, now: Time) {
         self.rounds.push(Round { asked: now, again: false, ..round });
@@ -143,5 +166,24 @@ impl Pulls {
         let over = self.rounds.iter().map(Round::is_overdue_at).min();
         let silent = self.rounds.iter().map(Round::is_silent_at).max();
         over.into_iter().chain(silent.filter(|_| self.next().is_some())).min()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_comparison_that_begins_after_a_gap_closes_it() {
+        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        pulls.note_gap(&peer);
+        pulls.begin(Time::ZERO);
+        pulls.note_gap(&peer);
+        for is_left in [true, false] {
+            let round = pulls.take(&peer).unwrap();
+            pulls.complete(&round);
+            assert_eq!(pulls.gaps().contains(&peer), is_left);
+            pulls.begin(Time::ZERO);
+        }
     }
 }
