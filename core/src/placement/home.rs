@@ -67,19 +67,19 @@ impl<'a> Site<'a> {
 
     pub(super) fn claims(&self, record: &Record) -> Several<Claim<'a>> {
         let winner = record.winner().map(|start| start.dot);
-        // An owner that acts without grants never ends its copy, so no other copy may outrank it during a pause.
-        let alone = |row: &Row| {
-            let node = self.registry.node_of(row);
-            let boot = self.presence.started_alone(self.config, self.peers, self.supervisor, node, row);
-            boot.filter(|_| !self.acts_alone())
-        };
         let claim = |row: &Row| Claim {
             node: self.registry.node_of(row),
             stamp: row.stamp(),
             token: (row.lineage, row.token),
             backs_off: row.is_waiting(),
             outdated: Some(row.dot()) != winner,
-            alone: alone(row),
+            alone: self.presence.started_alone(
+                self.config,
+                self.peers,
+                self.supervisor,
+                self.registry.node_of(row),
+                row,
+            ),
         };
         record.rows().iter().filter(|row| self.registry.is_visible(row.host)).map(claim).collect()
     }
@@ -178,8 +178,12 @@ impl Placement {
             record.theirs(site.registry).find(is_unknown).map(|row| site.registry.node_of(row).clone());
         let Some(subject) = record.subject(key) else { return Decision { unseen_start_on, ..Decision::default() } };
 
-        let claims = site.claims(record);
+        let mut claims = site.claims(record);
         let wanted = self.wanted(site, &subject, &claims);
+        if site.acts_alone() {
+            // An owner that acts without grants never ends its copy, so no other copy may outrank it during a pause.
+            claims.iter_mut().filter(|claim| wanted.owners.contains(&claim.node)).for_each(|claim| claim.alone = None);
+        }
         let targets = targets(&wanted, &claims);
         let how = site.how(record);
         let grants =
