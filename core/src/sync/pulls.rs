@@ -109,9 +109,12 @@ impl Pulls {
         Some(peer)
     }
 
-    /// The queue position of the first peer that has no comparison under way.
+    /// The queue position of the first peer that has no comparison under way. Peers with a gap go first, because
+    /// get-or-starts wait for them.
     fn next(&self) -> Option<usize> {
-        self.queue.iter().position(|peer| self.rounds.iter().all(|round| round.peer != *peer))
+        let is_idle = |peer: &NodeId| self.rounds.iter().all(|round| round.peer != *peer);
+        let urgent = self.queue.iter().position(|peer| self.gaps.contains(peer) && is_idle(peer));
+        urgent.or_else(|| self.queue.iter().position(is_idle))
     }
 
     /// The comparison with this peer under this number, if it is under way.
@@ -172,6 +175,14 @@ impl Pulls {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_gap_goes_before_routine_comparisons() {
+        let (mut pulls, [routine, urgent]) = (Pulls::default(), ["n1", "n2"].map(|name| NodeId::new(name).unwrap()));
+        pulls.want(&routine);
+        pulls.note_gap(&urgent);
+        assert_eq!(pulls.begin(Time::ZERO), Some(urgent));
+    }
 
     #[test]
     fn only_a_comparison_that_begins_after_a_gap_closes_it() {
