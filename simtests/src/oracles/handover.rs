@@ -176,7 +176,11 @@ impl StateMoves {
             member.is_some_and(|member| truth.hosts[host].view.contains(member))
         };
         // That source may move its copy on to a third node, which may have met the first target meanwhile.
-        let was_lost = |other: &Key| truth.hosts[state.of.0].lost[other.0] > truth.instances[other].asked;
+        let source = &truth.hosts[state.of.0];
+        let was_lost = |other: &Key| {
+            let (lost, met) = (source.lost[other.0], source.met[other.0]);
+            lost > truth.instances[other].asked && (met < lost || truth.now - met <= truth.overlap())
+        };
         let must_know = |other: &Key| truth.bounds.mutex || other.0 == host || sees(other.0) && !was_lost(other);
         let serves = |other: &&Key| **other != key && truth.instances[*other].serves();
         let twice = truth.live(id).iter().filter(serves).find(|other| must_know(other) && has_it(other));

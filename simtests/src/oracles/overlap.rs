@@ -1,9 +1,9 @@
 //! Limits on the number of copies: invariants S2, S3 and S12 of `simtests/README.md`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{Effect, Input, Request};
-use process_hub_core::id::ChildId;
+use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::id::{ChildId, NodeId, RequestId};
 use process_hub_core::steering::Steer;
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -43,8 +43,33 @@ fn fence_ends(truth: &Truth, host: HostId) -> u64 {
 /// limits how long they last.
 #[derive(Debug, Default)]
 pub(super) struct SettledSingleton {
-    /// Recent `migrate` requests under autonomous migration: the child, and the request's deadline.
-    migrations: Vec<(ChildId, u64)>,
+    migrations: BTreeMap<(HostId, RequestId), Migration>,
+}
+
+/// A recent `migrate` request under autonomous migration.
+#[derive(Debug)]
+struct Migration {
+    child: ChildId,
+    to: NodeId,
+    asked: u64,
+    deadline: u64,
+}
+
+impl SettledSingleton {
+    fn note_migration(&mut self, seen: &Seen<'_>, now: u64) {
+        match *seen {
+            Seen::Input { host, input: Input::Request { id, request } } => {
+                let Request::Steer { act: Steer::Migrate { id: child, to, timeout }, .. } = request else { return };
+                let (child, to, deadline) = (child.clone(), to.clone(), now.saturating_add(micros(*timeout)));
+                self.migrations.insert((host, *id), Migration { child, to, asked: now, deadline });
+            }
+            // A request that is refused at once has written no pin.
+            Seen::Effect { host, effect: Effect::Reply { id, reply: Reply::Steered(Err(_)) } } => {
+                self.migrations.retain(|key, migration| *key != (host, *id) || migration.asked < now);
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Oracle for SettledSingleton {
@@ -53,15 +78,12 @@ impl Oracle for SettledSingleton {
     }
 
     fn wants(&self) -> u32 {
-        kind::SERVING | kind::REQUEST
+        kind::SERVING | kind::REQUEST | kind::REPLY
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        if let Seen::Input { input: Input::Request { request, .. }, .. } = seen
-            && let Request::Steer { act: Steer::Migrate { id, timeout, .. }, .. } = request
-            && truth.bounds.autonomous
-        {
-            self.migrations.push((id.clone(), truth.now.saturating_add(micros(*timeout))));
+        if truth.bounds.autonomous {
+            self.note_migration(seen, truth.now);
         }
         let Seen::Serving { host, sequence } = *seen else { return };
         let Some(instance) = truth.instance(host, sequence) else { return };
@@ -77,8 +99,9 @@ impl Oracle for SettledSingleton {
         // its predecessor briefly both serve. Invariant S3 limits for how long.
         let most = truth.copies(host) * (1 + usize::from(truth.bounds.overlaps));
         // An autonomous node acts on the first pin that it sees, so each further concurrent `migrate` may add a copy.
-        self.migrations.retain(|(_, deadline)| !long(*deadline));
-        let rivals = self.migrations.iter().filter(|(id, _)| *id == instance.id).skip(1).count();
+        self.migrations.retain(|_, migration| !long(migration.deadline));
+        let recent = self.migrations.values().filter(|migration| migration.child == instance.id);
+        let rivals = recent.map(|migration| &migration.to).collect::<BTreeSet<_>>().len().saturating_sub(1);
         let other = beside.nth(most + rivals - 1);
         verdict.check(other.is_none(), host, &instance.id, || {
             let pid = other.map(|(_, other)| other.pid.to_string()).unwrap_or_default();

@@ -198,7 +198,7 @@ fn s16_connected_nodes_adopt_same_state() {
 
 #[test]
 fn s16_source_hands_over_again_only_after_losing_its_target() {
-    for has_lost in [false, true] {
+    for (has_lost, has_met) in [(false, false), (true, false), (true, true)] {
         let mut bench = Bench::settled(3);
         hot(&mut bench.watch.truth.bounds);
         bench.run(0, 1, 10);
@@ -207,9 +207,13 @@ fn s16_source_hands_over_again_only_after_losing_its_target() {
         if has_lost {
             bench.view(2, &[1, 2]);
         }
+        if has_met {
+            bench.view(2, &[0, 1, 2]);
+        }
+        bench.wait(2 * SECOND);
         bench.wait_by(1, 8, 10);
         bench.took(1, 8, (2, 1, 7), 2, false);
-        assert_eq!(bench.fired().contains(&"S16"), !has_lost);
+        assert_eq!(bench.fired().contains(&"S16"), !has_lost || has_met);
     }
 }
 
