@@ -82,6 +82,8 @@ pub(crate) enum Sabotage {
     ExportWithoutSnapshot = 80,
     MoveWithoutFence = 81,
     KeepSilentSlots = 94,
+    KeepQueuesInHead = 96,
+    TurnWithoutItems = 97,
     IgnoreRetryAfter = 98,
     SkipNotice = 99,
     IgnoreLimits = 100,

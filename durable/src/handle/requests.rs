@@ -5,6 +5,7 @@ use super::calling::{Ask, TIMEOUT};
 use crate::driver::Node;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Mark;
+use crate::record::spill::{names_from, request_name};
 use crate::record::{RequestId, Scheduled};
 
 impl Durables {
@@ -59,7 +60,8 @@ impl Durables {
     async fn dismiss(&self, kind: &str, id: &str, request: &str, fails: bool) -> Result<bool, DurableError> {
         let ((node, address), about) = (self.address(kind, id)?, |error: DurableError| error.about(kind, id));
         let request = request_id(request).map_err(about)?;
-        let Some(mut pending) = self.record(kind, id).await?.and_then(|mut it| it.pending.remove(&request)) else {
+        let record = self.record_with(kind, id, &[names_from(request_name(request))], 1).await?;
+        let Some(mut pending) = record.and_then(|mut it| it.pending.remove(&request)) else {
             return Ok(false);
         };
         require_protocol_6(&node).map_err(about)?;
