@@ -92,7 +92,9 @@ impl World {
     /// Makes an alarm or a request of any child due, in whatever stage that is.
     fn expedite(&mut self) {
         let child = self.any_child();
-        let record = self.store.record(&self.setting.config.key(&child)).unwrap_or_default();
+        let key = self.setting.config.key(&child);
+        let Some(head) = self.store.record(&key) else { return };
+        let record = head.with_rows(self.store.rows[&key].entries()).unwrap();
         let requests = record.pending.into_keys().map(Scheduled::Request);
         let all: Vec<_> = record.alarms.into_keys().map(Scheduled::Alarm).chain(requests).collect();
         if !all.is_empty() {

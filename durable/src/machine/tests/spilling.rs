@@ -115,8 +115,7 @@ fn a_message_does_not_wait_behind_a_long_queue_to_another_receiver() {
 
 #[test]
 fn a_cancellation_reaches_an_activity_in_a_row() {
-    let second = Duration::from_secs(1);
-    let policy = Policy { name: "pay", timeout: 30 * second, attempts: 1, backoff: second, at_once: 1 };
+    let policy = Policy::for_test("pay", 30, 1, 1);
     let mut desk = Desk::new(|config| config.kinds[0].activities.push(policy));
     let run = |id: u64| {
         let key = Target::Outside(id.to_string().into());
