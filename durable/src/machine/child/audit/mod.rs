@@ -378,7 +378,10 @@ impl Audit {
         let begun = self.next.check(self.head(), &record, write, &self.unstarted, step);
         self.postponed.extend(begun.alarms);
         self.postponed.retain(|name| record.alarms.contains_key(name));
-        self.unstarted = begun.attempts;
+        // After a conflict, the request of such an attempt may be in a row that the child has yet to read.
+        let is_seen = |attempt: AttemptId| self.head().pending.values().any(|it| it.stage == Stage::Running(attempt));
+        let unseen = self.unstarted.iter().copied().filter(|attempt| record.spilled.is_some() && !is_seen(*attempt));
+        self.unstarted = unseen.chain(begun.attempts).collect();
         self.versions.iter_mut().for_each(|versions| versions.push(row.as_ref().map(|_| *version)));
         let changes = std::mem::replace(&mut self.next, Changes::after(&record));
         self.next.see_clocks(step);
