@@ -108,14 +108,18 @@ impl Child {
         };
         // Rule 53: an attempt starts only after the write that holds it.
         let stored = if sabotaged!(step, AttemptBeforeWrite) { u64::MAX } else { draft.stored.changes };
-        for claim in self.claims.written.extract_if(.., |claim| claim.changes <= stored) {
+        // After a conflict, only the rows of spilled queues show whether that write has landed.
+        let is_unread = draft.lacks_attempts();
+        let must_read = is_unread && step.is_hosted;
+        for claim in self.claims.written.extract_if(.., |claim| claim.changes <= stored && !must_read) {
             match draft.record.pending.get_mut(&claim.request).filter(|it| it.stage == Stage::Running(claim.attempt)) {
                 Some(pending) => draft.changes += u64::from(!pending.launch(claim, step)),
+                None if is_unread => claim.give_up(step),
                 None => step.shared.permits.release(claim.permit),
             }
         }
         let is_current = draft.advanced.0 == draft.changes && step.now.wall_ms < draft.advanced.1;
-        if step.is_hosted && !draft.lacks_attempts() && !(is_current && self.claims.granted.is_empty()) {
+        if step.is_hosted && !is_unread && !(is_current && self.claims.granted.is_empty()) {
             draft.advance_activities(&mut self.claims, step);
         }
         if !(step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {

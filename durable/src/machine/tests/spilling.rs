@@ -148,3 +148,27 @@ fn full_queues_refuse_calls_that_add_and_only_slow_messages() {
     desk.wait(100);
     assert_eq!((desk.bench.take(), desk.head().queued()), (vec!["answer 5".to_owned()], 10));
 }
+
+#[test]
+fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_conflict() {
+    for has_moved in [false, true] {
+        let mut desk = Desk::new(|config| config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 1)));
+        desk.call(1, Vec::new());
+        desk.bench.call(2, "a", "2");
+        desk.bench.take();
+        let pay = |id: u128| Pending::new("pay", Bytes::new(), Target::Outside(id.to_string().into()), 0, 900_000);
+        desk.bench.ran("a", 0, (1..=5).map(|id| Order::Request(id, pay(id).into())).collect());
+        let writes = |effect| if let Effect::Write(_, writes) = effect { Some(writes) } else { None };
+        let writes = desk.bench.effects.drain(..).find_map(writes).unwrap();
+        assert!(matches!(desk.store.write(&writes[0]), Written::Done) && desk.head().pending.is_empty());
+        desk.bench.written(&["a"], &Written::Conflict);
+        if has_moved {
+            desk.bench.input(Input::Ended(0, 0..=255));
+        }
+        desk.settle();
+        let effects = &desk.bench.effects;
+        let has_begun = effects.iter().any(|effect| matches!(effect, Effect::Attempt(..)));
+        let is_referred = effects.iter().any(|effect| matches!(effect, Effect::Refer(.., it) if it.is_unstarted()));
+        assert_eq!((has_begun, is_referred), (!has_moved, has_moved));
+    }
+}
