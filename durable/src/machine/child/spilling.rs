@@ -101,7 +101,7 @@ impl Draft {
         self.store_items(self.record.items().chain(lanes).collect(), step);
         self.summarise();
         self.evict(needed, deliveries, step);
-        let due_ms = self.queues_due_ms(step.now.wall_ms);
+        let due_ms = self.queues_due_ms(step);
         self.record.spilled.get_or_insert_default().due_ms = due_ms;
         let mut head = self.record.clone();
         self.window.rows.values().flatten().for_each(|item| head.move_out(item));
@@ -227,14 +227,25 @@ impl Draft {
         self.window.bytes = self.window.rows.values().map(|item| memory(item.as_ref())).sum();
     }
 
+    /// When the next deliveries may begin: those of the lanes in memory, and the first of the lanes in rows.
+    pub(super) fn lane_retries(&self) -> impl Iterator<Item = Schedule> {
+        let unread = self.record.spilled.iter().flat_map(|spilled| &spilled.agendas);
+        let unread = unread.filter_map(|(agenda, &(at_ms, _))| match agenda {
+            Agenda::Fresh => Some(Schedule::default()),
+            Agenda::Failing => Some(Schedule { at_ms, attempts: 0 }),
+            _ => None,
+        });
+        self.window.lanes.values().map(Lane::retry).chain(unread)
+    }
+
     /// When the items need the child awake: those in memory, and those in rows.
-    fn queues_due_ms(&self, wall_ms: u64) -> u64 {
-        let Record { alarms, pending, outbox, spilled, .. } = &self.record;
-        let resend = |retry: Schedule| wall_ms.saturating_add(retry.resend_ms(wall_ms));
+    fn queues_due_ms(&self, step: &Step<'_>) -> u64 {
+        let (Record { alarms, pending, outbox, spilled, .. }, wall_ms) = (&self.record, step.now.wall_ms);
+        // Rule 34: once the shard has ended, no delivery from here is to come.
+        let wait_ms = if step.is_hosted { Schedule::resend_ms } else { Schedule::wait_ms };
         let unread = spilled.as_deref().into_iter().flat_map(|Spilled { agendas, .. }| agendas);
         let unread = unread.filter_map(|(agenda, &(at_ms, _))| match agenda {
-            Agenda::Fresh => Some(resend(Schedule::default())),
-            Agenda::Failing => Some(resend(Schedule { at_ms, attempts: 0 })),
+            Agenda::Fresh | Agenda::Failing => None,
             // The activity ahead of these may wait for a permit. It has a time of its own.
             Agenda::Ready(_) if self.record.has_request_by(agenda, at_ms) => None,
             // A time in the past is only a place in these agendas, and must not count as overdue.
@@ -242,7 +253,7 @@ impl Draft {
             _ => Some(at_ms),
         });
         let times = alarms.values().map(|alarm| alarm.at_ms).chain(pending.values().map(Pending::due_ms));
-        let lanes = self.window.lanes.values().map(|lane| resend(lane.retry()));
+        let lanes = self.lane_retries().map(|retry| wall_ms.saturating_add(wait_ms(retry, wall_ms)));
         let report = outbox.next_report(wall_ms).map(|(at_ms, _)| at_ms.max(wall_ms));
         times.chain(lanes).chain(report).chain(unread).min().unwrap_or(u64::MAX)
     }

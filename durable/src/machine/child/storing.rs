@@ -12,7 +12,7 @@ use super::{Call, Child, Step};
 use crate::index::Index;
 use crate::machine::{Effect, Note};
 use crate::record::rows::{Area, RowIndex};
-use crate::record::{Keys, Record};
+use crate::record::{Keys, Record, Schedule};
 use crate::store::{Loaded, Read, Row, RowWrite, StoreError, Version, Write, Written};
 use crate::wire::{Answer, CallKey, Op, Refusal, Why};
 
@@ -110,7 +110,7 @@ impl Child {
             draft.changes += u64::from(self.deliveries.is_idle());
         }
         if let Some(draft) = self.draft.as_mut().filter(|draft| draft.is_stored()) {
-            draft.changes += u64::from(delays_next_host(&draft.record, step));
+            draft.changes += u64::from(delays_next_host(draft, step));
         }
         let needs_proof = self.needs_proof() || self.wake_needs_proof();
         let needed = self.needed(step);
@@ -274,11 +274,14 @@ impl Child {
 
 /// Whether the shard has ended here, and the record has messages that are ready before it is due. Rule 34: such a record
 /// is written as due, so that the first scan of the next host resends them.
-fn delays_next_host(Record { outbox, .. }: &Record, step: &Step<'_>) -> bool {
-    let wall_ms = step.now.wall_ms;
+fn delays_next_host(draft: &Draft, step: &Step<'_>) -> bool {
+    let (Record { outbox, spilled, .. }, wall_ms) = (&draft.record, step.now.wall_ms);
+    let is_ready = |retry: Schedule| retry.wait_ms(wall_ms) == 0;
     !step.is_hosted
-        && outbox.resend.at_ms > wall_ms
-        && outbox.firsts().any(|(_, sent)| sent.retry.wait_ms(wall_ms) == 0)
+        && match spilled {
+            Some(spilled) => spilled.due_ms > wall_ms && draft.lane_retries().any(is_ready),
+            None => outbox.resend.at_ms > wall_ms && outbox.firsts().any(|(_, sent)| is_ready(sent.retry)),
+        }
 }
 
 /// Builds the request that writes all changes in `draft`. Rule 2: it succeeds only if the store still has the version
@@ -292,7 +295,7 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
         draft.move_parked_out(step);
     }
     draft.record.outbox.schedule(step.now.wall_ms);
-    if delays_next_host(&draft.record, step) {
+    if delays_next_host(draft, step) {
         draft.record.outbox.resend.at_ms = step.now.wall_ms;
     }
     let spilled_head = draft.spill(needed, deliveries, step);

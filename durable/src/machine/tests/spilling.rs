@@ -172,3 +172,13 @@ fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_confli
         assert_eq!((has_begun, is_referred), (!has_moved, has_moved));
     }
 }
+
+#[test]
+fn a_shard_that_ends_leaves_a_sender_with_messages_in_rows_due() {
+    let mut desk = Desk::new(|_| {});
+    desk.call(1, vec![send("b", 1); 6]);
+    assert_eq!(desk.head().spilled.unwrap().due_ms, 5_050);
+    desk.bench.input(Input::Ended(0, 0..=255));
+    desk.settle();
+    assert_eq!((desk.head().due_ms(0), desk.bench.host.is_settled(0, 0..=255)), (Some(50), true));
+}
