@@ -38,7 +38,7 @@ impl Content {
             let current = table.entries().filter(|entry| entry.key.starts_with(&prefix));
             rows.extend(current.filter_map(|entry| head.exported(entry.clone())));
         }
-        Self { head, rows }
+        Self { head, rows: data(&rows).cloned().collect() }
     }
 
     /// Adds the next record of the child's export.

@@ -182,3 +182,16 @@ fn a_shard_that_ends_leaves_a_sender_with_messages_in_rows_due() {
     desk.settle();
     assert_eq!((desk.head().due_ms(0), desk.bench.host.is_settled(0, 0..=255)), (Some(50), true));
 }
+
+#[test]
+fn a_simulation_finds_a_child_with_spilled_queues_equal_to_its_export() {
+    use crate::backup::simulated::Content;
+    use crate::record::export::{End, Mark, Part};
+    let mut desk = Desk::new(|_| {});
+    desk.call(1, ten_alarms());
+    let (head, (key, table)) = (desk.head(), desk.store.rows.first_key_value().unwrap());
+    let rows: Vec<_> = table.entries().filter_map(|entry| head.exported(entry.clone())).collect();
+    let (end, mut exported) = (End::Head(head.into(), rows.len() as u64), Content::default());
+    exported.add("k", "a", &Part { start: Mark::default(), rows, end }.encode()).unwrap();
+    assert_eq!(exported, Content::stored(&desk.store, key));
+}
