@@ -10,7 +10,7 @@ use crate::api::activities::{ActivitiesRow, ActivityRow, LimitsBody};
 use crate::api::durable::StoredRow;
 use crate::args::{DurableId, DurableLimit};
 use crate::failure::{Failure, Outcome};
-use crate::output::line;
+use crate::output::{line, warn};
 
 pub(super) fn limit(args: &DurableLimit) -> Outcome {
     let (hub, paused) = (at(&args.at)?, (args.pause || args.resume).then_some(args.pause));
@@ -52,14 +52,22 @@ pub(super) fn fire(child: &DurableId, alarm: &str) -> Outcome {
     Ok(())
 }
 
-/// Retries one request, or all that wait for a retry.
+/// The warning for a child with more requests than its node lists.
+fn unlisted(row: &StoredRow) -> Option<String> {
+    let (listed, count) = (row.pending.len(), row.unlisted_pending?);
+    Some(format!("{count} further requests keep their back-offs: repeat the command once these {listed} have ended"))
+}
+
+/// Retries one request, or all listed ones that wait for a retry.
 pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
     let (hub, path, mut retried) = (at(&child.at)?, path(child), Vec::new());
     let requests = match only {
         Some(request) => vec![request.to_owned()],
         None => {
-            let pending = hub.get::<StoredRow>(&path)?.pending.into_iter();
-            pending.filter(|it| it.attempts > 0 || it.error.is_some()).filter_map(|it| it.id).collect()
+            let row: StoredRow = hub.get(&path)?;
+            unlisted(&row).into_iter().for_each(warn);
+            let failed = row.pending.into_iter().filter(|it| it.attempts > 0 || it.error.is_some());
+            failed.filter_map(|it| it.id).collect()
         }
     };
     for request in requests {
@@ -72,4 +80,18 @@ pub(super) fn retry(child: &DurableId, only: Option<&str>) -> Outcome {
     let text = format!("{} retried", retried.len());
     line(if child.at.client.json { json!({ "retried": retried }).to_string() } else { text });
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_retry_warns_of_the_requests_that_it_cannot_reach() {
+        let row = json!({ "deleted": false, "state": 0, "alarms": [], "keys": 0, "unsent": 0, "bytes": 0 });
+        let row: StoredRow = serde_json::from_value(row).unwrap();
+        assert_eq!(unlisted(&row), None);
+        let warning = unlisted(&StoredRow { unlisted_pending: Some(7), ..row }).unwrap();
+        assert!(warning.starts_with("7 further requests keep their back-offs"), "{warning}");
+    }
 }
