@@ -147,3 +147,50 @@ fn full_queues_refuse_calls_that_add_and_only_slow_messages() {
     desk.wait(100);
     assert_eq!((desk.bench.take(), desk.head().queued()), (vec!["answer 5".to_owned()], 10));
 }
+
+#[test]
+fn an_attempt_in_a_row_begins_or_is_referred_if_its_write_lands_despite_a_conflict() {
+    for has_moved in [false, true] {
+        let mut desk = Desk::new(|config| config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 1)));
+        desk.call(1, Vec::new());
+        desk.bench.call(2, "a", "2");
+        desk.bench.take();
+        let pay = |id: u128| Pending::new("pay", Bytes::new(), Target::Outside(id.to_string().into()), 0, 900_000);
+        desk.bench.ran("a", 0, (1..=5).map(|id| Order::Request(id, pay(id).into())).collect());
+        let writes = |effect| if let Effect::Write(_, writes) = effect { Some(writes) } else { None };
+        let writes = desk.bench.effects.drain(..).find_map(writes).unwrap();
+        assert!(matches!(desk.store.write(&writes[0]), Written::Done) && desk.head().pending.is_empty());
+        desk.bench.written(&["a"], &Written::Conflict);
+        if has_moved {
+            desk.bench.input(Input::Ended(0, 0..=255));
+        }
+        desk.settle();
+        let effects = &desk.bench.effects;
+        let has_begun = effects.iter().any(|effect| matches!(effect, Effect::Attempt(..)));
+        let is_referred = effects.iter().any(|effect| matches!(effect, Effect::Refer(.., it) if it.is_unstarted()));
+        assert_eq!((has_begun, is_referred), (!has_moved, has_moved));
+    }
+}
+
+#[test]
+fn a_shard_that_ends_leaves_a_sender_with_messages_in_rows_due() {
+    let mut desk = Desk::new(|_| {});
+    desk.call(1, vec![send("b", 1); 6]);
+    assert_eq!(desk.head().spilled.unwrap().due_ms, 5_050);
+    desk.bench.input(Input::Ended(0, 0..=255));
+    desk.settle();
+    assert_eq!((desk.head().due_ms(0), desk.bench.host.is_settled(0, 0..=255)), (Some(50), true));
+}
+
+#[test]
+fn a_simulation_finds_a_child_with_spilled_queues_equal_to_its_export() {
+    use crate::backup::simulated::Content;
+    use crate::record::export::{End, Mark, Part};
+    let mut desk = Desk::new(|_| {});
+    desk.call(1, ten_alarms());
+    let (head, (key, table)) = (desk.head(), desk.store.rows.first_key_value().unwrap());
+    let rows: Vec<_> = table.entries().filter_map(|entry| head.exported(entry.clone())).collect();
+    let (end, mut exported) = (End::Head(head.into(), rows.len() as u64), Content::default());
+    exported.add("k", "a", &Part { start: Mark::default(), rows, end }.encode()).unwrap();
+    assert_eq!(exported, Content::stored(&desk.store, key));
+}
