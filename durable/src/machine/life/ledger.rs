@@ -49,7 +49,7 @@ pub(super) struct Ledger {
     /// The rows that belong to each state, by its stamp. The first is that of a child without a state.
     pub(super) data: Vec<Data>,
     /// The turns of each write, and whether its node could use rows.
-    writes: BTreeMap<Version, (Vec<Applied>, bool)>,
+    writes: BTreeMap<Version, (Vec<Applied>, bool, u64)>,
     children: BTreeMap<Address, Child>,
     /// Every message, by its sender's id and its number.
     letters: BTreeMap<(u128, u64), Letter>,
@@ -255,11 +255,11 @@ impl Ledger {
         }
     }
 
-    pub(super) fn writing(&mut self, version: Version, mut turns: Vec<Applied>, has_rows: bool) {
+    pub(super) fn writing(&mut self, version: Version, mut turns: Vec<Applied>, has_rows: bool, wall_ms: u64) {
         // The ledger must not keep the node's events and rows in memory.
         let is_payload = |order: &Order| matches!(order, Order::Row { .. } | Order::Publish { .. });
         turns.iter_mut().for_each(|turn| turn.orders.retain(|order| !is_payload(order)));
-        self.writes.insert(version, (turns, has_rows));
+        self.writes.insert(version, (turns, has_rows, wall_ms));
     }
 
     fn deletes(&self, write: &RowWrite) -> bool {
@@ -268,6 +268,8 @@ impl Ledger {
 
     /// Checks a write that is about to land on these rows, while no clock is beyond `latest_ms`.
     pub(super) fn check_keys(&self, at: &Address, write: &RowWrite, record: &Record, table: &RowTable, latest_ms: u64) {
+        // The writer's clock may have gone back since the write left.
+        let latest_ms = latest_ms.max(self.writes[&write.head.version].2);
         let is_kept = |key: &Bytes| row(table, write, key.clone()).is_some_and(|row| row.expires_ms > Some(latest_ms));
         for key in write.removals.iter().filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)) {
             let name = match Name::of(&key[PREFIX..]) {
@@ -292,7 +294,7 @@ impl Ledger {
     }
 
     pub(super) fn landed(&mut self, now: u64, address: &Address, write: &RowWrite, head: &Record, table: &RowTable) {
-        let (turns, has_rows) = self.writes[&write.head.version].clone();
+        let (turns, has_rows, _) = self.writes[&write.head.version].clone();
         let record = &head.clone().with_rows(table.entries()).unwrap();
         let sends = turns.iter().flat_map(|turn| &turn.orders).filter(|order| matches!(order, Order::Send { .. }));
         let mut next = (record.outbox.sender, record.outbox.next - sends.count() as u64);

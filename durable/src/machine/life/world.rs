@@ -297,7 +297,8 @@ impl World {
             Effect::Publish(address, before, events) => self.ledger.published(&address, before, &events),
             Effect::Writing(version, turns) => {
                 let settings = self.nodes[&boot].host.settings();
-                self.ledger.writing(version, turns, settings.has_rows && settings.may_extend());
+                let (has_rows, wall_ms) = (settings.has_rows && settings.may_extend(), self.clock(boot).wall_ms);
+                self.ledger.writing(version, turns, has_rows, wall_ms);
             }
             Effect::Note(..) => {}
         }
