@@ -50,7 +50,8 @@ impl Child {
         let Some(advanced_at) = self.advanced_at.filter(|_| matches!(request.agenda().0, Agenda::Ready(_))) else {
             return due(request);
         };
-        let ahead = self.pending.values().filter(|it| it.stage == Stage::Queued && it.name == request.name);
+        let ahead =
+            self.pending.values().filter(|it| it.agenda().0 == request.agenda().0 && it.agenda() <= request.agenda());
         ahead.map(due).fold(due(request).max(advanced_at), u64::max)
     }
 }
