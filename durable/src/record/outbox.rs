@@ -165,6 +165,20 @@ impl Outbox {
         }
     }
 
+    /// Formats 1 and 2 have one count of attempts for all receivers. Without that count, a sender that sleeps between its
+    /// retries would never back off.
+    pub(crate) fn keep_attempts(&mut self, is_plain: bool) {
+        let fewest = || self.firsts().map(|(_, sent)| sent.retry.attempts).min();
+        self.resend.attempts = is_plain.then(fewest).flatten().unwrap_or(0);
+    }
+
+    /// Gives that count to the first message for each receiver, after a load.
+    pub(crate) fn restore_attempts(&mut self) {
+        let (attempts, mut seen) = (self.resend.attempts, BTreeSet::new());
+        let plain = self.messages.values_mut().filter(|sent| attempts > 0 && sent.until_ms == 0);
+        plain.filter(|sent| seen.insert(sent.to.clone())).for_each(|sent| sent.retry.attempts = attempts);
+    }
+
     pub(super) fn due_ms(&self) -> Option<u64> {
         (!self.messages.is_empty() || self.parked_len() > 0).then_some(self.resend.at_ms)
     }

@@ -139,6 +139,7 @@ impl Draft {
             turns: Vec::new(),
         };
         draft.layers.ignores = (sabotaged!(step, ReadPastWrite), sabotaged!(step, ForgetLandedRows));
+        draft.record.outbox.restore_attempts();
         draft.stamp_messages(0, step);
         draft.mark_asks(step);
         draft

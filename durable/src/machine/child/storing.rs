@@ -295,6 +295,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
         draft.move_parked_out(step);
     }
     draft.record.outbox.schedule(step.now.wall_ms);
+    let is_plain = !draft.may_extend(step);
+    draft.record.outbox.keep_attempts(is_plain);
     if delays_next_host(draft, step) {
         draft.record.outbox.resend.at_ms = step.now.wall_ms;
     }
