@@ -19,7 +19,6 @@
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::repeat;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -32,7 +31,6 @@ use super::world::EPOCH_MS;
 use super::{HOUR, MINUTE, SECOND};
 use crate::machine::{Address, Config, Delivery};
 use crate::record::rows::{self, Name, PREFIX};
-use crate::record::spill::is_queued;
 use crate::record::{ENTRY, Order, Pending, Receiver, Record, RequestId, Sent, decode_value, millis};
 use crate::simulation::{Applied, CallName, Cause, RowTable};
 use crate::store::{Entry, RowRead, RowWrite, Select, Version};
@@ -316,13 +314,8 @@ impl Ledger {
         check!("growth", !has_rows || keys <= most_keys, "{address:?} writes {keys} keys with each call");
         check!("growth", head.size() <= 2 * sizes.record, "{address:?} has a head of {} bytes", head.size());
         check!("growth", !has_rows || head.queues_size() <= sizes.queues, "{address:?} writes long queues each time");
-        // The rows of a small item, with their keys and the names of fields, have several times its size.
-        let changes =
-            write.puts.iter().map(|put| (&put.key, put.value.len())).chain(write.removals.iter().zip(repeat(0)));
-        let queued: usize =
-            changes.filter(|(key, _)| is_queued(&key[PREFIX..])).map(|(key, len)| key.len() + len).sum();
-        let (bytes, most) = (write.size() - queued + queued / 8, 6 * sizes.record + 2 * sizes.unwritten);
-        check!("growth", bytes <= most, "{address:?} writes {} bytes at once", write.size());
+        let most = 6 * sizes.record + 2 * sizes.unwritten;
+        check!("growth", write.size() <= most, "{address:?} writes {} bytes at once", write.size());
         let trimmed = write.removals.iter().filter(|key| key[PREFIX] == b'l');
         let trimmed = trimmed.filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)).count();
         let orders = turns.iter().flat_map(|turn| &turn.orders);

@@ -70,9 +70,7 @@ impl Memory {
         let (awake, bytes) = gauges.fold((0, 0), |(awake, bytes), it| (awake + it.awake, bytes + it.bytes));
         // Scheduled work wakes children beyond the budget, and each child may grow by one turn and one read.
         check!("memory", awake <= budget.children + sizes.alarms, "{awake} children are awake under {budget:?}");
-        // A child with spilled queues also reads the first items of each agenda, since it could not go on without them.
-        let reads = if host.settings().has_rows { 5 } else { 1 };
-        let slack = sizes.alarms * CHILD_BYTES + awake * reads * (sizes.record + sizes.rows);
+        let slack = sizes.alarms * CHILD_BYTES + awake * (sizes.record + sizes.rows);
         check!("memory", bytes <= budget.bytes + slack, "{awake} children take {bytes} bytes under {budget:?}");
     }
 }
