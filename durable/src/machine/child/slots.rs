@@ -111,14 +111,20 @@ impl Deliveries {
         }
     }
 
-    /// Whether a delivery of this queue may begin. If it only lacks a slot, the child looks again once one is free.
-    pub(super) fn admits(&mut self, queue: &Queue<'_>, step: &Step<'_>) -> bool {
+    /// Whether the limits for silent deliveries allow one more.
+    fn has_room(&self, is_retry: bool, step: &Step<'_>) -> bool {
         let (slots, most_bytes) = (step.sizes().deliveries, RECORDS * step.sizes().record);
         let fits = |load: Load, parts: usize| load.count < slots * PER_SLOT / parts && load.bytes < most_bytes / parts;
         let has_memory = self.all.count < slots || !step.is_over_budget && !sabotaged!(step, KeepSilentSlots);
-        if !(has_memory && fits(self.all, 1) && (!is_retry(queue) || fits(self.retries, 2))) {
+        has_memory && fits(self.all, 1) && (!is_retry || fits(self.retries, 2))
+    }
+
+    /// Whether a delivery of this queue may begin. If it only lacks a slot, the child looks again once one is free.
+    pub(super) fn admits(&mut self, queue: &Queue<'_>, step: &Step<'_>) -> bool {
+        if !self.has_room(is_retry(queue), step) {
             return false;
         }
+        let slots = step.sizes().deliveries;
         reached!(Deliveries, if self.taken >= slots);
         if self.taken >= slots {
             self.looks_at = Some(step.now.time + SILENCE);
@@ -135,7 +141,7 @@ impl Deliveries {
         }
         (self.taken, self.overhead) = (self.taken + 1, self.all.count * step.sizes().delivery);
         reached!(Silent, if self.all.count > step.sizes().deliveries);
-        if !flight.is_retry && self.taken >= step.sizes().deliveries {
+        if !flight.is_retry && (self.taken >= step.sizes().deliveries || !self.has_room(false, step)) {
             self.last = Some(delivery.to.clone());
         }
         self.under_way.insert(delivery.to.clone(), flight);

@@ -43,6 +43,22 @@ fn receivers_with_long_queues_take_turns_with_a_later_one() {
 }
 
 #[test]
+fn receivers_take_turns_at_the_limit_of_silent_deliveries() {
+    let mut bench = Bench::new(|config| (config.sizes.deliveries, config.sizes.batch) = (2, 1));
+    bench.wake("a");
+    let silent: Vec<_> = (0..64).map(|number| format!("s{number:02}")).collect();
+    bench.send_to(&silent.iter().map(String::as_str).chain(["x", "x", "y"]).collect::<Vec<_>>());
+    (0..32).for_each(|_| bench.wait(100));
+    let mut begun = bench.deliveries();
+    assert_eq!(receivers(&begun), silent);
+    for next in ["x", "y", "x"] {
+        bench.input(Input::Delivered(address("a"), begun.remove(0), Receipt { applied: 1, stop: None, reply: None }));
+        begun = bench.deliveries();
+        assert_eq!(receivers(&begun), [next]);
+    }
+}
+
+#[test]
 fn first_attempts_come_before_all_retries_but_one() {
     let mut bench = Bench::new(|config| config.sizes.deliveries = 3);
     bench.enable_rows();
