@@ -1,11 +1,12 @@
-//! Measures very long queues. `QUEUE_SIZE` sets their length, and `--nocapture` shows the figures.
+//! Measures very long queues. `QUEUE_SIZE` sets their length, and `--nocapture` shows the figures. With
+//! `TIME_LIMITS=1`, a delay of 2 s fails.
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, join4};
 use process_hub::{ChildId, Hub, NodeHandle};
 use process_hub_durable::StateStore;
 use process_hub_durable::prelude::*;
@@ -155,17 +156,53 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
         join_all((first..senders.min(first + 200)).map(|it| send(format!("s{it}"), "hanging0", Task::Count))).await;
     }
 
-    let began = Instant::now();
-    send("w".into(), "healthy", Task::Count).await;
-    wait_for_count(&hub, "healthy", 1).await;
-    let (message, began) = (began.elapsed(), Instant::now());
-    cart(&hub, "c").ask(add("milk")).await.unwrap();
-    let call = began.elapsed();
-    wait(async || !cart(&hub, "bin").read(Items).await.unwrap().is_empty()).await;
-    let alarm = began.elapsed().saturating_sub(Duration::from_millis(300));
-    println!("beside {receivers} hanging receivers and {senders} waiting senders:");
-    println!("a message takes {message:.1?}, a call {call:.1?}, and an alarm with its message {alarm:.1?}");
-    assert_eq!(hub.durables().info("worker", "w").await.unwrap().unwrap().parked, 0);
+    // At full size, the span covers the end of the first deliveries, the receivers' timeouts and three waves of retries.
+    let span = Duration::from_millis(size() * 2 / 5);
+    let message = longest(span, async |round| {
+        let to = format!("healthy{round}");
+        send("w".into(), &to, Task::Count).await;
+        wait_for_count(&hub, &to, 1).await;
+    });
+    let call = longest(span, async |round| {
+        assert_eq!(cart(&hub, &format!("tea{round}")).ask(add("tea")).await, Ok(1));
+    });
+    let alarm = longest(span, async |round| {
+        cart(&hub, &format!("milk{round}")).ask(add("milk")).await.unwrap();
+        wait(async || cart(&hub, "bin").read(Items).await.unwrap().len() > round).await;
+    });
+    // This alarm has no limit, since it takes its turn among the senders' retries.
+    let own_alarm = longest(span, async |round| {
+        let id = format!("ringing{round}");
+        worker(&hub, &id).call(Task::Alarms(0..1, Some(0))).await.unwrap();
+        wait_for_count(&hub, &id, 1).await;
+    });
+    let (message, call, alarm, own_alarm) = join4(message, call, alarm, own_alarm).await;
+    // Milk turns sour after this long.
+    let alarm = alarm.saturating_sub(Duration::from_millis(300));
+    println!("the longest delays in {span:?}, beside {receivers} hanging receivers and {senders} waiting senders:");
+    println!("a message {message:.1?}, another kind's call {call:.1?}, its alarm with a message {alarm:.1?}");
+    println!("an alarm of the senders' own kind {own_alarm:.1?}");
+
+    let queued = async |id: &str| hub.durables().info("worker", id).await.unwrap().map(|it| (it.unsent, it.parked));
+    wait(async || queued("w").await.is_some_and(|(unsent, _)| unsent as u64 <= receivers)).await;
+    assert_eq!(queued("w").await, Some((receivers as usize, 0)));
+    for number in (0..senders).step_by(97) {
+        assert_eq!(queued(&format!("s{number}")).await, Some((1, 0)), "s{number} does not wait");
+    }
+    let has_limits = std::env::var("TIME_LIMITS").is_ok_and(|value| value == "1");
+    assert!(!has_limits || message.max(call).max(alarm) < Duration::from_secs(2));
+}
+
+/// Repeats some work throughout a span, and returns its longest time. The work gets the number of its round.
+async fn longest(span: Duration, work: impl AsyncFn(usize)) -> Duration {
+    let (end, mut longest, mut round) = (Instant::now() + span, Duration::ZERO, 0);
+    while Instant::now() < end {
+        let began = Instant::now();
+        work(round).await;
+        (longest, round) = (longest.max(began.elapsed()), round + 1);
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    longest
 }
 
 #[tokio::test(flavor = "multi_thread")]
