@@ -1,0 +1,137 @@
+#!/usr/bin/env python3
+"""Measures the orders a second of two shop programs, in turns. Each turn has a new node on a new SQLite file.
+
+Callers place orders through the gateway, and the provider answers at once. The clock stops when the ledger has all.
+"""
+
+import argparse
+import asyncio
+import json
+import os
+import re
+import resource
+import statistics
+import tempfile
+import time
+from collections.abc import Iterator
+
+TOKEN = "only-for-benchmarks-only-for-benchmarks"
+CALLERS = 64
+WARM_UP = 200
+TURN_LIMIT_S = 300
+
+
+async def read_message(reader: asyncio.StreamReader) -> tuple[bytes, bytes]:
+    head = await reader.readuntil(b"\r\n\r\n")
+    length = re.search(rb"(?i)content-length: *(\d+)", head)
+    return head, await reader.readexactly(int(length[1]) if length else 0)
+
+
+async def provider(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    try:
+        while True:
+            await read_message(reader)
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+    except (asyncio.IncompleteReadError, ConnectionError):
+        writer.close()
+
+
+class Gateway:
+    """One connection. Python's own HTTP client would take much of the processor time that the shop needs."""
+
+    def __init__(self, port: int) -> None:
+        self.port = port
+
+    async def __aenter__(self) -> "Gateway":
+        self.reader, self.writer = await asyncio.open_connection("127.0.0.1", self.port)
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        self.writer.close()
+
+    async def post(self, path: str, body: object) -> dict[str, int]:
+        text = json.dumps(body)
+        key = "idempotency-key: once\r\n" if "/call/" in path else ""
+        request = (
+            f"POST /v1/{path} HTTP/1.1\r\nhost: 127.0.0.1:{self.port}\r\nauthorization: Bearer {TOKEN}\r\n{key}"
+            f"content-type: application/json\r\ncontent-length: {len(text)}\r\n\r\n{text}"
+        )
+        while True:
+            self.writer.write(request.encode())
+            head, reply = await read_message(self.reader)
+            if head[9:12] not in (b"429", b"503", b"504"):
+                break
+            await asyncio.sleep(0.05)
+        if head[9:12] != b"200" or "Ok" not in json.loads(reply):
+            raise SystemExit(f"{path}: {head[9:12].decode()} {reply.decode()}")
+        return json.loads(reply)["Ok"]
+
+
+async def sell(port: int, orders: range) -> None:
+    """Places these orders of one cent each, and waits until they and all earlier ones are paid."""
+
+    async def caller(numbers: Iterator[int]) -> None:
+        async with Gateway(port) as gateway:
+            for number in numbers:
+                await gateway.post(f"order/o{number}/call/place", {"item": "tea", "count": 1, "card": "good"})
+
+    await asyncio.gather(*map(caller, [iter(orders)] * CALLERS))
+    async with Gateway(port) as gateway:
+        while (await gateway.post("ledger/main/query/show", None))["cents"] < orders.stop:
+            await asyncio.sleep(0.02)
+
+
+def children_seconds() -> float:
+    usage = resource.getrusage(resource.RUSAGE_CHILDREN)
+    return usage.ru_utime + usage.ru_stime
+
+
+async def turn(program: str, provider_port: int, orders: int) -> tuple[float, float]:
+    """Returns the orders a second, and the shop's processor time for each order in milliseconds, with its start."""
+    before, total = children_seconds(), WARM_UP + orders
+    with tempfile.TemporaryDirectory() as directory:
+        flags = ["--port=0", f"--provider=http://127.0.0.1:{provider_port}", f"--store=sqlite:{directory}/shop.db"]
+        environment = {**os.environ, "SHOP_TOKEN": TOKEN, "RUST_LOG": "warn"}
+        shop = await asyncio.create_subprocess_exec(program, *flags, env=environment, stdout=asyncio.subprocess.PIPE)
+        try:
+            address = shop.stdout and re.search(rb"127\.0\.0\.1:(\d+)", await shop.stdout.readline())
+            if not address:
+                raise SystemExit(f"{program} has not printed its address: give the path of a shop")
+            port = int(address[1])
+            async with Gateway(port) as gateway:
+                await gateway.post("item/tea/call/add", {"stock": total, "cents": 1})
+            await sell(port, range(WARM_UP))
+            began = time.monotonic()
+            await sell(port, range(WARM_UP, total))
+            rate = orders / (time.monotonic() - began)
+        finally:
+            if shop.returncode is None:
+                shop.kill()
+            await shop.wait()
+    return rate, (children_seconds() - before) * 1e3 / total
+
+
+async def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("before", help="the path of the earlier shop")
+    parser.add_argument("now", help="the path of today's shop, built with the same profile")
+    parser.add_argument("--orders", type=int, default=5_000)
+    parser.add_argument("--pairs", type=int, default=5)
+    args = parser.parse_args()
+    if min(args.orders, args.pairs) < 1:
+        parser.error("--orders and --pairs must be at least 1")
+    server = await asyncio.start_server(provider, "127.0.0.1", 0, backlog=4_096)
+    port, ratios = server.sockets[0].getsockname()[1], []
+    for pair in range(args.pairs):
+        rates = {}
+        for name in ("now", "before") if pair % 2 else ("before", "now"):
+            try:
+                rates[name], cost = await asyncio.wait_for(turn(getattr(args, name), port, args.orders), TURN_LIMIT_S)
+            except asyncio.TimeoutError:
+                raise SystemExit(f"{name}: not all orders are paid. If they have expired, lower --orders") from None
+            print(f"{name + ':':7} {rates[name]:.0f} orders a second, {cost:.2f} ms of processor time each", flush=True)
+        ratios.append(rates["now"] / rates["before"])
+    print(f"orders a second, now by before: {statistics.median(ratios):.2f} ({min(ratios):.2f} to {max(ratios):.2f})")
+
+
+asyncio.run(main())
