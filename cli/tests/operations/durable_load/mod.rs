@@ -3,6 +3,7 @@
 //! operations, and `DURABLE_FAULTS` is the number of faults.
 
 mod books;
+mod old_queues;
 mod upgrading;
 #[cfg(target_os = "linux")]
 mod waits;

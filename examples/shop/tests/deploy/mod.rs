@@ -2,6 +2,7 @@
 //! behind PgBouncer under `.ci/servers`, and otherwise SQLite.
 
 mod journal;
+mod old_release;
 mod operator;
 
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! The messages and the node that both banks share.
+//! The messages and the node that the banks share.
 
 use std::error::Error;
 
@@ -40,7 +40,7 @@ struct Args {
     #[arg(long)]
     admin: String,
     #[arg(long)]
-    advertise: String,
+    advertise: Option<String>,
     #[arg(long)]
     join: Vec<String>,
     #[arg(long)]
@@ -56,7 +56,8 @@ pub(crate) async fn run<D: Durable>() -> Result<(), Box<dyn Error>> {
     let (args, mut budget) = (Args::parse(), Budget::default());
     budget.children = args.awake_children;
     tracing_subscriber::fmt().with_env_filter(args.log).with_ansi(false).with_writer(std::io::stderr).init();
-    let node = process_hub_tcp::Node::builder(args.name).listen(args.listen).advertise(args.advertise);
+    let node = process_hub_tcp::Node::builder(args.name).listen(args.listen);
+    let node = args.advertise.into_iter().fold(node, |node, address| node.advertise(address));
     let node = args.max_protocol.into_iter().fold(node, |node, version| node.max_protocol(version));
     let (node, store) =
         (node.join(args.join).start().await?, AnyStore::from_url(&std::env::var("PROCESS_HUB_STORE")?)?);
