@@ -170,7 +170,7 @@ impl State {
                 world.log(machine, Event::Fault(text));
             }
         }
-        report(world, self.oracle.landed(write, self.tables.rows.get(&write.key)));
+        report(world, self.oracle.landed(write, self.sites[site].tables.rows.get(&write.key)));
         for event in self.oracle.events(write.version) {
             let epoch = write.row.as_ref().and_then(|row| epoch(&row.body)).unwrap_or_default();
             lock(&world.subscriptions).stored(world.now(), kind, &write.key.id, epoch, event);
