@@ -26,8 +26,17 @@ use crate::process::Process;
 /// Sizes reduced for simulation. Each kind's 256 shards (groups of durable children) are hosted by only eight ordinary
 /// children, which keeps runs quick. Pages, batches and the room for keys in a head are small, so that a few
 /// children and calls are enough to reach these limits.
-const SIZES: Sizes =
-    Sizes { shards_together: 32, page: 4, alarms: 32, keys: 200, rows: 2_000, batch: 4, ..Sizes::REAL };
+const SIZES: Sizes = Sizes {
+    shards_together: 32,
+    page: 4,
+    alarms: 32,
+    keys: 200,
+    queues: 400,
+    window: 4,
+    rows: 2_000,
+    batch: 4,
+    ..Sizes::REAL
+};
 
 /// Connects a hub to the run's first store or to the one after a move, if the hub has durable children.
 pub(crate) fn attach(hub: HubBuilder, process: &Process, has_moved: bool) -> HubBuilder {
