@@ -2,7 +2,7 @@
 //! node, then with three on an in-memory network. Counting this process's processor time keeps the results stable on a
 //! busy machine.
 //!
-//! `cargo bench -p process-hub [-- CHILDREN]`
+//! `cargo bench -p process-hub-driver [-- CHILDREN]`
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends where what it needs is not there")]
 

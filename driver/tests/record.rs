@@ -238,7 +238,7 @@ fn small() -> Vec<u8> {
 }
 
 /// Every release that supports this format version must read the golden file. If the format changes, raise its version
-/// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub --test it record`.
+/// and update the file: `UPDATE_GOLDEN=1 cargo test -p process-hub-driver --test it record`.
 #[test]
 fn records_match_the_golden_file() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/small-driver.phrec");

@@ -1,4 +1,4 @@
-//! Fuzz target for `hub/src/streams/fuzz.rs`, which the tests of streams run as well.
+//! Fuzz target for `driver/src/streams/fuzz.rs`, which the tests of streams run as well.
 
 #![no_main]
 

@@ -8,7 +8,7 @@ use process_hub::core::spec::ChildSpec;
 
 #[path = "../bodies/hooks.rs"]
 mod body;
-#[path = "../../hub/tests/support/mod.rs"]
+#[path = "../../driver/tests/support/mod.rs"]
 mod support;
 
 fuzz_target!(|bytes: &[u8]| {

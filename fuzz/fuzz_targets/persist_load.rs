@@ -1,4 +1,4 @@
-//! Fuzz target for `bodies/persist_load.rs`, which `hub/tests/record.rs` runs as well.
+//! Fuzz target for `bodies/persist_load.rs`, which `driver/tests/record.rs` runs as well.
 
 #![no_main]
 

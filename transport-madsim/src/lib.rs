@@ -23,6 +23,8 @@
 
 #![forbid(unsafe_code)]
 
+extern crate driver as process_hub;
+
 #[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]

@@ -16,6 +16,8 @@
 
 #![forbid(unsafe_code)]
 
+extern crate driver as process_hub;
+
 mod platform;
 mod runtime;
 mod transport;

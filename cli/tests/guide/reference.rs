@@ -30,7 +30,7 @@ fn every_error_code_is_explained() {
     assert!(used.len() > 60, "{used:?}");
     assert_eq!(&used - &listed, BTreeSet::new(), "docs/errors.md lacks these");
     // The reasons why a node is not ready come from the lower layers.
-    let all = [admin, source("hub/src"), source("core/src")].concat();
+    let all = [admin, source("driver/src"), source("core/src")].concat();
     let known = literals(&all).map(|(_, name)| name).collect();
     assert_eq!(&listed - &known, BTreeSet::new(), "docs/errors.md invents these");
 }

@@ -1,0 +1,69 @@
+#![doc = include_str!("../README.md")]
+#![forbid(unsafe_code)]
+
+pub use driver::*;
+
+/// Durable children: named values that always exist, keep their state through any crash, and cost no memory while they
+/// are idle. Needs the feature `durable`, or that of a store: `sqlite`, `postgres` or `s3`.
+///
+/// A child's state is a record in a [store](durable::store) that all nodes share. A call is answered after its write,
+/// and takes effect once, however often it is repeated. A child acts through its [`Turn`](durable::Turn), and is called
+/// through a [`DurableRef`](durable::DurableRef). The guide is `docs/durable.md`, in the project's source.
+#[cfg(feature = "durable")]
+pub mod durable {
+    pub use process_hub_durable::*;
+}
+
+/// Runs nodes on tokio and TCP: begin with [`Node::builder`](tcp::Node::builder). Needs the feature `tcp`. The feature
+/// `tls` adds mutual TLS between nodes, and `signals` adds `leave_on_signal`.
+#[cfg(feature = "tcp")]
+pub mod tcp {
+    pub use process_hub_tcp::*;
+}
+
+/// Embeds the [admin API](admin::Admin) in your program, for probes, metrics, the live page and the command
+/// `process-hub`. Needs the feature `admin`.
+#[cfg(feature = "admin")]
+pub mod admin {
+    pub use process_hub_admin::*;
+}
+
+/// Serves durable children to applications over HTTP: begin with [`Gateway`](gateway::Gateway). Needs the feature
+/// `gateway`.
+#[cfg(feature = "gateway")]
+pub mod gateway {
+    pub use process_hub_admin::gateway::*;
+}
+
+/// A [client](client::Client) of the gateway. It needs a token and a tokio runtime, but no cookie, store or membership.
+/// Needs the feature `client`.
+#[cfg(feature = "client")]
+pub mod client {
+    pub use process_hub_client::*;
+}
+
+/// Tests your children in a [simulated cluster](turmoil::Simulation), under crashes and partitions. Needs the feature
+/// `turmoil`, which belongs in `[dev-dependencies]`.
+#[cfg(feature = "turmoil")]
+pub mod turmoil {
+    pub use process_hub_turmoil::*;
+}
+
+/// The same simulations as in `turmoil`, on madsim. Needs the feature `madsim`, which belongs in `[dev-dependencies]`,
+/// and the compiler flag `--cfg madsim`.
+#[cfg(feature = "madsim")]
+pub mod madsim {
+    pub use process_hub_madsim::*;
+}
+
+/// The items that most programs need, for `use process_hub::prelude::*`. Each feature adds its own. Unlike a glob of the
+/// crate's root, it does not hide Rust's `core`.
+pub mod prelude {
+    pub use driver::prelude::*;
+    #[cfg(feature = "gateway")]
+    pub use process_hub_admin::gateway::Gateway;
+    #[cfg(feature = "durable")]
+    pub use process_hub_durable::prelude::*;
+    #[cfg(feature = "tcp")]
+    pub use process_hub_tcp::Node;
+}
