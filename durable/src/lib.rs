@@ -95,20 +95,3 @@ pub use turn::Turn;
 pub mod prelude {
     pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, Turn};
 }
-
-/// The guide, so that its example is compiled as a test.
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable.md")]
-mod guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/subscriptions.md")]
-mod subscriptions {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-testing.md")]
-mod testing_guide {}
-
-#[cfg(doctest)]
-#[doc = include_str!("../../docs/durable-retries.md")]
-mod retries_guide {}

@@ -20,6 +20,5 @@ mod rows;
 mod s3;
 mod sqlite;
 mod support;
-mod tickets;
 mod traces;
 mod without_rows;

@@ -1,4 +1,14 @@
 #![doc = include_str!("../README.md")]
+//!
+//! | to | see |
+//! |---|---|
+//! | write a child | the macro [`child`](macro@child) or the trait [`Child`], and its [`Context`] |
+//! | open a hub, and register kinds of children | [`NodeHandle::hub`], [`HubConfig`], [`HubBuilder`] |
+//! | start, find and stop children | [`Hub`] |
+//! | call a child | [`ChildRef`] |
+//! | drain a node, or move a child | [`Operator`] |
+//! | use another runtime or network | [`Runtime`], [`Transport`], [`start`] |
+
 #![forbid(unsafe_code)]
 
 pub use driver::*;

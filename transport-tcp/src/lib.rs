@@ -74,33 +74,7 @@ pub use runtime::Tokio;
 pub use tls::{Identity, IdentityError, Tls, TlsError, TlsFiles};
 pub use transport::{Tcp, TcpIncoming};
 
-/// The README and the pages of the guide, so that their examples are compiled and run as tests.
+/// The example of this page needs the core with its feature `testing`. The package `manual` tests the other pages.
 #[cfg(doctest)]
-mod guide {
-    macro_rules! pages {
-        ($($page:ident = $path:literal),* $(,)?) => {
-            $(#[doc = include_str!(concat!("../../", $path))] mod $page {})*
-        };
-    }
-    pages!(
-        admin_api = "docs/admin-api.md",
-        children = "docs/children.md",
-        configuration = "docs/configuration.md",
-        custom_strategies = "docs/custom-strategies.md",
-        flight_recorder = "docs/flight-recorder.md",
-        handover = "docs/handover.md",
-        hooks = "docs/hooks.md",
-        introduction = "docs/introduction.md",
-        messaging = "docs/messaging.md",
-        readme = "README.md",
-        recovery = "docs/recovery.md",
-        replication = "docs/replication.md",
-        runtimes = "docs/runtimes.md",
-        starting = "docs/starting.md",
-        steering = "docs/steering.md",
-        testing = "docs/testing.md",
-        tutorial = "docs/tutorial.md",
-        types = "docs/types.md",
-        upgrading = "docs/upgrading.md",
-    );
-}
+#[doc = include_str!("../../docs/testing.md")]
+mod guide {}

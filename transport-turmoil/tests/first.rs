@@ -1,23 +1,17 @@
 use std::sync::Arc;
 
 use process_hub::prelude::*;
-use process_hub_turmoil::{Cluster, Faults, Simulation};
+use process_hub::turmoil::{Cluster, Faults, Simulation};
 
 /// The orders for a show, in the order of their seats.
+#[derive(Default)]
 struct Show(Vec<u64>);
 
-impl Child for Show {
-    const KIND: &'static str = "show";
-    type Args = ();
-    type Message = u64;
-    type Reply = usize;
-
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
-        Ok(Show(Vec::new()))
-    }
-
+#[process_hub::child(kind = "show", reply = usize, derive(Clone))]
+impl Show {
     /// Returns the order's seat. A caller may repeat an order.
-    async fn handle(&mut self, order: u64, _: &mut Context<Self>) -> usize {
+    #[call]
+    fn book(&mut self, order: u64) -> usize {
         self.0.iter().position(|known| *known == order).unwrap_or_else(|| {
             self.0.push(order);
             self.0.len() - 1
@@ -39,13 +33,13 @@ async fn sell(cluster: Arc<Cluster>) {
     cluster.hub(0).start_children(shows.map(|show| ChildSpec::of::<Show>(show, ()).unwrap())).await.unwrap();
     let buy = async |order| {
         let show = cluster.pick(order, &shows);
-        cluster.call::<Show>(show, order).await;
+        cluster.call::<Show>(show, ShowMessage::Book(order)).await;
         show
     };
     let sold = cluster.workload(40, buy).await;
     cluster.quiet().await;
     for show in shows {
-        let next_seat = cluster.call::<Show>(show, 1_000).await;
+        let next_seat = cluster.call::<Show>(show, ShowMessage::Book(1_000)).await;
         assert_eq!(next_seat, sold.iter().filter(|it| **it == show).count(), "{show} sells a seat twice");
     }
 }

@@ -5,9 +5,8 @@ use std::sync::Arc;
 
 use crate::both::ledger::{Ask, Book, Ledger};
 
-use process_hub::SpecExt;
-use process_hub::core::{config::Migration, spec::ChildSpec};
-use process_hub_turmoil::{Faults, Simulation};
+use process_hub::prelude::*;
+use process_hub::turmoil::{Faults, Simulation};
 
 #[test]
 fn each_payment_is_booked_once() {

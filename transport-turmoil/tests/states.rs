@@ -16,14 +16,14 @@ fn shows() -> Simulation {
 
 /// Starts a show and sells a seat. Returns the machine of the show, and then the other two.
 async fn open(cluster: &Cluster) -> [usize; 3] {
-    cluster.call_or_start::<Show>("carmen", (), 1).await;
+    cluster.call_or_start::<Show>("carmen", (), ShowMessage::Book(1)).await;
     cluster.quiet().await;
     let host = (0..3).find(|index| cluster.hub(*index).children().local().running().len() == 1).unwrap();
     [host, (host + 1) % 3, (host + 2) % 3]
 }
 
 async fn assert_state_is_kept(cluster: &Cluster) {
-    assert_eq!(cluster.call::<Show>("carmen", 2).await, 1);
+    assert_eq!(cluster.call::<Show>("carmen", ShowMessage::Book(2)).await, 1);
 }
 
 /// Lets the show's node begin to leave, and cordons both others before the show has moved. Returns how long the leave

@@ -41,7 +41,7 @@ macro_rules! release {
 release!(deployed:);
 release!(hooks: #[serde(default)] is_urgent: bool);
 
-use process_hub_turmoil::{Fault, Faults, Simulation};
+use process_hub::turmoil::{Fault, Faults, Simulation};
 
 #[test]
 fn an_upgrade_and_its_rollback_lose_no_delivery() {

@@ -1,4 +1,4 @@
-//! Runs the client sessions of the README and the manual against two real nodes.
+//! Runs the client sessions of the manual against two real nodes.
 
 #[path = "../guide/shell.rs"]
 mod shell;
@@ -21,12 +21,6 @@ fn session(page: &str, intro: &str) -> String {
         printed += &String::from_utf8_lossy(&output.stdout);
     }
     printed
-}
-
-#[test]
-fn the_quick_start_works() {
-    let printed = session(include_str!("../../../README.md"), "In a third terminal");
-    assert!(printed.contains(r#"{"value":13}"#), "{printed}");
 }
 
 #[test]

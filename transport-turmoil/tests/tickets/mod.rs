@@ -2,9 +2,9 @@
 
 #![allow(dead_code, unreachable_pub, clippy::duplicate_mod, reason = "the tutorial's crates are modules here")]
 
-#[path = "../../../durable/tests/tickets/flawed.rs"]
+#[path = "../../../tests/manual/tests/tickets/flawed.rs"]
 mod flawed;
-#[path = "../../../durable/tests/tickets/lib.rs"]
+#[path = "../../../tests/manual/tests/tickets/lib.rs"]
 mod lib;
 
 mod before_the_fix {

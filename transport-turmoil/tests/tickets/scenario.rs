@@ -1,9 +1,9 @@
 use std::sync::{Arc, Mutex};
 
-use process_hub_durable::prelude::*;
-use process_hub_turmoil::{Cluster, Faults, Simulation, note};
+use process_hub::prelude::*;
+use process_hub::turmoil::{Cluster, Faults, Simulation, note};
 use tickets::mail::{Mail, Mailer, Ticket};
-use tickets::{Show, Step};
+use tickets::{Show, ShowMessage, ShowReply};
 
 /// Every ticket that any node has mailed.
 #[derive(Default)]
@@ -27,7 +27,8 @@ fn simulation() -> Simulation {
 async fn sell(cluster: Arc<Cluster>) {
     let buy = async |number| {
         let buyer = format!("buyer{number}");
-        let seat = cluster.call_durable::<Show>("hamlet", Step::Buy(buyer.clone())).await.unwrap().unwrap();
+        let reply = cluster.call_durable::<Show>("hamlet", ShowMessage::Buy(buyer.clone())).await;
+        let Ok(ShowReply::Buy(Ok(seat))) = reply else { panic!("{buyer} gets no seat") };
         Ticket { show: "hamlet".into(), seat, buyer }
     };
     let sold = cluster.workload(20, buy).await;

@@ -1,11 +1,10 @@
 use std::error::Error;
 use std::sync::Arc;
 
+use process_hub::durable::store::Sqlite;
 use process_hub::prelude::*;
-use process_hub_durable::{prelude::*, store::Sqlite};
-use process_hub_tcp::Node;
 use tickets::mail::{Console, Mailer};
-use tickets::{Show, Step};
+use tickets::{Show, ShowCalls};
 
 async fn open(node: &process_hub::NodeHandle, store: Sqlite) -> Result<Hub, Box<dyn Error>> {
     let hub = node.hub(HubConfig::new("tickets".parse()?)).state_store(store);
@@ -16,7 +15,7 @@ async fn open(node: &process_hub::NodeHandle, store: Sqlite) -> Result<Hub, Box<
 
 async fn buy(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     let (show, buyer) = line.split_once(' ').ok_or("type a show and a name, such as `hamlet ann`")?;
-    let reply = hub.durable_ref::<Show>(show)?.call_once(buyer, Step::Buy(buyer.into())).await?;
+    let reply = hub.durable_ref::<Show>(show)?.buy_once(buyer, buyer.into()).await?;
     Ok(reply.map_or_else(|refusal| refusal.to_string(), |seat| format!("{buyer} has seat {seat}")))
 }
 

@@ -2,25 +2,18 @@
 //! time.
 
 use process_hub::prelude::*;
-use process_hub_tcp::Node;
 use std::error::Error;
 use std::io::stdin;
 use std::time::Duration;
 
 /// The score of one game.
+#[derive(Default)]
 struct Game(u32);
 
-impl Child for Game {
-    const KIND: &'static str = "game";
-    type Args = ();
-    type Message = u32;
-    type Reply = u32;
-
-    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
-        Ok(Game(0))
-    }
-
-    async fn handle(&mut self, points: u32, _: &mut Context<Self>) -> u32 {
+#[process_hub::child(kind = "game")]
+impl Game {
+    #[call]
+    fn add(&mut self, points: u32) -> u32 {
         self.0 += points;
         self.0
     }
@@ -40,7 +33,7 @@ async fn command(hub: &Hub, line: &str) -> Result<String, Box<dyn Error>> {
     let (name, points) = line.split_once(' ').ok_or("type a name and points, such as `chess 5`")?;
     let points = points.trim().parse()?;
     let game = hub.get_or_start::<Game>(name, ()).await?;
-    let score = game.call(points).await?;
+    let score = game.add(points).await?;
     let place = game.pid().map(|pid| format!(" on {}", pid.node)).unwrap_or_default();
     Ok(format!("{name} has {score}{place}"))
 }
