@@ -33,7 +33,7 @@ impl World {
             let handler = Script { panics: world.pick(&[0, 1, 2]), reply_bytes, ..Script::default() };
             let script = Script {
                 state_bytes: world.pick(&[0, 0, 0, record / 2, record / 4 * 3]),
-                sends: (0..world.draw(0..=3)).map(|_| (world.any_child(), handler.clone())).collect(),
+                sends: (0..world.pick(&[0, 1, 2, 3, 8])).map(|_| (world.any_child(), handler.clone())).collect(),
                 asks: has_requests,
                 runs: vec![Script { panics: 2, ..Script::default() }; usize::from(has_requests)],
                 ..Script::default()

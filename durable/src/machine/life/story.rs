@@ -236,6 +236,7 @@ impl World {
             12 => return self.silent_receivers(&hot, &other),
             13 if may_spill => return self.drain_queues(&hot, &other),
             14 | 15 if may_spill => self.long_queues(hot, &other),
+            13..=15 if self.setting.has_requests => self.fill_record(hot),
             _ => self.mixed_work(hot),
         };
         self.bad_weather(span);
