@@ -78,8 +78,8 @@ pub use driver::Workload;
 pub use driver::is_shard;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
-    ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, ExportPage, Imported, MessageBacklog, Reindexed,
-    SenderPage,
+    ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
+    MessageBacklog, Reindexed, SenderPage,
 };
 pub use index::{Hit, Index, IndexValue, Search, SearchPage};
 pub use kind::{Durable, OldState, Parked};

@@ -87,4 +87,5 @@ pub(crate) enum Sabotage {
     IgnoreRetryAfter = 98,
     SkipNotice = 99,
     IgnoreLimits = 100,
+    EraseCallers = 111,
 }

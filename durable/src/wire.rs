@@ -30,6 +30,10 @@ pub(crate) struct Request {
     /// Whether to refuse a named key that was used for another message.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_strict: bool,
+    /// Whether a child that wakes for this request sleeps again at once, so that a pass over many children keeps none in
+    /// memory. A host of protocol 5 ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_brief: bool,
     /// Present for a named key. A host of protocol 5 ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Box<Origin>>,
@@ -41,7 +45,7 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
-        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, origin: None, batch: None }
+        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, is_brief: false, origin: None, batch: None }
     }
 
     /// The memory that the request takes while it waits, in bytes.
@@ -54,6 +58,7 @@ impl Request {
             }
             Op::Settle(attempted) => OVERHEAD + attempted.result.as_ref().map_or_else(|it| it.text.len(), Bytes::len),
             Op::Expedite { work: Scheduled::Alarm(name), .. } => OVERHEAD + name.len(),
+            Op::Erase { rows, .. } => OVERHEAD + rows.iter().map(|name| ENTRY + name.len()).sum::<usize>(),
             Op::Delete { .. } | Op::Unpark { .. } | Op::Dismiss { .. } | Op::Expedite { .. } => OVERHEAD,
         }
     }
@@ -166,6 +171,11 @@ pub(crate) enum Op {
         key: CallKey,
         work: Scheduled,
     },
+    /// One step of an erasure, with the names of the rows of keys that it erases. A host of protocol 5 cannot read this.
+    Erase {
+        key: CallKey,
+        rows: Vec<Bytes>,
+    },
 }
 
 impl Op {
@@ -174,7 +184,7 @@ impl Op {
             Self::Call { key, .. } | Self::Delete { key } | Self::Unpark { key, .. } | Self::Dismiss { key, .. } => {
                 Some(key)
             }
-            Self::Expedite { key, .. } => Some(key),
+            Self::Expedite { key, .. } | Self::Erase { key, .. } => Some(key),
             Self::Query { .. } | Self::Settle(_) => None,
         }
     }

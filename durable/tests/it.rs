@@ -6,6 +6,7 @@ mod any_request;
 mod backup;
 mod bad_days;
 mod children;
+mod erasing;
 mod events;
 mod index;
 mod messages;

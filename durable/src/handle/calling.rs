@@ -21,9 +21,12 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const MAINTENANCE_PAUSE: Duration = Duration::from_millis(200);
 
 /// A request that has not yet been given the key that identifies its repeats.
+#[cfg_attr(not(feature = "json"), allow(dead_code, reason = "only the admin API deletes under a key"))]
 pub(super) enum Ask<'a> {
     Call { name: Option<&'a str>, message: Bytes, is_strict: bool, request: Option<u64> },
     Delete,
+    DeleteOnce(&'a str),
+    Erase(Vec<Bytes>),
     Unpark { number: u64, redeliver: bool },
     Dismiss { request: RequestId, fails: bool },
     Expedite(Scheduled),
@@ -77,6 +80,17 @@ impl Node {
         ask: Ask<'_>,
         timeout: Duration,
     ) -> Result<Bytes, DurableError> {
+        self.request_as(address, ask, timeout, false).await
+    }
+
+    /// See [`Request::is_brief`].
+    pub(super) async fn request_as(
+        &self,
+        address: &Address,
+        ask: Ask<'_>,
+        timeout: Duration,
+        is_brief: bool,
+    ) -> Result<Bytes, DurableError> {
         let about = |error: DurableError| error.about(self.state.names[address.kind], address.id.as_str());
         let (mut metered, mut awaited) = (self.meter(address), None);
         let mut numbered = || {
@@ -84,7 +98,7 @@ impl Node {
             awaited = Some(guard);
             key
         };
-        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. });
+        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. } | Ask::DeleteOnce(_));
         let origin = if let Ask::Call { name: Some(_), request, .. } = ask {
             let form =
                 self.state.fingerprints[address.kind].get_or_init(|| self.state.kinds[address.kind].fingerprint());
@@ -101,6 +115,8 @@ impl Node {
                 Op::Call { key: name.map_or_else(numbered, |name| CallKey::Named(name.into())), message }
             }
             Ask::Delete => Op::Delete { key: numbered() },
+            Ask::DeleteOnce(name) => Op::Delete { key: CallKey::Named(name.into()) },
+            Ask::Erase(rows) => Op::Erase { key: numbered(), rows },
             Ask::Unpark { number, redeliver } => Op::Unpark { key: numbered(), number, redeliver },
             Ask::Dismiss { request, fails } => Op::Dismiss { key: numbered(), request, fails },
             Ask::Expedite(work) => Op::Expedite { key: numbered(), work },
@@ -109,7 +125,7 @@ impl Node {
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let request = Request { is_strict, origin, ..Request::new(address.id.clone(), op) };
+        let request = Request { is_strict, is_brief, origin, ..Request::new(address.id.clone(), op) };
         let result = self.repeat(address.kind, request, timeout).await.and_then(|answer| match answer {
             Answer::Done(outcome) => Ok(outcome),
             _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
@@ -263,6 +279,7 @@ fn asked(op: &Op) -> Option<Asked> {
         Op::Delete { key } | Op::Unpark { key, .. } | Op::Dismiss { key, .. } | Op::Expedite { key, .. } => {
             Some(Asked::Call(CallName::of(key), Bytes::new()))
         }
+        Op::Erase { key, .. } => Some(Asked::Call(CallName::of(key), Bytes::new())),
         Op::Query { query, is_cached } => (!is_cached).then(|| Asked::Query(query.clone())),
         Op::Settle(_) => None,
     }

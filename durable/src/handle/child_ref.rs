@@ -206,8 +206,10 @@ impl<D: Durable> DurableRef<D> {
     async fn request(&self, ask: Ask<'_>) -> Result<D::Reply, DurableError> {
         let is_call = !matches!(ask, Ask::Query { .. });
         let reply = self.node.request(&self.address, ask, self.timeout).await?;
-        layer::decode(&reply)
-            .map_err(|error| self.invalid(format_args!("its reply does not fit: {error}")).perhaps(is_call))
+        layer::decode(&reply).map_err(|error| match reply.is_empty() {
+            true => self.invalid("it has taken effect, but an operator has erased its reply").perhaps(is_call),
+            false => self.invalid(format_args!("its reply does not fit: {error}")).perhaps(is_call),
+        })
     }
 
     fn other_reply<M>(&self) -> DurableError {

@@ -1,13 +1,17 @@
 //! The handles that programs use: additions to the hub's builder and to the hub, and the handle of one child.
 
+#[cfg(feature = "json")]
+mod bulk;
 mod calling;
 mod catalog;
 mod child_ref;
+mod erasing;
 #[cfg(feature = "json")]
 mod json;
 mod limits;
 mod messages;
 mod older_keys;
+mod prefixes;
 mod requests;
 mod searching;
 mod subscribing;
@@ -19,6 +23,7 @@ pub(crate) use calling::{LONGEST_ATTEMPT, Numbers};
 pub(crate) use catalog::{BATCH, read_head, require_own_store, unreadable};
 pub use catalog::{Durables, ExportPage, Imported};
 pub use child_ref::DurableRef;
+pub use erasing::{Erasure, ErasurePage};
 pub use limits::ActivityInfo;
 pub use messages::{MessageBacklog, SenderPage};
 use process_hub::layer::Layer;

@@ -8,6 +8,7 @@
 //! | `pending` | the activities and asks whose results the child has not handled |
 //! | `notice` | the failed attempts that the child has not handled |
 //! | `expediting` | makes an alarm or a retry due now |
+//! | `erasing` | the part of the keys that outlasts an erasure |
 //! | `rows` | the keys of rows, and the head's account of them |
 //! | `spill` | the queues that have moved to rows |
 //! | `format` | the stored forms |
@@ -15,6 +16,7 @@
 //! | `info` | summaries for users |
 
 mod digest;
+mod erasing;
 mod expediting;
 pub(crate) mod export;
 mod format;
@@ -40,6 +42,7 @@ use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 
 pub(crate) use self::digest::{Identity, Origin, digest, is_another_call, request_digest};
+pub(crate) use self::erasing::erased_row;
 pub(crate) use self::expediting::Scheduled;
 pub(crate) use self::format::{decode_value, encode_value};
 pub use self::info::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
@@ -210,6 +213,8 @@ pub enum Order {
     },
     /// An operator ends the back-off of a request.
     Retry(RequestId),
+    /// An operator erases the named keys and the replies: in the head, and in the rows with these names.
+    EraseKeys(Vec<Bytes>),
 }
 
 impl Order {
@@ -222,7 +227,7 @@ impl Order {
             Self::Publish { event, .. } => ENTRY + event.len(),
             Self::Request(_, pending) => pending.size(),
             Self::CancelAlarm(_) | Self::Cancel(_) | Self::Delete | Self::Row { .. } | Self::DropMessage(_) => 0,
-            Self::Dismiss { .. } | Self::Retry(_) => 0,
+            Self::Dismiss { .. } | Self::Retry(_) | Self::EraseKeys(_) => 0,
         }
     }
 }
@@ -291,6 +296,7 @@ impl Record {
             }
             Order::Dismiss { request, fails: false } => drop(self.pending.remove(&request)),
             Order::Retry(request) => _ = self.pending.entry(request).and_modify(|it| it.retry_now(wall_ms)),
+            Order::EraseKeys(_) => self.keys.erase(),
             Order::Row { .. } => {}
         }
     }

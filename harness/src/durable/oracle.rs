@@ -180,6 +180,7 @@ impl Oracle {
                 Order::Publish { .. } | Order::Row { .. } | Order::Log { .. } | Order::Index(_) => {}
                 Order::Request(..) | Order::Cancel(_) | Order::Layout(..) | Order::Dismiss { .. } | Order::Retry(_) => {
                 }
+                Order::EraseKeys(_) => {}
                 Order::DropMessage(_) => self.dropped += 1,
                 Order::Send { kind, id, message } => {
                     let hub = key.space.rsplit_once('/').map_or("", |(hub, _)| hub);

@@ -83,6 +83,10 @@ impl Child {
         let done = |orders, reply| Ran::Done { state: None, orders, reply };
         let ran = match &call.op {
             Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
+            Op::Erase { rows, .. } => match draft.erasure(rows) {
+                Some(orders) => done(orders, Bytes::new()),
+                None => return Some(call),
+            },
             Op::Unpark { number, redeliver, .. } => match draft.unpark(*number, *redeliver) {
                 Found::Unread => return Some(call),
                 Found::Unreadable(refusal) => Ran::Refused(refusal),
@@ -154,7 +158,7 @@ impl Child {
             (_, Outcome::Reply(_)) if call.sender().is_some() => (Claimant::Inside, Outcome::Reply(Bytes::new())),
             (_, failure) if call.sender().is_some() => (Claimant::Relief, failure),
             (Op::Delete { .. } | Op::Unpark { .. } | Op::Dismiss { .. }, outcome) => (Claimant::Relief, outcome),
-            (Op::Expedite { .. }, outcome) => (Claimant::Relief, outcome),
+            (Op::Expedite { .. } | Op::Erase { .. }, outcome) => (Claimant::Relief, outcome),
             (_, outcome) => (Claimant::Outside, outcome),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));

@@ -320,9 +320,10 @@ impl Draft {
             self.record.state = Some(state);
         }
         let next = self.record.outbox.next;
+        let erases = deletes && turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         self.changes += 1;
         turn.orders.into_iter().for_each(|order| self.apply_order(order, step));
-        if deletes && !step.kind().keep_events.is_zero() && step.shared.settings.mark >= Mark::Six {
+        if (erases || deletes && !step.kind().keep_events.is_zero()) && step.shared.settings.mark >= Mark::Six {
             let last = self.record.position();
             self.record.rows.end_events(last, step.now.wall_ms);
         }
@@ -393,6 +394,7 @@ impl Draft {
                 let failed = self.record.outbox.messages.values_mut().filter(|sent| sent.retry.attempts > 0);
                 failed.for_each(|sent| sent.retry.at_ms = step.now.wall_ms + 5_000);
             }
+            Order::EraseKeys(names) => self.erase_key_rows(names, step),
             Order::Dismiss { .. } => self.settled_at = self.changes,
             Order::Delete => rows_before.into_iter().for_each(|rows| self.record.rows = rows),
             Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) | Order::Index(_) => {}

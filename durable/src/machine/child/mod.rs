@@ -20,6 +20,7 @@
 //! | `storing` | loads, checks and writes the record |
 //! | `reading` | reads rows |
 //! | `cleaning` | removes the rows that are no longer needed |
+//! | `erasing` | erases messages, keys and replies for an operator |
 //! | `audit` | checks the rules at each step, in tests and simulations |
 
 mod activities;
@@ -28,6 +29,7 @@ mod audit;
 mod calls;
 mod cleaning;
 mod draft;
+mod erasing;
 mod layers;
 mod notices;
 mod queue;
@@ -124,6 +126,8 @@ pub(super) struct Child {
     /// The child's places in the host's queues.
     pub(super) ticks_at: Option<Time>,
     pub(super) sleeps_at: Option<Time>,
+    /// Whether a brief request has woken the child, and no other sort has followed.
+    pub(super) is_brief: bool,
 }
 
 /// The callback that is currently running.

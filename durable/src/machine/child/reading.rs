@@ -85,7 +85,8 @@ impl Draft {
     /// The rows that a call needs before it can run.
     fn rows_for(&self, call: &Call, step: &Step<'_>) -> impl Iterator<Item = Bytes> + use<> {
         let parked = if let Op::Unpark { number, .. } = call.op { self.parked_row(number) } else { None };
-        call.op.key().and_then(|key| self.key_row(key, step)).into_iter().chain(parked)
+        let erased = if let Op::Erase { rows, .. } = &call.op { self.rows_to_erase(rows) } else { Vec::new() };
+        call.op.key().and_then(|key| self.key_row(key, step)).into_iter().chain(parked).chain(erased)
     }
 
     /// A read of those keys that are not in memory, if there are any.

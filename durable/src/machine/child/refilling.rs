@@ -195,7 +195,7 @@ impl Draft {
     /// The items that an operation changes without a callback. Further names follow once memory has the first.
     fn names_for(&self, op: &Op) -> Vec<Bytes> {
         match op {
-            Op::Call { .. } | Op::Query { .. } | Op::Delete { .. } => Vec::new(),
+            Op::Call { .. } | Op::Query { .. } | Op::Delete { .. } | Op::Erase { .. } => Vec::new(),
             Op::Settle(attempted) => vec![request_name(attempted.request)],
             Op::Dismiss { request, .. } | Op::Expedite { work: Scheduled::Request(request), .. } => {
                 vec![request_name(*request)]

@@ -193,7 +193,7 @@ impl Child {
         while let Some(call) = self.queue.pop_front_if(|call| call.arrived < self.trips) {
             // Deleting the child is the operator's way to replace a damaged or half-imported record. The deletion must
             // run in this step, or the next call would find an empty child.
-            if matches!(call.op, Op::Delete { .. })
+            if matches!(call.op, Op::Delete { .. } | Op::Erase { .. })
                 && call.deadline > step.now.time
                 && step.is_hosted
                 && let Some(rows) = rows

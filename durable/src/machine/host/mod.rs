@@ -301,7 +301,10 @@ impl Host {
 
     fn call(&mut self, now: Now, kind: usize, id: CallId, request: Request, effects: &mut Vec<Effect>) {
         let address = Address::new(kind, request.id.clone());
-        let waiting = self.shard(&address).children.get(&address.id).map(|child| child.waiting_bytes());
+        let waiting = self.shard(&address).children.get_mut(&address.id).map(|child| {
+            child.is_brief &= request.is_brief;
+            child.waiting_bytes()
+        });
         let has_share = self.usage.admits(&self.kinds[kind].usage, waiting.unwrap_or(0), &self.shared.config);
         let may_add_sender = waiting.is_none() && request.batch.is_none() && !matches!(request.op, Op::Settle(_));
         let has_senders = || self.usage.has_senders_beyond(&self.kinds[kind].usage, 3, &self.shared.config);
@@ -317,6 +320,9 @@ impl Host {
         }
         if waiting.is_none() {
             self.wake(&address, effects);
+            if let Some(child) = self.shard(&address).children.get_mut(&address.id) {
+                child.is_brief = request.is_brief;
+            }
         }
         self.pass(now, &address, Event::Call(Call::new(id, request, now.time)), effects);
     }
@@ -368,7 +374,8 @@ impl Host {
         let deadline = child.deadline();
         self.ticks.set(address, &mut child.ticks_at, deadline);
         let is_idle = child.is_idle() || sabotaged!(config, EvictBusyChild) && !is_hosted;
-        let stays = if is_hosted && child.is_loaded() { config.kinds[address.kind].idle } else { Duration::ZERO };
+        let is_kept = is_hosted && child.is_loaded() && !child.is_brief;
+        let stays = if is_kept { config.kinds[address.kind].idle } else { Duration::ZERO };
         self.idle.set(address, &mut child.sleeps_at, is_idle.then(|| now.time + stays));
         if child.is_idle() {
             child.shrink();

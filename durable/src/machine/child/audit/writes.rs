@@ -35,6 +35,8 @@ pub(super) struct Changes {
     pub(super) has_turns: bool,
     pub(super) calls: BTreeSet<CallName>,
     pub(super) deletes: bool,
+    /// Whether the last turn is a step of an erasure.
+    erases: bool,
     sends: u64,
     events: u64,
     /// The size of the turns' events and rows.
@@ -146,6 +148,7 @@ impl Changes {
         rule!(5, turn.before == self.state, "{:?} does not build on the last turn", turn.cause);
         (self.state, self.has_turns) = (turn.after.clone(), true);
         self.index.take_if(|_| turn.before != turn.after);
+        self.erases = turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         match &turn.cause {
             Cause::Call(name, _) | Cause::Send(name, _) => {
                 let row = match name {
@@ -179,6 +182,7 @@ impl Changes {
                 Order::Dismiss { request, fails: true } => drop(self.failed.insert(*request)),
                 Order::Dismiss { request, fails: false } => drop(self.requests.remove(request)),
                 Order::Retry(request) => drop(self.retried.insert(*request)),
+                Order::EraseKeys(_) => self.keys.retain(|name, _| matches!(Name::of(name), Some(Name::Caller(_)))),
                 Order::Log { .. } | Order::Layout(..) => {}
             }
         }
@@ -231,6 +235,11 @@ impl Comparison<'_> {
         let generation = |head: &Record| head.rows.key_in(Area::Data, b"");
         let keeps_rows = generation(before).is_some() && generation(before) == generation(after);
         rule!(30, !(changes.deletes && keeps_rows), "a deleted child keeps its rows");
+        if changes.erases {
+            let has_names = after.keys.expiries().any(|(name, _)| matches!(Name::of(&name), Some(Name::Named(_))));
+            let has_messages = before.spilled.is_none() && !after.outbox.messages.is_empty();
+            rule!(110, after.state.is_none() && !has_names && !has_messages, "an erasure leaves {after:?}");
+        }
         let index = after.index.clone().unwrap_or_default();
         let indexed = write.index.as_ref().or(before.index.as_ref()).cloned().unwrap_or_default();
         rule!(70, index == indexed, "the head has {index:?}, and the index {indexed:?}");

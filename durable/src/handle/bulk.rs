@@ -1,0 +1,208 @@
+//! The work behind the admin API's routes for many states, rows or calls. Each result is one line of JSON for an operator.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::future::join_all;
+use process_hub::{ChildId, layer};
+use serde_json::{Map, Value};
+
+use super::Durables;
+use super::calling::{Ask, TIMEOUT};
+use super::catalog::{BATCH, read_head, require_own_store};
+use crate::error::{DurableError, ErrorKind};
+use crate::machine::Address;
+use crate::record::rows::{Area, PREFIX, RowIndex};
+use crate::record::{encode_value, request_digest};
+use crate::store::{Entry, ListPage, Select};
+use crate::wire::MAX_KEY;
+
+/// A page of states ends once their records have this many bytes.
+const PAGE_BYTES: usize = 1 << 20;
+const PAGE_ROWS: usize = 1_000;
+
+type Field = (&'static str, Value);
+/// A page, and where the next one begins.
+type Lines<Next> = (Vec<Value>, Option<Next>);
+
+fn line(fields: impl IntoIterator<Item = Field>) -> Value {
+    Value::Object(fields.into_iter().map(|(name, value)| (name.to_owned(), value)).collect::<Map<_, _>>())
+}
+
+fn failure(error: &impl ToString) -> Field {
+    ("error", error.to_string().into())
+}
+
+fn decoded(name: &'static str, bytes: &[u8]) -> Field {
+    match layer::decode::<Value>(bytes) {
+        Ok(value) => (name, value),
+        Err(error) => failure(&format!("its {name} has no JSON form: {error}")),
+    }
+}
+
+/// The line for a record. `None` for a deleted child.
+fn state_line(id: &ChildId, body: &[u8]) -> Option<Value> {
+    let id = ("id", Value::from(id.as_str()));
+    Some(match read_head(body) {
+        Ok(head) => {
+            let state = head.state?;
+            line([id, decoded("state", &state.bytes), ("version", state.version.into())])
+        }
+        Err(error) => line([id, failure(&error)]),
+    })
+}
+
+/// A map's key, given the stored name of its type. Bytes that are not text become a list.
+fn map_key(bytes: &[u8], of_type: &str) -> Value {
+    let number = match of_type {
+        "u32" => bytes.try_into().ok().map(|it| Value::from(u32::from_be_bytes(it))),
+        "u64" => bytes.try_into().ok().map(|it| Value::from(u64::from_be_bytes(it))),
+        "i64" => bytes.try_into().ok().map(|it| Value::from(i64::from_be_bytes(it) ^ i64::MIN)),
+        "u128" => bytes.try_into().ok().map(|it| Value::from(u128::from_be_bytes(it).to_string())),
+        _ => None,
+    };
+    number.or_else(|| str::from_utf8(bytes).ok().map(Value::from)).unwrap_or_else(|| Value::from(bytes.to_vec()))
+}
+
+/// The line for a row of a map or log. `None` for an entry that was trimmed.
+fn row_line(index: &RowIndex, row: &Entry) -> Option<Value> {
+    let (sort, rest) = row.key.get(PREFIX..)?.split_first()?;
+    let (name, key) = rest.split_at(rest.iter().position(|byte| *byte == 0)?);
+    let (name, key) = (str::from_utf8(name).ok()?, &key[1..]);
+    let place: [Field; 2] = if *sort == b'l' {
+        let (number, bounds) = (u64::from_be_bytes(key.try_into().ok()?), index.logs.get(name)?);
+        (number >= bounds.first).then(|| [("log", name.into()), ("number", number.into())])?
+    } else {
+        let layout = index.layouts.get(format!("map/{name}").as_str());
+        [("map", name.into()), ("key", map_key(key, layout.map_or("", |layout| layout.key.as_str())))]
+    };
+    let content = match row.value.split_first_chunk::<4>() {
+        Some((version, value)) => vec![decoded("value", value), ("version", u32::from_be_bytes(*version).into())],
+        None => vec![failure(&"its value is damaged")],
+    };
+    Some(line(place.into_iter().chain(content)))
+}
+
+impl Durables {
+    /// The next stored states of the children whose ids begin with `prefix`, and the `after` of the next page.
+    ///
+    /// # Errors
+    /// When the kind is unknown, the prefix is invalid, or the store fails.
+    #[doc(hidden)]
+    pub async fn states(
+        &self,
+        kind: &str,
+        prefix: &str,
+        after: Option<&ChildId>,
+        limit: usize,
+    ) -> Result<Lines<ChildId>, DurableError> {
+        let (node, _) = self.with_store(kind)?;
+        require_own_store(node)?;
+        let ListPage { ids, next } = node.ids_under(kind, prefix, after, false).await?;
+        let (mut lines, mut bytes) = (Vec::new(), 0);
+        for ids in ids.chunks(BATCH) {
+            let bodies = node.bodies(kind, ids).await?;
+            for (id, body) in ids.iter().zip(bodies) {
+                let Some(body) = body else { continue };
+                lines.extend(state_line(id, &body));
+                bytes += body.len();
+                if lines.len() >= limit || bytes >= PAGE_BYTES {
+                    return Ok((lines, Some(id.clone())));
+                }
+            }
+        }
+        Ok((lines, next))
+    }
+
+    /// The next entries of a child's logs and maps, or of those with this name, and the `from` of the next page. Begin
+    /// with an empty `from`. `None` if the child has no record.
+    ///
+    /// # Errors
+    /// The same as for [`Durables::info`].
+    #[doc(hidden)]
+    pub async fn rows(
+        &self,
+        kind: &str,
+        id: &str,
+        name: Option<&str>,
+        from: &[u8],
+    ) -> Result<Option<Lines<Vec<u8>>>, DurableError> {
+        let Some(head) = self.record(kind, id).await? else { return Ok(None) };
+        let (node, address) = self.address(kind, id)?;
+        for sort in ["l", "m"] {
+            let (start, end) = match name {
+                Some(name) => (format!("{sort}{name}\0"), format!("{sort}{name}\x01")),
+                None => (sort.to_owned(), format!("{sort}\x7f")),
+            };
+            let keys = [start.as_bytes().max(from), end.as_bytes()].map(|name| head.rows.key_in(Area::Data, name));
+            let [Some(start), Some(end)] = keys else { break };
+            if start >= end {
+                continue;
+            }
+            let rows = node.read_rows(&address, Select::Ascending(start, end), PAGE_ROWS).await?.entries;
+            if let Some(last) = rows.last() {
+                let lines = rows.iter().filter_map(|row| row_line(&head.rows, row)).collect();
+                return Ok(Some((lines, Some([&last.key[PREFIX..], &[0][..]].concat()))));
+            }
+        }
+        Ok(Some((Vec::new(), None)))
+    }
+
+    /// Sends a message to all these children at once, or deletes them if there is no message. Each child remembers `key`,
+    /// so a repeat has no further effect. An id without a record is an error, and a deleted child is skipped.
+    ///
+    /// # Errors
+    /// When the kind is unknown, the key or message is invalid, or the store fails. No child has then got the request.
+    #[doc(hidden)]
+    pub async fn change_each(
+        &self,
+        kind: &str,
+        ids: &[ChildId],
+        key: &str,
+        message: Option<&Value>,
+        timeout: Option<Duration>,
+    ) -> Result<Vec<Value>, DurableError> {
+        let (node, number) = self.with_store(kind)?;
+        require_own_store(node)?;
+        let invalid = |text: String| DurableError::new(ErrorKind::Invalid, text);
+        if !(1..=MAX_KEY).contains(&key.len()) {
+            return Err(invalid(format!("the key has {} bytes: give one of 1 to {MAX_KEY}", key.len())));
+        }
+        let (typed, timeout) = (&node.state.kinds[number], timeout.unwrap_or(TIMEOUT));
+        let encoded = message.map(|json| typed.encode_json(json, false)).transpose();
+        let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
+        let request = message.map(|json| request_digest("", &encode_value(json)));
+
+        let (mut fields, mut requests) = (Vec::<Option<Field>>::new(), Vec::new());
+        for ids in ids.chunks(BATCH) {
+            let bodies = node.bodies(kind, ids).await?;
+            for (id, body) in ids.iter().zip(bodies) {
+                let field = match body {
+                    None => Some(failure(&format!("{kind} `{id}` has no record: correct the id"))),
+                    Some(body) if read_head(&body).is_ok_and(|head| head.state.is_none()) => {
+                        Some(("skipped", "it is deleted".into()))
+                    }
+                    Some(_) => None,
+                };
+                if field.is_none() {
+                    let ask = match encoded.clone() {
+                        Some(message) => Ask::Call { name: Some(key), message, is_strict: true, request },
+                        None => Ask::DeleteOnce(key),
+                    };
+                    let address = Address::new(number, id.clone());
+                    requests.push(async move { node.request_as(&address, ask, timeout, true).await });
+                }
+                fields.push(field);
+            }
+        }
+        let mut results = join_all(requests).await.into_iter();
+        let outcome = |result: Result<Bytes, DurableError>| match result {
+            Ok(_) if message.is_none() => ("deleted", Value::Bool(true)),
+            // The call has taken effect, so a reply without a JSON form is no failure.
+            Ok(reply) => ("reply", typed.reply_as_json(&reply).unwrap_or_default()),
+            Err(error) => failure(&error),
+        };
+        let fields = fields.into_iter().filter_map(|field| field.or_else(|| results.next().map(outcome)));
+        Ok(ids.iter().zip(fields).map(|(id, field)| line([("id", id.as_str().into()), field])).collect())
+    }
+}

@@ -1,0 +1,41 @@
+//! Reads the records whose ids begin with a prefix. These reads go to the store, and wake no child.
+
+use bytes::Bytes;
+use process_hub::ChildId;
+
+use crate::driver::{Node, one_each};
+use crate::error::{DurableError, ErrorKind};
+use crate::machine::space;
+use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore};
+
+/// How many ids one page has at most.
+const PAGE: usize = 1_024;
+
+impl Node {
+    /// The next ids of a kind that begin with `prefix`. The first may be the prefix itself, which need not have a record.
+    pub(super) async fn ids_under(
+        &self,
+        kind: &str,
+        prefix: &str,
+        after: Option<&ChildId>,
+        with_deleted: bool,
+    ) -> Result<ListPage, DurableError> {
+        let invalid = |error| DurableError::new(ErrorKind::Invalid, format!("the prefix is invalid, because {error}"));
+        let exact = (!prefix.is_empty()).then(|| ChildId::new(prefix)).transpose().map_err(invalid)?;
+        let first = exact.filter(|exact| Some(exact) > after);
+        let (space, after) = (space(self.layer.hub().id().as_str(), kind), first.as_ref().or(after).cloned());
+        let listing = Listing { space, after, limit: PAGE, with_deleted };
+        let ListPage { ids, next } = self.ask_store(self.state.store.list_page(&listing)).await?;
+        let is_under = |id: &ChildId| id.as_str().starts_with(prefix);
+        Ok(ListPage { ids: first.into_iter().chain(ids).take_while(is_under).collect(), next: next.filter(is_under) })
+    }
+
+    /// The stored record of each child, if it has one. This node need not have the kind.
+    pub(super) async fn bodies(&self, kind: &str, ids: &[ChildId]) -> Result<Vec<Option<Bytes>>, DurableError> {
+        let space = space(self.layer.hub().id().as_str(), kind);
+        let reads: Vec<_> =
+            ids.iter().map(|id| Read { key: Key { space: space.clone(), id: id.clone() }, known: None }).collect();
+        let found = one_each(self.ask_store(self.state.store.load(&reads)).await?, reads.len())?;
+        Ok(found.into_iter().map(|it| if let Loaded::Found(_, body) = it { Some(body) } else { None }).collect())
+    }
+}
