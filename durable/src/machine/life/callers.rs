@@ -46,7 +46,8 @@ impl World {
         let floor = awaited.range((to.clone(), 0)..).next().map_or(number, |(_, lowest)| *lowest);
         let op = op(CallKey::Numbered { caller: from.into(), number, floor, is_send: false });
         let purpose = Purpose::Call(number, self.ledger.asked(self.now, to, &op));
-        self.begin(from, to.clone(), Request { is_strict, ..Request::new(to.id.clone(), op) }, purpose);
+        let is_brief = matches!(op, Op::Erase { .. });
+        self.begin(from, to.clone(), Request { is_strict, is_brief, ..Request::new(to.id.clone(), op) }, purpose);
     }
 
     pub(super) fn deliver(&mut self, from: Boot, sender: Address, delivery: Delivery) {

@@ -8,7 +8,7 @@
 //! | `early` | under right clocks no alarm takes effect before its time, and no stored event is removed before its expiry or a deletion |
 //! | `order` | the messages between two children take effect in order, except for parked and dropped ones |
 //! | `loss` | a message leaves its sender only after it has taken effect, or by being dropped on purpose |
-//! | `keys` | a key is in one place until it expires |
+//! | `keys` | a key is in one place until it expires, or is a named one that an operator erases |
 //! | `events` | an event's number is never used again |
 //! | `room` | outside calls leave room for messages |
 //! | `progress` | without faults, alarms, messages, requests and reports are tried at least as often as their back-off says |
@@ -69,6 +69,8 @@ struct Child {
     calls: BTreeMap<(CallName, Stamp), Call>,
     /// The replies under each key, and when the call began that last took effect under it.
     replies: BTreeMap<CallName, (Vec<Option<Stamp>>, u64)>,
+    /// The keys whose replies an erasure may have removed. A named one may then take effect once more.
+    erased: BTreeSet<CallName>,
     /// The nodes that have called it.
     callers: BTreeSet<u128>,
     /// The messages that it must still have.
@@ -226,7 +228,8 @@ impl Ledger {
             (Asked::Call(name, _), Answer::Done(outcome)) => {
                 let reply = outcome.reply().map(|reply| if reply == "found" { 0 } else { stamp(&reply) });
                 let is_stored = child.replies.get(name).is_some_and(|(replies, _)| replies.contains(&reply));
-                check!("linear", is_stored, "{to:?} answers {name:?} with {reply:?}, which is not stored");
+                let is_erased = reply == Some(0) && child.erased.contains(name);
+                check!("linear", is_stored || is_erased, "{to:?} answers {name:?} with {reply:?}, which is not stored");
             }
             (Asked::Call(name, script), Answer::Refused { perhaps: false, .. }) => {
                 let call = child.calls.get_mut(&(name.clone(), *script)).unwrap();
@@ -266,12 +269,18 @@ impl Ledger {
         self.writes[&write.head.version].0.iter().any(|turn| turn.orders.contains(&Order::Delete))
     }
 
+    fn erases(&self, write: &RowWrite) -> bool {
+        let mut orders = self.writes[&write.head.version].0.iter().flat_map(|turn| &turn.orders);
+        orders.any(|order| matches!(order, Order::EraseKeys(_)))
+    }
+
     /// Checks a write that is about to land on these rows, while no clock is beyond `latest_ms`.
     pub(super) fn check_keys(&self, at: &Address, write: &RowWrite, record: &Record, table: &RowTable, latest_ms: u64) {
         let is_kept = |key: &Bytes| row(table, write, key.clone()).is_some_and(|row| row.expires_ms > Some(latest_ms));
         for key in write.removals.iter().filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)) {
             let name = match Name::of(&key[PREFIX..]) {
                 Some(Name::Caller(caller)) => CallName::Numbered(caller, 0),
+                Some(Name::Named(_)) if self.erases(write) => continue,
                 Some(Name::Named(name)) => CallName::Named(name.into()),
                 Some(Name::Event(event)) => {
                     let is_ended = self.deletes(write) || event.number <= self.children[at].ended_events;
@@ -340,8 +349,10 @@ impl Ledger {
             Cause::Call(name, message) => {
                 let call = child.calls.get_mut(&(name.clone(), stamp(message))).unwrap();
                 check!("linear", !call.is_denied, "{name:?} takes effect on {address:?} after it was denied");
+                let is_erased = matches!(name, CallName::Named(_)) && child.erased.remove(name);
                 let (replies, since) = child.replies.entry(name.clone()).or_default();
-                check!("once", replies.is_empty() || now >= *since + keys_last, "{address:?} repeats {name:?}");
+                let is_new = replies.is_empty() || is_erased;
+                check!("once", is_new || now >= *since + keys_last, "{address:?} repeats {name:?}");
                 replies.push(turn.reply.as_ref().map(|reply| if reply == "found" { 0 } else { stamp(reply) }));
                 (call.has_run, *since) = (true, call.began);
             }
@@ -380,6 +391,10 @@ impl Ledger {
             Order::Delete => {
                 self.child(address).alarms.clear();
                 self.child(address).pending.clear();
+            }
+            Order::EraseKeys(_) => {
+                let child = self.child(address);
+                child.erased.extend(child.replies.keys().cloned());
             }
             Order::Request(id, pending) => self.requested(address, *id, pending, *next),
             Order::Send { kind, id, message } => {
@@ -462,6 +477,7 @@ impl Ledger {
         }
         let child = self.child(address);
         child.states.extend(states.last());
+        child.erased.extend(backup.children[address].erased.iter().cloned());
         (child.pending, child.advanced_at) = (pending, advanced_at);
         (child.replies, child.outbox, child.alarms, child.waiting) = (replies, outbox, alarms, waiting);
         self.letters.values_mut().for_each(|it| it.is_void |= it.from == *address || it.to == *address);

@@ -11,7 +11,7 @@
 //! | `callbacks` | the children's code, which checks what it reads |
 //! | `activities` | the outside world, on which activities work |
 //! | `leaving` | nodes that leave in order, or only seem dead |
-//! | `operating` | an operator's acts on activities and alarms, and the oracle for limits |
+//! | `operating` | an operator's acts on activities and alarms, erasures, and the oracle for limits |
 //! | `backup` | backups, restores, exports and imports |
 //! | `ledger` | the oracles for calls, messages, requests, starvation and growth |
 //! | `index` | the releases' indexes, and the oracle for searches |
@@ -168,6 +168,7 @@ fn each_broken_rule_is_caught() {
         (IndexOnlyOnce, "rule 70", 3),
         (DeleteKeepsIndex, "rule 72", 3),
         (TurnKeepsIndex, "rule 72", 3),
+        (EraseCallers, "rule 3", 11),
     ];
     assert_caught(defects, false);
 }

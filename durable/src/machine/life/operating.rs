@@ -1,4 +1,4 @@
-//! An operator who fires alarms, retries requests, and limits activities.
+//! An operator who fires alarms, retries requests, limits activities, and erases children.
 //!
 //! The oracle `rate` demands that a node keeps its share of the limits that it has read, as the manual states them.
 
@@ -6,6 +6,7 @@ use super::activities::{POLICIES, policy};
 use super::world::{Boot, GROUPS, World};
 use super::{HOUR, SECOND};
 use crate::record::Scheduled;
+use crate::record::rows::{Name, PREFIX};
 use crate::requests::{Limits, Rate};
 use crate::wire::Op;
 
@@ -87,6 +88,21 @@ impl World {
             let allowed = (self.now - first + SECOND) * rate.hourly() * pace.groups / (HOUR * GROUPS.len() as u64);
             check!("rate", count <= allowed + 1 + pace.earlier, "node {boot} begins {name} too often: {pace:?}");
         }
+    }
+
+    /// Takes a step of an erasure, with a few of the child's rows of named keys, and one of a caller.
+    pub(super) fn erase(&mut self) {
+        let child = self.any_child();
+        let table = self.store.rows.get(&self.setting.config.key(&child));
+        let names = table.into_iter().flat_map(|table| table.entries()).map(|row| row.key.slice(PREFIX..));
+        let (callers, mut rows): (Vec<_>, Vec<_>) =
+            names.partition(|name| matches!(Name::of(name), Some(Name::Caller(_))));
+        rows.retain(|name| matches!(Name::of(name), Some(Name::Named(_))));
+        rows.truncate(3);
+        if !callers.is_empty() {
+            rows.push(self.pick(&callers));
+        }
+        self.call(&child, |key| Op::Erase { key, rows });
     }
 
     /// Makes an alarm or a request of any child due, in whatever stage that is.

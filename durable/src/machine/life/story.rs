@@ -383,6 +383,7 @@ impl World {
         let faults = self.draw(0..=4);
         self.scatter(faults, span - 14 * SECOND, Self::fault);
         self.steer_activities(span - 14 * SECOND);
+        self.scatter(if self.has_erasures { 8 } else { 0 }, span - 14 * SECOND, Self::erase);
         self.pass(span);
         (self.weather.store_faults, self.weather.network_faults) = (0, 0);
         (self.weather.no_reads_until, self.weather.no_writes_until) = (0, 0);

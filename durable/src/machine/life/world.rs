@@ -58,6 +58,8 @@ pub(super) struct World {
     /// How many events have been planned. It also provides unique numbers.
     pub(super) events: u64,
     is_traced: bool,
+    /// Whether an operator erases children.
+    pub(super) has_erasures: bool,
     /// The nodes have had nothing to do since this time.
     pub(super) busy_until: u64,
     pub(super) setting: Setting,
@@ -84,6 +86,7 @@ impl World {
             agenda: BTreeMap::new(),
             events: 0,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
+            has_erasures: matches!(seed % 16, 11 | 14),
             busy_until: 0,
             ledger: Ledger::new(&setting),
             setting,

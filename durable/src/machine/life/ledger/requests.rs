@@ -7,7 +7,7 @@
 //! | `leave` | a node that leaves begins no attempt |
 //! | `cancel` | an activity that is cancelled or has ended gets no further attempt |
 //! | `notice` | the child handles a failed attempt once, in order, and before the result |
-//! | `result` | a request is stored until its one result is handled or its child is deleted, and no reply is lost |
+//! | `result` | a request is stored until its one result is handled or its child is deleted, and no reply is lost unless an operator erases it |
 //! | `truth` | an output comes from the request, a failure from its latest attempt, and "no effect" is right |
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -137,7 +137,8 @@ impl Ledger {
             check!("result", !had_succeeded || before.stage == after.stage, "{before:?} becomes {after:?}");
             if let Some((number, key)) = after.awaited_message().zip(request.letter) {
                 let (letter, is_unsent) = (&self.letters[&key], record.outbox.messages.contains_key(&number));
-                check!("result", is_unsent || letter.is_void, "the reply to {letter:?} is lost");
+                let is_erased = letter.has_effect && !self.children[&letter.to].erased.is_empty();
+                check!("result", is_unsent || letter.is_void || is_erased, "the reply to {letter:?} is lost");
             }
         }
     }
