@@ -16,11 +16,13 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use crate::body::{Batch, Message, Sent};
+use crate::data::bad_prefix;
 use crate::error::ApiError;
 use crate::idempotency::idempotency_key;
 use crate::routes::{child_id, hub};
 use crate::shared::api::durable::{
-    AdoptedRow, AlarmRow, EventRow, IdsRow, ImportedRow, KeepKeysBody, KindsRow, RecordRow, RecordsRow, StoredRow,
+    AdoptedRow, AlarmRow, EventRow, IdsRow, ImportedRow, KeepKeysBody, KindsRow, LinesRow, RecordRow, RecordsRow,
+    StoredRow,
 };
 use crate::shared::api::steering::ExplanationRow;
 use crate::trace::continue_trace;
@@ -96,6 +98,10 @@ struct Page {
     /// Whether to return whole records, for an export. The node then chooses the size of the page.
     #[serde(default)]
     records: bool,
+    #[serde(default)]
+    states: bool,
+    #[serde(default)]
+    prefix: String,
 }
 
 async fn list(
@@ -105,6 +111,13 @@ async fn list(
 ) -> Result<Response, ApiError> {
     let (Path((name, kind)), Query(page)) = (path?, page?);
     let (durables, after) = (durables(&node, &name)?, page.after.as_deref().map(child_id).transpose()?);
+    if page.records && (page.states || !page.prefix.is_empty()) {
+        return Err(ApiError::bad(
+            "malformed_request",
+            "an export takes no prefix and has no states",
+            "ask for one form",
+        ));
+    }
     if page.records {
         let page = durables.export(&kind, after.as_ref()).await.map_err(failed)?;
         let records = page.records.iter().map(|(id, body)| RecordRow::new(id, body));
@@ -113,8 +126,12 @@ async fn list(
         );
     }
     let limit = page.limit.unwrap_or(DEFAULT_PAGE).min(LONGEST_PAGE);
-    let ids: Vec<_> =
-        durables.list(&kind, after.as_ref(), limit).await.map_err(failed)?.iter().map(ToString::to_string).collect();
+    if page.states {
+        let (lines, next) = durables.states(&kind, &page.prefix, after.as_ref(), limit).await.map_err(bad_prefix)?;
+        return Ok(Json(LinesRow { lines, next: next.map(|id| id.to_string()) }).into_response());
+    }
+    let ids = ids_starting_with(&durables, &kind, &page.prefix, after, limit).await?;
+    let ids: Vec<_> = ids.iter().map(ToString::to_string).collect();
     Ok(Json(IdsRow { next: ids.last().filter(|_| ids.len() == limit).cloned(), ids }).into_response())
 }
 
@@ -129,6 +146,17 @@ pub(crate) async fn starting_with(
     limit: usize,
 ) -> Result<Vec<(ChildId, ChildId)>, ApiError> {
     let durables = durables(node, hub)?;
+    let ids = ids_starting_with(&durables, kind, prefix, after, limit).await?;
+    ids.into_iter().map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed)).collect()
+}
+
+async fn ids_starting_with(
+    durables: &Durables,
+    kind: &str,
+    prefix: &str,
+    after: Option<ChildId>,
+    limit: usize,
+) -> Result<Vec<ChildId>, ApiError> {
     let prefix_id = (!prefix.is_empty()).then(|| child_id(prefix)).transpose()?;
     let mut ids = Vec::new();
     // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
@@ -141,8 +169,7 @@ pub(crate) async fn starting_with(
         ids.extend(prefix_id.clone().filter(|_| exists));
     }
     ids.extend(durables.list(kind, prefix_id.max(after).as_ref(), limit).await.map_err(failed)?);
-    let matching = ids.into_iter().take_while(|id| id.as_str().starts_with(prefix)).take(limit);
-    matching.map(|id| durables.shard(kind, &id).map(|shard| (id, shard)).map_err(failed)).collect()
+    Ok(ids.into_iter().take_while(|id| id.as_str().starts_with(prefix)).take(limit).collect())
 }
 
 #[derive(Deserialize)]

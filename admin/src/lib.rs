@@ -21,6 +21,7 @@ mod backup;
 mod body;
 mod checkup;
 mod connections;
+mod data;
 mod departure;
 mod durable;
 mod encode;

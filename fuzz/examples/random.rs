@@ -19,7 +19,7 @@ macro_rules! as_function {
     };
 }
 pub(crate) use as_function as fuzz_target;
-// For the target `durable_export`.
+// For the targets `durable_export` and `id_list`.
 #[cfg(feature = "full")]
 use process_hub_admin::shared::text as input;
 
@@ -47,7 +47,7 @@ targets! {
     config_text core_sequence embedded frame_codec handshake hostile_peer migration_fsm names quorum registry_merge ring
     upgrade wire_decode;
     cert_identity core_cluster cron_text datagrams decisions_load durable_export durable_operations durable_record hooks
-    file_values persist_load saved_load trace_load values
+    file_values id_list persist_load saved_load trace_load values
 }
 
 const USAGE: &str = "usage: random TARGET FROM..TO [SECONDS]    runs these random inputs, for at most so long

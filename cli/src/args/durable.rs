@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use process_hub_durable::Rate;
 
-use super::{HubArgs, duration};
+use super::{DurableEach, DurableErase, HubArgs, duration};
 use crate::secret::Secret;
 
 #[derive(Debug, Subcommand)]
@@ -34,7 +34,17 @@ pub(crate) enum DurableCommand {
     },
     /// Show the stored state, alarms, messages and recent events of a durable child, without waking it
     Show(DurableId),
-    /// List the ids of a durable kind, or else the kinds
+    /// Print the maps and logs of a durable child as JSON lines, without waking it
+    Rows {
+        #[command(flatten)]
+        child: DurableId,
+        /// Only the map or log with this name
+        name: Option<String>,
+        /// Print at most this many entries
+        #[arg(long, value_name = "N")]
+        limit: Option<usize>,
+    },
+    /// List the ids or states of a durable kind, or else the kinds
     #[command(alias = "ls")]
     List(DurableList),
     /// Find the children of a kind by an indexed value
@@ -48,6 +58,18 @@ pub(crate) enum DurableCommand {
     },
     /// Discard the state and the alarms of a durable child
     Delete(DurableId),
+    /// Send one message to each durable child of a list, and print the replies
+    CallEach {
+        #[command(flatten)]
+        each: DurableEach,
+        /// The message, as JSON
+        #[arg(value_name = "JSON", allow_hyphen_values = true)]
+        message: String,
+    },
+    /// Delete each durable child of a list
+    DeleteEach(DurableEach),
+    /// Count the children of all kinds under a prefix, and erase them with their rows, messages, keys and events
+    Erase(DurableErase),
     /// List the children of a kind that have unsent or parked messages, or one child's messages
     Messages {
         /// The senders' kind
@@ -252,6 +274,12 @@ pub(crate) struct DurableRequest {
 pub(crate) struct DurableList {
     /// The kind
     pub(crate) kind: Option<String>,
+    /// Only ids that begin like this
+    #[arg(long, value_name = "TEXT", requires = "kind")]
+    pub(crate) prefix: Option<String>,
+    /// Print each id with its stored state, as a line of JSON. No child wakes
+    #[arg(long, requires = "kind")]
+    pub(crate) state: bool,
     /// Only ids after this one
     #[arg(long, value_name = "ID", requires = "kind")]
     pub(crate) after: Option<String>,

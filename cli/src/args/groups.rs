@@ -18,8 +18,9 @@ pub(super) const COMMANDS: Groups = &[
 ];
 
 pub(super) const DURABLE: Groups = &[
-    ("One child", &["call", "query", "subscribe", "show", "fire", "delete"]),
+    ("One child", &["call", "query", "subscribe", "show", "rows", "fire", "delete"]),
     ("One kind", &["list", "search", "reindex", "keep-keys", "retire"]),
+    ("Many children", &["call-each", "delete-each", "erase"]),
     ("Messages between children", &["messages", "redeliver", "drop-message"]),
     ("Activities and asks", &["limit", "retry", "fail-request", "drop-request"]),
     ("The store", &["backup", "restore", "move", "maintenance", "export", "import", "adopt-store"]),

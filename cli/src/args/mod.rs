@@ -3,6 +3,7 @@
 mod client;
 pub(crate) mod config;
 mod durable;
+mod durable_data;
 pub(crate) mod duration;
 mod groups;
 #[cfg(test)]
@@ -29,6 +30,7 @@ pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableSearch, MessageChoice, NewStore,
     RequestChoice,
 };
+pub(crate) use durable_data::{DurableEach, DurableErase};
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 

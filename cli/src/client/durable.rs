@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 use super::follow::print_events;
 use super::http::segment;
 use super::{
-    At, at, durable_export, durable_messages, durable_retries, durable_search, given_json, if_served, print_json,
+    At, at, durable_data, durable_export, durable_messages, durable_retries, durable_search, given_json, if_served,
+    print_json,
 };
 use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, MessagesRow, PendingRow, StoredRow};
 use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest, RequestChoice};
@@ -26,6 +27,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Query(request) => ask(request, "query", None),
         DurableCommand::Subscribe { child, limit, after } => print_events(&child.at, &path(child), *limit, *after),
         DurableCommand::Show(child) => show(child),
+        DurableCommand::Rows { child, name, limit } => durable_data::rows(child, name.as_deref(), *limit),
         DurableCommand::List(args) => list(args),
         DurableCommand::Search(args) => durable_search::search(args),
         DurableCommand::Reindex { kind, at: args } => durable_search::reindex(args, kind),
@@ -38,6 +40,9 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
             });
             Ok(())
         }
+        DurableCommand::CallEach { each, message } => durable_data::change_each(each, Some(message.as_str())),
+        DurableCommand::DeleteEach(each) => durable_data::change_each(each, None),
+        DurableCommand::Erase(args) => durable_data::erase(args),
         DurableCommand::Messages { kind, id: None, at: args } => durable_messages::senders(args, kind),
         DurableCommand::Messages { kind, id: Some(id), at: args } => durable_messages::messages(args, kind, id),
         DurableCommand::Redeliver(choice) => durable_messages::settle(choice, true),
@@ -86,16 +91,17 @@ pub(super) fn kinds(hub: &At) -> Outcome<Vec<String>> {
     Ok(hub.get::<KindsRow>("/durable")?.kinds)
 }
 
+/// Rejects keys that would change in a header: HTTP drops surrounding white space, and the node drops quotes.
+pub(super) fn check_key(key: &str) -> Outcome {
+    if (1..=256).contains(&key.len()) && key.chars().all(|c| c.is_ascii_graphic() && c != '"') {
+        return Ok(());
+    }
+    Err(Failure::usage("--key is invalid").hint("give 1 to 256 characters of visible ASCII, without quotes"))
+}
+
 fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
     let message = given_json("the message", &request.message)?;
-    // Reject keys that would change in transit: HTTP drops surrounding white space, and the node drops quotes.
-    if key
-        .is_some_and(|key| !(1..=256).contains(&key.len()) || key.contains(|c: char| !c.is_ascii_graphic() || c == '"'))
-    {
-        return Err(
-            Failure::usage("--key is invalid").hint("give 1 to 256 characters of visible ASCII, without quotes")
-        );
-    }
+    key.map_or(Ok(()), check_key)?;
     let mut hub = at(&request.child.at)?;
     hub.client = hub.client.with_idempotency_key(key);
     let path = format!("{}/{verb}?timeout_ms={}", path(&request.child), request.timeout);
@@ -166,10 +172,14 @@ fn list(args: &DurableList) -> Outcome {
     let hub = at(&args.at)?;
     let print = |name: &String| line(if args.at.client.json { json!(name).to_string() } else { name.clone() });
     let Some(kind) = &args.kind else { return kinds(&hub).map(|kinds| kinds.iter().for_each(print)) };
+    if args.state {
+        return durable_data::states(&hub, kind, args);
+    }
+    let prefix = durable_data::parameter("prefix", args.prefix.as_deref());
     let (mut after, mut left) = (args.after.clone(), args.limit.unwrap_or(usize::MAX));
     while left > 0 && !is_closed() {
-        let from = after.map(|id| format!("&after={}", segment(&id))).unwrap_or_default();
-        let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{from}", segment(kind), left.min(PAGE)))?;
+        let from = durable_data::parameter("after", after.as_deref());
+        let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{prefix}{from}", segment(kind), left.min(PAGE)))?;
         page.ids.iter().for_each(print);
         left = if page.next.is_some() { left.saturating_sub(page.ids.len()) } else { 0 };
         after = page.next;

@@ -3,6 +3,7 @@
 mod authority;
 mod doctor;
 mod durable;
+mod durable_data;
 mod durable_export;
 mod durable_messages;
 mod durable_retries;

@@ -18,6 +18,7 @@ mod blackbox;
 mod changing;
 mod children;
 mod cli;
+mod data;
 mod demo;
 mod durable;
 mod embedded;

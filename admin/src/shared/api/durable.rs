@@ -18,6 +18,16 @@ pub struct IdsRow {
     pub next: Option<String>,
 }
 
+/// How many children one request may call or delete.
+pub const MOST_AT_ONCE: u16 = 1_024;
+
+/// A page of states, rows or results, each of which the program prints as a line. `next` is as in [`IdsRow`].
+#[derive(Debug, Deserialize, Serialize)]
+pub struct LinesRow<T> {
+    pub lines: Vec<T>,
+    pub next: Option<String>,
+}
+
 /// A durable child as it is stored.
 #[derive(Debug, Deserialize, Serialize)]
 pub struct StoredRow {

@@ -1,0 +1,142 @@
+//! `process-hub durable erase`. It counts the children, and then passes over all kinds until a pass finds none.
+
+use std::thread;
+use std::time::Duration;
+
+use process_hub_durable::{Erasure, ErasurePage};
+use serde_json::json;
+
+use super::Progress;
+use crate::api::durable::KindsRow;
+use crate::args::DurableErase;
+use crate::client::durable::{WAIT, kinds};
+use crate::client::http::segment;
+use crate::client::{At, at};
+use crate::failure::{Failure, Outcome};
+use crate::output::{line, warn};
+
+/// A page may have a child with a million messages or keys.
+const PAGE_WAIT: Duration = Duration::from_secs(3_600);
+/// After this many passes, a child with a state counts as one that keeps coming back.
+const REVIVALS: u32 = 5;
+const PASSES: u32 = 100;
+/// The time for nodes to remove rows between two passes.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// The children that a pass has found. Failures are printed as they arrive, and only counted.
+#[derive(Default)]
+struct Found {
+    sum: ErasurePage,
+    failed: usize,
+}
+
+impl Found {
+    fn children(&self) -> u64 {
+        self.sum.live + self.sum.deleted
+    }
+}
+
+struct Eraser {
+    hub: At,
+    erasure: Erasure,
+    progress: Progress,
+    is_json: bool,
+}
+
+impl Eraser {
+    /// Counts or erases the children of one kind, and adds them to `found`.
+    fn pass(&mut self, kind: &str, doing: &str, found: &mut Found) -> Outcome {
+        let route = format!("/erase/{}", segment(kind));
+        loop {
+            let mut page: ErasurePage = self.hub.post(&route, &self.erasure, PAGE_WAIT)?;
+            found.failed += page.failed.len();
+            for (id, error) in std::mem::take(&mut page.failed) {
+                match self.is_json {
+                    true => line(json!({"kind": kind, "id": id, "error": error})),
+                    false => line(format_args!("{kind} {id}  error: {error}")),
+                }
+            }
+            self.erasure.after = page.next.take();
+            found.sum.append(page);
+            self.progress.report_if_due(format_args!("{doing} {kind}: {} children so far", found.children()));
+            if self.erasure.after.is_none() {
+                return Ok(());
+            }
+        }
+    }
+
+    fn show(&self, kind: &str, ErasurePage { live, deleted, unsent, parked, pending, range, .. }: &ErasurePage) {
+        let Some((first, last)) = range else { return };
+        match self.is_json {
+            true => line(json!({
+                "kind": kind, "live": live, "deleted": deleted, "unsent": unsent, "parked": parked, "pending": pending,
+                "first": first, "last": last,
+            })),
+            false => line(format_args!(
+                "{kind}: {live} children and {deleted} deleted ones, from {first} to {last}; unsent messages: {unsent}; \
+                 parked: {parked}; activities and asks: {pending}"
+            )),
+        }
+    }
+
+    /// Erases until a pass finds nothing. Returns how many children the first pass has found.
+    fn erase_all(&mut self, kinds: &[String]) -> Outcome<u64> {
+        let (mut erased, again) = (None, "then run the command again");
+        self.erasure.confirmed = true;
+        for number in 1..=PASSES {
+            let (mut found, doing) = (Found::default(), if number == 1 { "erasing" } else { "checking" });
+            for kind in kinds {
+                self.pass(kind, doing, &mut found).map_err(|failure| failure.after("the erasure is unfinished"))?;
+            }
+            let erased = *erased.get_or_insert(found.children());
+            if found.failed > 0 {
+                let failure = Failure::failed(format!("{} children could not be erased", found.failed));
+                return Err(failure.hint(format!("mend the causes, {again}")));
+            } else if found.children() == 0 {
+                return Ok(erased);
+            } else if found.sum.live > 0 && number > REVIVALS {
+                let failure = Failure::failed(format!("{} children keep coming back", found.sum.live));
+                return Err(failure.hint(format!("stop the callers and the children that send to them, {again}")));
+            } else if found.sum.unsent > 0 {
+                self.progress.report("waiting for the deliveries that were under way, which could revive a child");
+                thread::sleep(WAIT);
+            } else if number > 1 {
+                thread::sleep(PAUSE);
+            }
+        }
+        let failure = Failure::failed("the children are deleted, but their nodes are still removing rows");
+        Err(failure.hint(format!("wait, {again}")))
+    }
+}
+
+pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
+    let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
+    (erasure.exact, erasure.force) = (args.id.is_some(), args.force);
+    let hub = at(&args.at)?;
+    let (own, all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
+    let mut eraser = Eraser { hub, erasure, progress: Progress::new(), is_json: args.at.client.json };
+    let (mut has_own, mut foreign) = (false, Vec::new());
+    for kind in &all {
+        let mut found = Found::default();
+        eraser.pass(kind, "counting", &mut found)?;
+        eraser.show(kind, &found.sum);
+        match found.children() > 0 || found.failed > 0 {
+            true if own.contains(kind) => has_own = true,
+            true => foreign.push(kind.as_str()),
+            false => {}
+        }
+    }
+    if has_own && !args.yes {
+        return Err(Failure::usage("nothing was erased").hint("add --yes to erase these children for good"));
+    }
+    let erased = if has_own { eraser.erase_all(&own)? } else { 0 };
+    line(if eraser.is_json { json!({"erased": erased}).to_string() } else { format!("{erased} erased") });
+    if has_own {
+        warn("any call or message to these ids creates a child again, even a repeat under an earlier key");
+    }
+    if foreign.is_empty() {
+        return Ok(());
+    }
+    Err(Failure::failed(format!("the children of {} remain, because this node lacks that kind", foreign.join(", ")))
+        .hint("ask a node that has the kind with --admin, or see `process-hub durable retire --help`"))
+}

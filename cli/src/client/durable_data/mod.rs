@@ -1,0 +1,80 @@
+//! The commands for the data of many durable children. Each holds one page or batch at a time, however many there are.
+
+mod each;
+mod erase;
+mod id_list;
+#[cfg(test)]
+mod tests;
+
+use std::fmt::Display;
+use std::time::{Duration, Instant};
+
+pub(super) use each::change_each;
+pub(super) use erase::erase;
+use serde_json::json;
+use serde_json::value::RawValue;
+
+use super::durable::path;
+use super::http::segment;
+use super::{At, at};
+use crate::api::durable::LinesRow;
+use crate::args::{DurableId, DurableList};
+use crate::failure::Outcome;
+use crate::output::{complain, is_closed, is_json, line, warn};
+
+const PROGRESS_EVERY: Duration = Duration::from_secs(2);
+
+/// Reports progress on standard error, so that standard output holds only results.
+struct Progress(Instant);
+
+impl Progress {
+    fn new() -> Self {
+        Self(Instant::now())
+    }
+
+    fn report(&mut self, text: impl Display) {
+        self.0 = Instant::now();
+        let text = text.to_string();
+        complain(if is_json() { json!({"progress": {"message": text}}).to_string() } else { text });
+    }
+
+    fn report_if_due(&mut self, text: impl Display) {
+        if self.0.elapsed() >= PROGRESS_EVERY {
+            self.report(text);
+        }
+    }
+}
+
+/// A further parameter of a query, or nothing.
+pub(super) fn parameter(name: &str, value: Option<&str>) -> String {
+    value.map(|value| format!("&{name}={}", segment(value))).unwrap_or_default()
+}
+
+/// Prints up to `limit` lines of a route's pages, as the node has written them. Returns their number.
+fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -> Outcome<usize> {
+    let mut count = 0;
+    while count < limit && !is_closed() {
+        let page: LinesRow<Box<RawValue>> = hub.get(&format!("{route}{}", parameter("after", after.as_deref())))?;
+        page.lines.iter().take(limit - count).for_each(|entry| line(entry.get()));
+        (count, after) = (count + page.lines.len(), page.next);
+        if after.is_none() {
+            break;
+        }
+    }
+    Ok(count)
+}
+
+pub(super) fn states(hub: &At, kind: &str, args: &DurableList) -> Outcome {
+    let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
+    let route = format!("/durable/{}?states=true&limit={}{prefix}", segment(kind), limit.min(10_000));
+    print_pages(hub, &route, args.after.clone(), limit).map(drop)
+}
+
+pub(super) fn rows(child: &DurableId, name: Option<&str>, limit: Option<usize>) -> Outcome {
+    let route = format!("{}/rows?{}", path(child), parameter("name", name));
+    let count = print_pages(&at(&child.at)?, &route, None, limit.unwrap_or(usize::MAX))?;
+    if let (0, Some(name)) = (count, name.filter(|_| limit != Some(0))) {
+        warn(format_args!("{} {} has no entry in a map or log named {name}", child.kind, child.id));
+    }
+    Ok(())
+}
