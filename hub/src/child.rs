@@ -240,6 +240,27 @@ impl<E: std::error::Error> From<E> for ChildError {
     }
 }
 
+/// A `ChildError` is no [`std::error::Error`], since every such error converts into it. So `?` needs this conversion.
+///
+/// ```
+/// fn run(reply: Result<(), process_hub::ChildError>) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+///     reply?;
+///     Ok(())
+/// }
+/// assert_eq!(run(Err(process_hub::ChildError::new("sold out"))).unwrap_err().to_string(), "sold out");
+/// ```
+impl From<ChildError> for Box<dyn std::error::Error + Send + Sync> {
+    fn from(error: ChildError) -> Self {
+        error.as_str().into()
+    }
+}
+
+impl From<ChildError> for Box<dyn std::error::Error> {
+    fn from(error: ChildError) -> Self {
+        error.as_str().into()
+    }
+}
+
 impl fmt::Display for ChildError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0)
