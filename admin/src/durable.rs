@@ -60,6 +60,7 @@ pub(crate) fn durables(node: &NodeHandle, name: &str) -> Result<Durables, ApiErr
 pub(crate) fn failed(error: DurableError) -> ApiError {
     let (status, code) = match error.kind() {
         ErrorKind::UnknownKind => (StatusCode::NOT_FOUND, "unknown_kind"),
+        ErrorKind::NotFound => (StatusCode::NOT_FOUND, "unknown_child"),
         ErrorKind::Invalid => (StatusCode::BAD_REQUEST, "bad_message"),
         ErrorKind::Failed => (StatusCode::INTERNAL_SERVER_ERROR, "child_failed"),
         ErrorKind::Unreadable => (StatusCode::INTERNAL_SERVER_ERROR, "unreadable"),

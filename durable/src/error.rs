@@ -45,6 +45,8 @@ pub enum ErrorKind {
     Maintenance,
     /// Some children have another version of the index, or none: see [`Durables::reindex`](crate::Durables::reindex).
     IndexOutdated,
+    /// The child has no state, and the request was only for an [existing](crate::DurableRef::existing) one.
+    NotFound,
 }
 
 impl DurableError {

@@ -38,6 +38,7 @@ pub struct TestChild<D> {
     record: Record,
     rows: Arc<Changes>,
     events: Vec<Bytes>,
+    principal: Option<smol_str::SmolStr>,
     kind: PhantomData<fn() -> D>,
 }
 
@@ -48,7 +49,8 @@ impl<D: Durable> TestChild<D> {
     pub fn new(id: &str) -> Self {
         or_panic(Typed::<D>(PhantomData).check());
         let (address, (env, record, rows, events)) = (Address::new(0, or_panic(ChildId::new(id))), Default::default());
-        Self { address, env, record, rows, events, kind: PhantomData }.at(UNIX_EPOCH + Duration::from_millis(START_MS))
+        Self { address, env, record, rows, events, principal: None, kind: PhantomData }
+            .at(UNIX_EPOCH + Duration::from_millis(START_MS))
     }
 
     /// Sets the clock.
@@ -71,6 +73,11 @@ impl<D: Durable> TestChild<D> {
     pub fn with_state(mut self, version: u32, state: &impl Serialize) -> Self {
         self.record.state = Some(State { version, bytes: encode(state) });
         self
+    }
+
+    /// Sets the [principal](crate::Turn::principal) of the following calls. A new child has none.
+    pub fn set_principal(&mut self, principal: Option<&str>) {
+        self.principal = principal.map(Into::into);
     }
 
     /// Runs [`Durable::handle`].
@@ -216,7 +223,9 @@ impl<D: Durable> TestChild<D> {
     #[track_caller]
     fn run(&self, work: Work) -> (Option<State>, Vec<Order>, Bytes) {
         let (env, rows) = (Env::Test(self.env.clone()), Some(Source::Test(self.rows.clone())));
-        let problem = match run::<D>(env, &self.address, Job::new(&self.record, work), rows).now_or_never() {
+        let principal = self.principal.clone().filter(|_| matches!(work, Work::Handle(_)));
+        let job = Job { principal, ..Job::new(&self.record, work) };
+        let problem = match run::<D>(env, &self.address, job, rows).now_or_never() {
             Some(Ok(Ran::Done { state, orders, reply })) => return (state, orders, reply),
             Some(Ok(Ran::Failed(text))) => text,
             Some(Ok(Ran::Refused(refusal)) | Err(refusal)) => refusal.text,

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use process_hub::layer::{self, MAX_EVENT};
 use process_hub::{ChildId, MissingResource, Publisher};
+use smol_str::SmolStr;
 
 use crate::env::Env;
 use crate::error::{DurableError, ErrorKind};
@@ -25,6 +26,7 @@ pub struct Turn<D> {
     id: ChildId,
     pub(crate) env: Env,
     sender: Option<Receiver>,
+    pub(crate) principal: Option<SmolStr>,
     /// The sequence number of the last event that the child has published.
     published: u64,
     pub(crate) orders: Vec<Order>,
@@ -34,7 +36,7 @@ pub struct Turn<D> {
 
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
-        Self { id, env, sender, published, orders: Vec::new(), rows, kind: PhantomData }
+        Self { id, env, sender, principal: None, published, orders: Vec::new(), rows, kind: PhantomData }
     }
 
     /// The child's id.
@@ -48,6 +50,16 @@ impl<D: Durable> Turn<D> {
     #[must_use]
     pub fn sender(&self) -> Option<(&str, &ChildId)> {
         self.sender.as_ref().map(|sender| (sender.kind.as_str(), &sender.id))
+    }
+
+    /// The principal of the gateway's token that has made this call, or the one that a program has named with
+    /// [`DurableRef::on_behalf_of`](crate::DurableRef::on_behalf_of). No part of an HTTP request can set it.
+    ///
+    /// `None` if it is unknown: for an operator's call, a program's plain call, a call through a gateway of protocol 5,
+    /// a message from another child, a result and an alarm. So do not take `None` as a sign of a trusted caller.
+    #[must_use]
+    pub fn principal(&self) -> Option<&str> {
+        self.principal.as_deref()
     }
 
     /// This node's wall clock; virtual in a simulation.

@@ -15,6 +15,8 @@ use crate::requests::ActivityError;
 pub(crate) const MAX_MESSAGE: usize = limits::PAYLOAD - (12 << 10);
 /// The maximum length of an idempotency key that a caller chooses, in bytes.
 pub(crate) const MAX_KEY: usize = 256;
+/// The maximum length of a principal, in bytes.
+pub(crate) const MAX_PRINCIPAL: usize = 1_024;
 
 /// One attempt of a call or query.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -33,6 +35,12 @@ pub(crate) struct Request {
     /// Present for a named key. A host of protocol 5 ignores it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) origin: Option<Box<Origin>>,
+    /// The user on whose behalf a call is made. It is never stored. A host of protocol 5 ignores it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) principal: Option<SmolStr>,
+    /// Whether a child without a state refuses the request. A host of protocol 5 ignores it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) must_exist: bool,
     /// Present if `op` is a message from another child. A host of protocol 4 ignores it: it handles only `op`, and
     /// answers with its outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -41,7 +49,8 @@ pub(crate) struct Request {
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
-        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, origin: None, batch: None }
+        let (wait_ms, spare_ms, is_strict, origin, principal, must_exist, batch) = Default::default();
+        Self { id, op, wait_ms, spare_ms, is_strict, origin, principal, must_exist, batch }
     }
 
     /// The memory that the request takes while it waits, in bytes.
@@ -50,7 +59,7 @@ impl Request {
         let more = self.batch.iter().flat_map(|batch| &batch.more).map(|(_, message)| ENTRY + message.len());
         match &self.op {
             Op::Call { message: bytes, .. } | Op::Query { query: bytes, .. } => {
-                OVERHEAD + bytes.len() + more.sum::<usize>()
+                OVERHEAD + bytes.len() + more.sum::<usize>() + self.principal.as_ref().map_or(0, SmolStr::len)
             }
             Op::Settle(attempted) => OVERHEAD + attempted.result.as_ref().map_or_else(|it| it.text.len(), Bytes::len),
             Op::Expedite { work: Scheduled::Alarm(name), .. } => OVERHEAD + name.len(),
@@ -220,6 +229,10 @@ impl Refusal {
     pub(crate) fn new(why: Why, text: impl ToString) -> Self {
         Self { why, text: text.to_string() }
     }
+
+    pub(crate) fn not_found() -> Self {
+        Self::new(Why::NotFound, "it does not exist: check the id, or create the child first")
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +248,8 @@ pub(crate) enum Why {
     Newer,
     Full,
     KeyReused,
+    /// Only for a request with `must_exist`.
+    NotFound,
     /// A reason that only a later release knows.
     #[serde(other)]
     Other,

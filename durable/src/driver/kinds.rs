@@ -173,7 +173,7 @@ pub(crate) async fn run<D: Durable>(
     job: Job,
     rows: Option<Source>,
 ) -> Result<Ran, Refusal> {
-    let Job { state, published, logs, layouts, work, .. } = job;
+    let Job { state, published, logs, layouts, work, principal, .. } = job;
     let misfit = |error| {
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };
@@ -181,6 +181,7 @@ pub(crate) async fn run<D: Durable>(
     let (before, mut child) = (state.as_ref().map(|state| state.bytes.clone()), read_state::<D>(state)?);
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
+    turn.principal = principal;
     let mut rolls_back = false;
     let reply = match &work {
         Work::Query(query) => {

@@ -264,7 +264,8 @@ impl Metered<'_> {
         let (node, address, Some(began)) = (self.node, self.address, self.began.take()) else { return };
         let (now, Reporter { calls, vitals, names, .. }) = (node.layer.now(), &node.state.reporter);
         // These are the caller's mistakes.
-        let error = error.filter(|error| !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::KeyReused));
+        let error =
+            error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));
         calls[address.kind].count(began, now, &address.id, error.map(|error| error as _));
         if let Some(text) = error.filter(|error| error.kind() == ErrorKind::Full).map(ToString::to_string) {
             let remedy = "make room in its record: until then it refuses calls";

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub::{CallError, CallRefusal, Runtime};
+use smol_str::SmolStr;
 
 use crate::driver::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
@@ -28,6 +29,13 @@ pub(super) enum Ask<'a> {
     Dismiss { request: RequestId, fails: bool },
     Expedite(Scheduled),
     Query { query: Bytes, is_cached: bool },
+}
+
+/// The settings of a handle that travel with its requests: see [`Request`].
+#[derive(Clone, Default)]
+pub(super) struct Extras {
+    pub(super) principal: Option<SmolStr>,
+    pub(super) must_exist: bool,
 }
 
 /// Numbers this node's calls, and tracks which of them still await an answer.
@@ -77,6 +85,16 @@ impl Node {
         ask: Ask<'_>,
         timeout: Duration,
     ) -> Result<Bytes, DurableError> {
+        self.request_with(address, ask, timeout, Extras::default()).await
+    }
+
+    pub(super) async fn request_with(
+        &self,
+        address: &Address,
+        ask: Ask<'_>,
+        timeout: Duration,
+        Extras { principal, must_exist }: Extras,
+    ) -> Result<Bytes, DurableError> {
         let about = |error: DurableError| error.about(self.state.names[address.kind], address.id.as_str());
         let (mut metered, mut awaited) = (self.meter(address), None);
         let mut numbered = || {
@@ -109,7 +127,7 @@ impl Node {
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let request = Request { is_strict, origin, ..Request::new(address.id.clone(), op) };
+        let request = Request { is_strict, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
         let result = self.repeat(address.kind, request, timeout).await.and_then(|answer| match answer {
             Answer::Done(outcome) => Ok(outcome),
             _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
@@ -231,6 +249,7 @@ fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool
         Why::Newer => ErrorKind::Newer,
         Why::Full => ErrorKind::Full,
         Why::KeyReused => ErrorKind::KeyReused,
+        Why::NotFound => ErrorKind::NotFound,
     };
     (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
 }

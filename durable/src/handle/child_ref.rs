@@ -9,14 +9,15 @@ use bytes::Bytes;
 use process_hub::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
 use serde::Serialize;
 
-use super::calling::{Ask, TIMEOUT};
+use super::Durables;
+use super::calling::{Ask, Extras, TIMEOUT};
 use crate::driver::Node;
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
-use crate::machine::Address;
+use crate::machine::{Address, Mark};
 use crate::messages::{MessageTo, QueryTo};
 use crate::record::request_digest;
-use crate::wire::MAX_MESSAGE;
+use crate::wire::{MAX_MESSAGE, MAX_PRINCIPAL};
 
 /// Calls one durable child, on any node, and wakes it if it sleeps. Cheap to clone.
 ///
@@ -28,12 +29,13 @@ pub struct DurableRef<D> {
     timeout: Duration,
     /// The digest from [`DurableRef::for_request`].
     request: Option<u64>,
+    extras: Extras,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> DurableRef<D> {
     pub(super) fn new(node: Node, address: Address) -> Self {
-        Self { node, address, timeout: TIMEOUT, request: None, kind: PhantomData }
+        Self { node, address, timeout: TIMEOUT, request: None, extras: Extras::default(), kind: PhantomData }
     }
 
     /// The child's id.
@@ -54,6 +56,31 @@ impl<D: Durable> DurableRef<D> {
     #[must_use]
     pub fn for_request(self, route: &str, body: &impl Serialize) -> Self {
         Self { request: layer::encode(body, usize::MAX).ok().map(|body| request_digest(route, &body)), ..self }
+    }
+
+    /// Names the user for whom this handle calls, whom the handler gets from [`Turn::principal`](crate::Turn::principal).
+    /// The gateway does so with its token's principal. Unlike there, all principals share the child's idempotency keys.
+    ///
+    /// # Errors
+    /// When the principal has more than 1,024 bytes.
+    pub fn on_behalf_of(mut self, principal: &str) -> Result<Self, DurableError> {
+        if principal.len() > MAX_PRINCIPAL {
+            let bytes = principal.len();
+            return Err(self.invalid(format!("the principal has {bytes} bytes: give one of up to {MAX_PRINCIPAL}")));
+        }
+        self.extras.principal = Some(principal.into());
+        Ok(self)
+    }
+
+    /// Makes this handle's calls, queries and deletions fail with [`ErrorKind::NotFound`] unless the child has a state.
+    /// A child has one from its first turn that is not rolled back, until its deletion.
+    ///
+    /// The child decides in place of the turn, and stores nothing for a refusal. A repeat of a handled call still gets
+    /// the first reply, also after a deletion.
+    #[must_use]
+    pub fn existing(mut self) -> Self {
+        self.extras.must_exist = true;
+        self
     }
 
     /// Sends a message, and returns the reply once its effects are stored. It takes effect at most once.
@@ -108,7 +135,7 @@ impl<D: Durable> DurableRef<D> {
     /// # Errors
     /// The same as for [`DurableRef::call`].
     pub async fn delete(&self) -> Result<(), DurableError> {
-        self.node.request(&self.address, Ask::Delete, self.timeout).await.map(drop)
+        self.send_request(Ask::Delete).await.map(drop)
     }
 
     /// Subscribes to the child's events. Each event that is stored after this returns is either delivered or reported
@@ -203,9 +230,18 @@ impl<D: Durable> DurableRef<D> {
         layer::encode(&value, MAX_MESSAGE).map_err(|error| self.invalid(error))
     }
 
+    async fn send_request(&self, ask: Ask<'_>) -> Result<Bytes, DurableError> {
+        if self.extras.must_exist && self.node.terms().mark < Mark::Six {
+            let key = if let Ask::Call { name, .. } = &ask { *name } else { None };
+            let durables = Durables::new(Some(self.node.clone()));
+            Box::pin(durables.require_state(D::KIND, self.address.id.as_str(), key)).await?;
+        }
+        self.node.request_with(&self.address, ask, self.timeout, self.extras.clone()).await
+    }
+
     async fn request(&self, ask: Ask<'_>) -> Result<D::Reply, DurableError> {
         let is_call = !matches!(ask, Ask::Query { .. });
-        let reply = self.node.request(&self.address, ask, self.timeout).await?;
+        let reply = self.send_request(ask).await?;
         layer::decode(&reply)
             .map_err(|error| self.invalid(format_args!("its reply does not fit: {error}")).perhaps(is_call))
     }
@@ -223,7 +259,7 @@ impl<D: Durable> DurableRef<D> {
 
 impl<D> Clone for DurableRef<D> {
     fn clone(&self) -> Self {
-        Self { node: self.node.clone(), address: self.address.clone(), ..*self }
+        Self { node: self.node.clone(), address: self.address.clone(), extras: self.extras.clone(), ..*self }
     }
 }
 

@@ -7,7 +7,7 @@ mod child_ref;
 mod json;
 mod limits;
 mod messages;
-mod older_keys;
+mod older_builds;
 mod requests;
 mod searching;
 mod subscribing;

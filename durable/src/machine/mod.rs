@@ -108,12 +108,14 @@ pub(crate) struct Job {
     pub(crate) work: Work,
     /// The attempt that asks for the work; `None` for scheduled work.
     pub(crate) call: Option<CallId>,
+    /// The user on whose behalf that call is made.
+    pub(crate) principal: Option<SmolStr>,
 }
 
 impl Job {
     pub(crate) fn new(record: &Record, work: Work) -> Self {
         let (state, published, logs) = (record.state.clone(), record.position().number, record.rows.logs.clone());
-        Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None }
+        Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None, principal: None }
     }
 }
 

@@ -1,6 +1,7 @@
 //! Tests the `Host` state machine one input at a time. Simulations in `transport-madsim` test the protocol's rules
 //! under faults.
 
+mod existing;
 mod moves;
 mod sending;
 mod spilling;

@@ -81,7 +81,10 @@ impl Child {
             return Some(call);
         };
         let done = |orders, reply| Ran::Done { state: None, orders, reply };
+        let state = if is_cached(&call.op, step) { &draft.stored.state } else { &draft.record.state };
         let ran = match &call.op {
+            // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
+            _ if call.must_exist && state.is_none() => Ran::Refused(Refusal::not_found()),
             Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
             Op::Unpark { number, redeliver, .. } => match draft.unpark(*number, *redeliver) {
                 Found::Unread => return Some(call),
@@ -112,7 +115,6 @@ impl Child {
                 return None;
             }
             op => {
-                let state = if is_cached(op, step) { &draft.stored.state } else { &draft.record.state };
                 let work = if let Op::Query { query, .. } = op {
                     Work::Query(query.clone())
                 } else if call.sender().is_some() {
@@ -121,7 +123,8 @@ impl Child {
                 } else {
                     Work::Handle(call.message())
                 };
-                let job = Job { state: state.clone(), call: Some(call.id), ..Job::new(&draft.record, work) };
+                let (state, principal) = (state.clone(), call.principal.clone());
+                let job = Job { state, principal, call: Some(call.id), ..Job::new(&draft.record, work) };
                 step.effects.push(Effect::Run(step.address.clone(), job));
                 self.running = Some(Running::new(Some(call), step));
                 return None;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub::core::Time;
+use smol_str::SmolStr;
 
 use super::{Child, Retry, Step};
 use crate::machine::CallId;
@@ -18,6 +19,8 @@ pub(in crate::machine) struct Call {
     pub(super) batch: Option<Box<Batch>>,
     pub(super) is_strict: bool,
     pub(super) origin: Option<Box<Origin>>,
+    pub(super) principal: Option<SmolStr>,
+    pub(super) must_exist: bool,
     pub(super) size: usize,
     pub(super) deadline: Time,
     /// When the caller stops repeating the call.
@@ -37,9 +40,24 @@ impl Call {
     pub(in crate::machine) fn new(id: CallId, request: Request, now: Time) -> Self {
         let (size, deadline) = (request.size(), now + Duration::from_millis(request.wait_ms.into()));
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
-        let Request { op, batch, is_strict, origin, .. } = request;
+        let Request { op, batch, is_strict, origin, principal, must_exist, .. } = request;
         let (has_queued, arrived, has_run, applied) = Default::default();
-        Self { id, op, batch, is_strict, origin, size, deadline, last_deadline, has_queued, arrived, has_run, applied }
+        Self {
+            id,
+            op,
+            batch,
+            is_strict,
+            origin,
+            principal,
+            must_exist,
+            size,
+            deadline,
+            last_deadline,
+            has_queued,
+            arrived,
+            has_run,
+            applied,
+        }
     }
 
     /// The sender's id, if this is a delivery from another child.

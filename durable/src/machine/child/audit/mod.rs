@@ -73,6 +73,8 @@ struct OpenCall {
     attempt: Option<((RequestId, AttemptId), writes::Ending)>,
     /// The request that must succeed before the call gets an outcome, and the rule that demands that.
     needs: (u64, u8),
+    /// For a call to an existing child only, the request that must confirm the child's absence.
+    absence: Option<u64>,
     has_turn: bool,
 }
 
@@ -192,7 +194,9 @@ impl Audit {
             if let Op::Settle(it) = &call.op { Some(((it.request, it.attempt), writes::Ending::of(it))) } else { None };
         let is_cached = matches!(call.op, Op::Query { is_cached: true, .. });
         let (deadline, keep_ms) = (call.deadline, call.batch.as_ref().map_or(0, |batch| batch.keep_ms));
-        self.calls.insert(call.id, OpenCall { name, deadline, is_cached, keep_ms, attempt, needs, has_turn: false });
+        let absence = call.must_exist.then_some(self.sent + 1);
+        let open = OpenCall { name, deadline, is_cached, keep_ms, attempt, needs, absence, has_turn: false };
+        self.calls.insert(call.id, open);
     }
 
     fn loaded(&mut self, loaded: &Loaded, has_draft: bool) {
@@ -263,6 +267,8 @@ impl Audit {
                     *perhaps || refusal.why != Why::KeyReused,
                     "{call:?} denies the effect of its key's first call"
                 );
+                let is_absent = call.absence.is_some_and(|request| request <= self.confirmed);
+                rule!(114, is_absent || refusal.why != Why::NotFound, "{call:?} is refused without asking the store");
                 rule!(6, is_true, "{call:?} may be stored, but is refused as not applied");
                 invariant!(refusal.why != Why::Expired || call.deadline <= step.now.time, "{call:?} expires early");
             }
@@ -287,6 +293,8 @@ impl Audit {
             false => state == self.next.state.as_ref(),
         };
         rule!(5, is_current, "a callback gets another state than the last turn has left");
+        let must_exist = job.call.and_then(|id| self.calls.get(&id)).is_some_and(|call| call.absence.is_some());
+        rule!(114, state.is_some() || !must_exist, "a call for an existing child runs on the default state");
         let bytes = self.unconfirmed().map(|changes| changes.bytes).sum::<usize>();
         rule!(
             39,
