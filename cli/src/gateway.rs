@@ -59,7 +59,8 @@ struct Token {
 #[serde(deny_unknown_fields)]
 struct Allowed {
     kind: String,
-    id_prefix: String,
+    id_prefix: Option<String>,
+    id: Option<String>,
     verbs: Vec<Verb>,
 }
 
@@ -102,6 +103,9 @@ fn parse(text: &str, values: &mut Values) -> Result<File, String> {
     file.fixed = Table::deserialize(Deserializer::from(document)).map_err(describe)?;
     file.fixed.remove("token");
     for Token { principal, allow, .. } in &file.token {
+        if allow.iter().any(|it| it.id.is_some() == it.id_prefix.is_some()) {
+            return Err(format!("the token of {principal:?} is invalid: give each `allow` either `id` or `id_prefix`"));
+        }
         if let Some(Allowed { kind, .. }) = allow.iter().find(|it| it.kind != Tally::KIND) {
             values.warn(format_args!("the token of {principal:?} allows {kind:?}, but the only kind is `tally`"));
         }
@@ -115,7 +119,11 @@ fn load(path: &Path, tokens: &Tokens) -> Outcome<File> {
     let file = parse(&text, &mut values);
     let file = file.map_err(|problem| invalid(path, file_type::explain(Type::Gateway, &text, problem)))?;
     values.log(path.display());
-    let allow = |grant: Grant, it: &Allowed| grant.allow(&it.kind, &it.id_prefix, &it.verbs);
+    let allow = |grant: Grant, it: &Allowed| match (&it.id, &it.id_prefix) {
+        (Some(id), _) => grant.allow_id(&it.kind, id, &it.verbs),
+        (None, Some(prefix)) => grant.allow(&it.kind, prefix, &it.verbs),
+        (None, None) => grant,
+    };
     let grants = file.token.iter().map(|it| (&it.secret, it.allow.iter().fold(Grant::new(&it.principal), allow)));
     tokens.replace(grants).map_err(|error| invalid(path, error))?;
     Ok(file)

@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
+use serde_json::Value;
 
 /// A request has failed. The text names the cause and a remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -15,6 +17,8 @@ pub struct Error {
     pub(crate) is_transient: bool,
     /// The answer's `Retry-After`, or zero.
     pub(crate) retry_after: Duration,
+    /// The child's own error, for the code `rejected`.
+    detail: Option<Box<Value>>,
 }
 
 #[derive(Deserialize)]
@@ -29,6 +33,8 @@ struct Refusal {
     hint: String,
     #[serde(default)]
     may_have_been_handled: bool,
+    #[serde(default)]
+    detail: Value,
 }
 
 pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
@@ -37,7 +43,8 @@ pub(crate) fn with_causes(error: &dyn std::error::Error) -> String {
 
 impl Error {
     fn new(code: &str, text: String) -> Self {
-        Self { code: code.to_owned(), text, perhaps: false, is_transient: false, retry_after: Duration::ZERO }
+        let (perhaps, is_transient, retry_after, detail) = Default::default();
+        Self { code: code.to_owned(), text, perhaps, is_transient, retry_after, detail }
     }
 
     pub(crate) fn invalid(text: impl Into<String>) -> Self {
@@ -62,7 +69,14 @@ impl Error {
     pub(crate) fn answered(status: u16, body: &[u8]) -> Self {
         let is_transient = matches!(status, 408 | 429 | 502..=504);
         match serde_json::from_slice(body) {
-            Ok(Body { error: Refusal { code, message, hint, may_have_been_handled: perhaps } }) => {
+            // The child's own error is final whatever its status, since a repeat under the key would get it again.
+            Ok(Body { error: Refusal { code, message, may_have_been_handled: perhaps, detail, .. } })
+                if code == "rejected" =>
+            {
+                let text = format!("{message}: {detail}");
+                Self { perhaps, detail: Some(Box::new(detail)), ..Self::new(&code, text) }
+            }
+            Ok(Body { error: Refusal { code, message, hint, may_have_been_handled: perhaps, .. } }) => {
                 Self { perhaps, is_transient, ..Self::new(&code, format!("{message}: {hint}")) }
             }
             Err(_) => Self { perhaps: status >= 500, is_transient, ..Self::unreachable(&format!("status {status}")) },
@@ -73,6 +87,12 @@ impl Error {
     #[must_use]
     pub fn code(&self) -> &str {
         &self.code
+    }
+
+    /// The child's own error, if the code is `rejected` and that error is an `E`.
+    #[must_use]
+    pub fn detail<E: DeserializeOwned>(&self) -> Option<E> {
+        serde_json::from_value(self.detail.as_deref()?.clone()).ok()
     }
 
     /// Whether any attempt of the call may have taken effect, or may still do so. If so, it is safe to repeat only a

@@ -25,6 +25,7 @@ mod error;
 mod events;
 mod search;
 mod sending;
+mod typed;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -38,6 +39,8 @@ use serde::de::DeserializeOwned;
 pub use crate::error::Error;
 pub use crate::events::{Subscription, Update};
 pub use crate::search::{Hit, Search, SearchPage};
+use crate::sending::Expects;
+pub use crate::typed::{Call, Kind, Query, Remote};
 
 /// Half of the shortest time for which a kind may keep its keys. A later repeat could take effect again.
 const LONGEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,6 +60,15 @@ pub struct Client {
 
 fn random() -> Result<u64, Error> {
     getrandom::u64().map_err(|error| Error::invalid(format!("the system gives no random numbers: {error}")))
+}
+
+fn random_key() -> Result<String, Error> {
+    Ok(format!("{:016x}{:016x}", random()?, random()?))
+}
+
+fn checked_key(key: &str) -> Result<&str, Error> {
+    let is_valid = key.bytes().all(|byte| byte.is_ascii_graphic());
+    if is_valid { Ok(key) } else { Err(Error::invalid(format!("the key {key:?} is invalid: use visible ASCII"))) }
 }
 
 /// An HTTP client that trusts these authorities, or else the system's.
@@ -122,7 +134,7 @@ impl Client {
     /// # Errors
     /// When the gateway refuses the search, or none answers in time.
     pub async fn search(&self, kind: &str, search: &Search) -> Result<SearchPage, Error> {
-        self.post(&[kind, "search"], None, search).await
+        self.post(&[kind, "search"], None, search, Expects::Body).await
     }
 }
 
@@ -141,7 +153,7 @@ impl Child {
     /// # Errors
     /// When the gateway refuses the call, or none answers in time. See [`Error::may_have_taken_effect`].
     pub async fn call<R: DeserializeOwned>(&self, name: &str, body: &impl Serialize) -> Result<R, Error> {
-        self.call_once(&format!("{:016x}{:016x}", random()?, random()?), name, body).await
+        self.call_once(&random_key()?, name, body).await
     }
 
     /// Like [`Child::call`], under your key: 1 to 256 characters of visible ASCII. A repeat gets the first reply for as
@@ -155,10 +167,7 @@ impl Child {
         name: &str,
         body: &impl Serialize,
     ) -> Result<R, Error> {
-        if !key.bytes().all(|byte| byte.is_ascii_graphic()) {
-            return Err(Error::invalid(format!("the key {key:?} is invalid: use visible ASCII")));
-        }
-        self.client.post(&[&self.kind, &self.id, "call", name], Some(key), body).await
+        self.client.post(&[&self.kind, &self.id, "call", name], Some(checked_key(key)?), body, Expects::Body).await
     }
 
     /// Asks the query that the gateway exposes as `name`.
@@ -166,6 +175,6 @@ impl Child {
     /// # Errors
     /// When the gateway refuses the query, or none answers in time.
     pub async fn query<R: DeserializeOwned>(&self, name: &str, body: &impl Serialize) -> Result<R, Error> {
-        self.client.post(&[&self.kind, &self.id, "query", name], None, body).await
+        self.client.post(&[&self.kind, &self.id, "query", name], None, body, Expects::Body).await
     }
 }

@@ -7,6 +7,7 @@ use reqwest::header::{AUTHORIZATION, CONTENT_TYPE, DATE, HeaderMap, RETRY_AFTER}
 use reqwest::{RequestBuilder, Response, Url};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use crate::{Client, Error, random};
@@ -34,12 +35,22 @@ fn key_header(key: &str) -> String {
     if key.contains(['"', '\\']) && !key.starts_with('"') { key.to_owned() } else { format!("\"{key}\"") }
 }
 
+/// The type that a caller expects from a route whose errors have statuses. Other routes send the whole reply anyway.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Expects {
+    /// The body of an answer of status 200.
+    Body,
+    /// The child's whole reply, which is a `Result`.
+    Reply,
+}
+
 impl Client {
     pub(crate) async fn post<R: DeserializeOwned>(
         &self,
         path: &[&str],
         key: Option<&str>,
         body: &impl Serialize,
+        expects: Expects,
     ) -> Result<R, Error> {
         let body =
             serde_json::to_vec(body).map_err(|error| Error::invalid(format!("the body has no JSON form: {error}")))?;
@@ -47,7 +58,20 @@ impl Client {
             let request = self.http.post(url).header(CONTENT_TYPE, "application/json").body(body.clone());
             let request = key.iter().fold(request, |request, key| request.header("idempotency-key", key_header(key)));
             async {
-                let reply = self.send(request).await?.bytes().await.map_err(Error::of_http)?;
+                let response = match self.send(request).await {
+                    Ok(response) => response,
+                    Err(error) => {
+                        let Some(detail) = error.detail::<Value>().filter(|_| expects == Expects::Reply) else {
+                            return Err(error);
+                        };
+                        return serde_json::from_value(json!({"Err": detail})).map_err(Error::bad_reply);
+                    }
+                };
+                let is_part = expects == Expects::Reply && response.headers().contains_key("process-hub-reply");
+                let mut reply = response.bytes().await.map_err(Error::of_http)?;
+                if is_part {
+                    reply = [&b"{\"Ok\":"[..], &reply[..], &b"}"[..]].concat().into();
+                }
                 serde_json::from_slice(&reply).map_err(Error::bad_reply)
             }
         })

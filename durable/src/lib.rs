@@ -68,6 +68,7 @@ mod rows;
 mod sabotage;
 #[doc(hidden)]
 pub mod simulation;
+mod status;
 pub mod store;
 pub mod testing;
 mod turn;
@@ -88,12 +89,13 @@ pub use messages::{MessageTo, QueryTo};
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
+pub use status::HttpStatus;
 pub use store::StateStore;
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.
 pub mod prelude {
-    pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, Turn};
+    pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, HttpStatus, Turn};
 }
 
 /// The guide, so that its example is compiled as a test.

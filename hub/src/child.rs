@@ -267,6 +267,17 @@ impl fmt::Display for ChildError {
     }
 }
 
+#[cfg(feature = "schemas")]
+impl schemars::JsonSchema for ChildError {
+    fn schema_name() -> std::borrow::Cow<'static, str> {
+        "ChildError".into()
+    }
+
+    fn json_schema(generator: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        generator.subschema_for::<String>()
+    }
+}
+
 impl fmt::Debug for ChildError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         fmt::Debug::fmt(self.as_str(), f)

@@ -61,10 +61,16 @@ pub struct Grant {
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Permission {
     kind: String,
-    id_prefix: String,
+    ids: Ids<String>,
     verb: Verb,
     /// The name of one call or query; `None` for all of the verb's routes.
     name: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Ids<T> {
+    Prefix(T),
+    One(T),
 }
 
 impl Grant {
@@ -80,42 +86,74 @@ impl Grant {
     /// [`Verb::Call`] covers every exposed call of the kind, and [`Verb::Query`] every query. If some of them are not
     /// for this principal, use [`Grant::allow_calls`] and [`Grant::allow_queries`] instead.
     pub fn allow(self, kind: &str, id_prefix: &str, verbs: &[Verb]) -> Self {
-        verbs.iter().fold(self, |grant, verb| grant.with(kind, id_prefix, *verb, None))
+        verbs.iter().fold(self, |grant, verb| grant.with(kind, Ids::Prefix(id_prefix), *verb, None))
     }
 
     /// Like [`Grant::allow`], for the calls that are exposed under these names.
     pub fn allow_calls(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, id_prefix, Verb::Call, Some(name)))
+        names.iter().fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Call, Some(name)))
     }
 
     /// Like [`Grant::allow`], for the queries that are exposed under these names.
     pub fn allow_queries(self, kind: &str, id_prefix: &str, names: &[&str]) -> Self {
-        names.iter().fold(self, |grant, name| grant.with(kind, id_prefix, Verb::Query, Some(name)))
+        names.iter().fold(self, |grant, name| grant.with(kind, Ids::Prefix(id_prefix), Verb::Query, Some(name)))
     }
 
-    fn with(mut self, kind: &str, id_prefix: &str, verb: Verb, name: Option<&str>) -> Self {
-        let (kind, id_prefix, name) = (kind.to_owned(), id_prefix.to_owned(), name.map(str::to_owned));
-        self.allowed.push(Permission { kind, id_prefix, verb, name });
+    /// Like [`Grant::allow`], for the one child that has this id. A search covers a prefix, so [`Verb::Search`] allows
+    /// nothing here.
+    pub fn allow_id(self, kind: &str, id: &str, verbs: &[Verb]) -> Self {
+        let verbs = verbs.iter().filter(|verb| **verb != Verb::Search);
+        verbs.fold(self, |grant, verb| grant.with(kind, Ids::One(id), *verb, None))
+    }
+
+    /// Like [`Grant::allow_id`], for the calls that are exposed under these names.
+    pub fn allow_id_calls(self, kind: &str, id: &str, names: &[&str]) -> Self {
+        names.iter().fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Call, Some(name)))
+    }
+
+    /// Like [`Grant::allow_id`], for the queries that are exposed under these names.
+    pub fn allow_id_queries(self, kind: &str, id: &str, names: &[&str]) -> Self {
+        names.iter().fold(self, |grant, name| grant.with(kind, Ids::One(id), Verb::Query, Some(name)))
+    }
+
+    fn with(mut self, kind: &str, ids: Ids<&str>, verb: Verb, name: Option<&str>) -> Self {
+        let ids = match ids {
+            Ids::Prefix(prefix) => Ids::Prefix(prefix.to_owned()),
+            Ids::One(id) => Ids::One(id.to_owned()),
+        };
+        self.allowed.push(Permission { kind: kind.to_owned(), ids, verb, name: name.map(str::to_owned) });
         self
     }
 
-    /// The prefixes of the ids for which a route is allowed. Only calls and queries have a `name`.
-    pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
+    /// The ids for which a route is allowed. Only calls and queries have a `name`.
+    fn ids(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &Ids<String>> {
         let covers = move |it: &&Permission| {
             it.kind == kind && it.verb == verb && (it.name.is_none() || it.name.as_deref() == name)
         };
-        self.allowed.iter().filter(covers).map(|it| it.id_prefix.as_str())
+        self.allowed.iter().filter(covers).map(|it| &it.ids)
     }
 
-    /// Checks an id, or a prefix of ids.
+    pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
+        self.ids(kind, verb, name).filter_map(|ids| if let Ids::Prefix(it) = ids { Some(it.as_str()) } else { None })
+    }
+
+    /// Checks an id, or the prefix of a search.
     pub(super) fn require(&self, kind: &str, verb: Verb, name: Option<&str>, id: &str) -> Result<(), ApiError> {
-        if self.prefixes(kind, verb, name).any(|prefix| id.starts_with(prefix)) {
-            return Ok(());
+        let (mut prefixes, mut singles) = (Vec::new(), Vec::new());
+        for ids in self.ids(kind, verb, name) {
+            match ids {
+                Ids::Prefix(prefix) if id.starts_with(prefix.as_str()) => return Ok(()),
+                Ids::One(one) if id == one.as_str() => return Ok(()),
+                Ids::Prefix(prefix) => prefixes.push(prefix),
+                Ids::One(one) => singles.push(one),
+            }
         }
-        let hint = match (Vec::from_iter(self.prefixes(kind, verb, name)), verb) {
-            (prefixes, _) if prefixes.is_empty() => "ask for a token that does".to_owned(),
-            (prefixes, Verb::Search) => format!("set `id_prefix` to one of {prefixes:?}"),
-            (prefixes, _) => format!("use an id that begins with one of {prefixes:?}"),
+        let hint = match (prefixes.is_empty(), singles.is_empty()) {
+            (true, true) => "ask for a token that does".to_owned(),
+            _ if verb == Verb::Search => format!("set `id_prefix` to one of {prefixes:?}"),
+            (false, true) => format!("use an id that begins with one of {prefixes:?}"),
+            (true, false) => format!("use one of the ids {singles:?}"),
+            (false, false) => format!("use one of the ids {singles:?}, or one that begins with one of {prefixes:?}"),
         };
         let route = name.map_or_else(|| verb.name().to_owned(), |name| format!("{}/{name}", verb.name()));
         let message = format!("the token does not allow `{route}` on {kind} {id:?}");

@@ -3,27 +3,22 @@
 use std::fmt;
 use std::marker::PhantomData;
 
-use axum::Json;
-use axum::http::StatusCode;
 use axum::response::sse::Event;
-use axum::response::{IntoResponse, Response};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use process_hub::{ChildId, EventId, Hub, Publisher};
-use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, Durables, MessageTo, QueryTo};
+use process_hub::{ChildId, EventId, Publisher};
+use process_hub_durable::{Durable, DurableError, Durables, MessageTo, QueryTo};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::Value;
 
 use super::Verb;
-use super::serving::{failed, parse};
-use crate::error::ApiError;
+use super::calling::Operation;
+use super::endpoint::{Endpoint, Signature};
+use super::schema::Schema;
 use crate::subscribe::durable_events;
 
-/// Begins a call or a query, given the child's id, a key and the request's body.
-type Begin = Box<dyn Fn(&Hub, &str, Option<String>, &[u8]) -> Result<Reply, ApiError> + Send + Sync>;
-type Reply = BoxFuture<'static, Result<Response, ApiError>>;
 pub(super) type Follow =
     fn(Durables, ChildId, Option<EventId>) -> BoxFuture<'static, Result<BoxStream<'static, Event>, DurableError>>;
 
@@ -34,29 +29,25 @@ pub(super) struct Route {
 }
 
 pub(super) enum Work {
-    Request(Operation),
+    Request(Box<Operation>),
     /// A search by these values of the index.
     Search(Vec<String>),
     Events(Follow),
 }
 
-pub(super) struct Operation {
-    name: String,
-    pub(super) begin: Begin,
-    pub(super) needs_body: bool,
-    /// The JSON schemas of the body and of the reply.
-    pub(super) schemas: (Value, Value),
-}
-
 impl Route {
+    pub(super) fn signature(&self) -> Option<&Signature> {
+        if let Work::Request(operation) = &self.work { Some(&operation.signature) } else { None }
+    }
+
     pub(super) fn name(&self) -> Option<&str> {
-        if let Work::Request(operation) = &self.work { Some(&operation.name) } else { None }
+        self.signature().map(|signature| signature.name.as_str())
     }
 
     pub(super) fn path(&self) -> String {
         let kind = self.kind;
         match &self.work {
-            Work::Request(operation) => format!("/v1/{kind}/{{id}}/{}/{}", self.verb.name(), operation.name),
+            Work::Request(operation) => format!("/v1/{kind}/{{id}}/{}/{}", self.verb.name(), operation.signature.name),
             Work::Search(_) => format!("/v1/{kind}/search"),
             Work::Events(_) => format!("/v1/{kind}/{{id}}/events"),
         }
@@ -78,25 +69,30 @@ pub struct Exposed<D> {
     kind: PhantomData<fn() -> D>,
 }
 
-async fn call<D: Durable>(
-    child: DurableRef<D>,
-    key: Option<String>,
-    message: D::Message,
-) -> Result<D::Reply, DurableError> {
-    match key {
-        Some(key) => child.call_strict(&key, message).await,
-        None => child.call(message).await,
-    }
-}
-
-async fn query<D: Durable>(child: DurableRef<D>, query: D::Query) -> Result<D::Reply, DurableError> {
-    child.query(query).await
+/// A kind that names its own routes, for [`Exposed::public`].
+pub trait Public: Durable {
+    /// Adds the kind's public calls and queries.
+    fn endpoints(exposed: Exposed<Self>) -> Exposed<Self>;
 }
 
 impl<D: Durable> Exposed<D> {
     /// Exposes nothing.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Exposes the calls and queries that the kind has marked as public.
+    pub fn public() -> Self
+    where
+        D: Public,
+    {
+        D::endpoints(Self::new())
+    }
+
+    /// Adds a call or a query. Unlike the shorter methods below, an [`Endpoint`] can have statuses and derived schemas,
+    /// and demand a child that exists.
+    pub fn endpoint<B, R: Serialize + 'static, E: Serialize + 'static>(self, endpoint: Endpoint<D, B, R, E>) -> Self {
+        self.with(endpoint.verb, Work::Request(Box::new(Operation::new(endpoint))))
     }
 
     /// Adds `POST /v1/KIND/{id}/call/NAME`, whose body is a `T`. An empty body counts as `null`, which fits `()`. Equal
@@ -106,7 +102,7 @@ impl<D: Durable> Exposed<D> {
         name: &str,
         message: impl Fn(T) -> D::Message + Send + Sync + 'static,
     ) -> Self {
-        self.request(Verb::Call, name, move |child, key, body| call(child, key, message(body)), Some)
+        self.endpoint(Endpoint::<D, T, D::Reply>::call(name, message, Some))
     }
 
     /// Adds `POST /v1/KIND/{id}/query/NAME`, whose body is a `T`.
@@ -115,17 +111,17 @@ impl<D: Durable> Exposed<D> {
         name: &str,
         question: impl Fn(T) -> D::Query + Send + Sync + 'static,
     ) -> Self {
-        self.request(Verb::Query, name, move |child, _, body| query(child, question(body)), Some)
+        self.endpoint(Endpoint::<D, T, D::Reply>::query(name, question, Some))
     }
 
     /// Like [`Exposed::call`], for a message that has its own reply type.
     pub fn ask<M: MessageTo<D, Reply: Serialize> + DeserializeOwned + 'static>(self, name: &str) -> Self {
-        self.request(Verb::Call, name, |child, key, body: M| call(child, key, body.into_message()), M::from_reply)
+        self.endpoint(Endpoint::<D, M, M::Reply>::call(name, M::into_message, M::from_reply))
     }
 
     /// Like [`Exposed::query`], for a query that has its own reply type.
     pub fn read<Q: QueryTo<D, Reply: Serialize> + DeserializeOwned + 'static>(self, name: &str) -> Self {
-        self.request(Verb::Query, name, |child, _, body: Q| query(child, body.into_query()), Q::from_reply)
+        self.endpoint(Endpoint::<D, Q, Q::Reply>::query(name, Q::into_query, Q::from_reply))
     }
 
     /// Gives the latest call or query the JSON schemas of its body and its reply, for the OpenAPI document. Without them
@@ -133,7 +129,9 @@ impl<D: Durable> Exposed<D> {
     pub fn schemas(mut self, body: Value, reply: Value) -> Self {
         let latest = self.routes.iter_mut().rfind(|route| route.name().is_some());
         if let Some(Route { work: Work::Request(operation), .. }) = latest {
-            operation.schemas = (body, reply);
+            let signature = &mut operation.signature;
+            (signature.body, signature.fields, signature.reply) =
+                (Schema::given(body), Vec::new(), Schema::given(reply));
         }
         self
     }
@@ -154,36 +152,6 @@ impl<D: Durable> Exposed<D> {
             })
         };
         self.with(Verb::Subscribe, Work::Events(follow))
-    }
-
-    fn request<T: DeserializeOwned, F, R: Serialize + 'static>(
-        self,
-        verb: Verb,
-        name: &str,
-        send: impl Fn(DurableRef<D>, Option<String>, T) -> F + Send + Sync + 'static,
-        unwrap: fn(D::Reply) -> Option<R>,
-    ) -> Self
-    where
-        F: Future<Output = Result<D::Reply, DurableError>> + Send + 'static,
-    {
-        let route = name.to_owned();
-        let begin: Begin = Box::new(move |hub, id, key, body| {
-            let mut child = hub.durable_ref(id).map_err(failed)?;
-            if let Some(Ok(json)) = key.is_some().then(|| parse::<Value>(body)) {
-                child = child.for_request(&route, &json);
-            }
-            let reply = send(child, key, parse(body)?);
-            Ok(Box::pin(async move {
-                let json = unwrap(reply.await.map_err(failed)?).map(|reply| Json(reply).into_response());
-                json.filter(|json| json.status().is_success()).ok_or_else(|| {
-                    let (message, hint) = ("the reply has another type, or no JSON form", "report it to the operator");
-                    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", message, hint)
-                        .of_call(verb == Verb::Call)
-                })
-            }))
-        });
-        let (needs_body, schemas) = (parse::<T>(b"").is_err(), (json!({}), json!({})));
-        self.with(verb, Work::Request(Operation { name: name.to_owned(), begin, needs_body, schemas }))
     }
 
     fn with(mut self, verb: Verb, work: Work) -> Self {

@@ -4,10 +4,13 @@
 
 mod access;
 mod browsers;
+mod calling;
 mod connections;
+mod endpoint;
 mod exposed;
 mod limits;
 mod openapi;
+mod schema;
 mod serving;
 mod tls;
 
@@ -19,6 +22,9 @@ use std::time::Duration;
 use axum::Router;
 use process_hub::Hub;
 use process_hub_durable::{Durable, DurableHub};
+/// The crate that derives schemas. Its `#[derive(JsonSchema)]` needs this name in scope.
+#[cfg(feature = "schemas")]
+pub use schemars;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -26,8 +32,11 @@ use self::access::Access;
 pub use self::access::{Grant, Tokens, Verb};
 #[doc(hidden)]
 pub use self::browsers::origin;
-pub use self::exposed::Exposed;
+#[doc(hidden)]
+pub use self::endpoint::Fallback;
+pub use self::endpoint::{Endpoint, Field};
 use self::exposed::Route;
+pub use self::exposed::{Exposed, Public};
 pub use self::limits::Limits;
 pub use self::tls::Tls;
 use crate::connections::Protocol;
@@ -120,7 +129,7 @@ impl Gateway {
     /// server's concern. Event streams end only with the node, so let it leave before your server's graceful shutdown.
     ///
     /// # Errors
-    /// When a kind is not registered on the hub, a name or an origin is invalid, or a route is exposed twice.
+    /// When a kind is not registered on the hub, a name, a status or an origin is invalid, or a route is exposed twice.
     pub fn router<S: Clone + Send + Sync + 'static>(self) -> Result<Router<S>, GatewayError> {
         self.check_routes()?;
         let cors = browsers::cors(&self.origins)?;
@@ -157,10 +166,13 @@ impl Gateway {
         let (durables, mut paths) = (self.hub.durables(), BTreeSet::new());
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
         for route in &self.routes {
+            let statuses = route.signature().and_then(|signature| signature.statuses).unwrap_or_default();
             let problem = if !durables.kinds().contains(&route.kind) {
                 "the hub lacks its kind: register that with `durable`"
             } else if route.name().is_some_and(|name| name.is_empty() || !name.bytes().all(is_plain)) {
                 "its name is invalid: use letters, digits, `-` or `_`"
+            } else if !statuses.iter().all(calling::is_error_status) {
+                "its error type names an invalid status: use 400 to 599 in `STATUSES`"
             } else if !paths.insert(route.path()) {
                 "it exists already: expose it once"
             } else {

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::body::{Body, Bytes, HttpBody, to_bytes};
 use axum::extract::{Path, Query, Request};
-use axum::http::header::{AUTHORIZATION, CONTENT_TYPE, RETRY_AFTER};
+use axum::http::header::{AUTHORIZATION, RETRY_AFTER};
 use axum::http::request::Parts;
 use axum::http::{HeaderValue, StatusCode, Uri};
 use axum::middleware::from_fn;
@@ -19,8 +19,9 @@ use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::access::{Access, Source};
+use super::calling::{Admitted, Operation, REPLY_PART};
 use super::connections::Connections;
-use super::exposed::{Follow, Operation, Route, Work};
+use super::exposed::{Follow, Route, Work};
 use super::limits::{Quota, Warnings};
 use super::{Gateway, Grant, Limits, Verb, browsers, openapi};
 use crate::error::ApiError;
@@ -49,7 +50,7 @@ struct Service {
 
 pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Router<S> {
     let Gateway { hub, routes, access, limits, stop, .. } = gateway;
-    let document = Bytes::from(openapi::document(hub.id().as_str(), &routes).to_string());
+    let document = Arc::new(openapi::document(hub.id().as_str(), &routes));
     let quota = |name, most| Quota::new(name, most, limits.per_principal);
     let service = Arc::new(Service {
         hub,
@@ -68,8 +69,9 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Rout
         let methods = if verb == Verb::Subscribe { get(serve) } else { post(serve).layer(from_fn(continue_trace)) };
         router = router.route(&path, methods);
     }
-    let describe = |parts: Parts| async move {
-        service.admit(&parts, None).await.map(|_| ([(CONTENT_TYPE, "application/json")], document))
+    let describe = |mut parts: Parts| async move {
+        service.admit(&parts, None).await?;
+        Ok::<_, ApiError>(Json(openapi::as_mounted(&document, &mut parts).await))
     };
     router.route("/openapi.json", get(describe)).method_not_allowed_fallback(wrong_method)
 }
@@ -85,7 +87,7 @@ pub(super) fn failed(error: DurableError) -> ApiError {
     use ErrorKind::*;
     static WARNINGS: Warnings = Warnings::new();
     let (message, hint) = match error.kind() {
-        KeyReused => return crate::durable::failed(error),
+        KeyReused | NotFound => return crate::durable::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
         IndexOutdated => ("the index is being rebuilt", "try again later, or set `partial`"),
         Newer => ("a later release has written the child", "try another gateway, or again after the upgrade"),
@@ -155,7 +157,9 @@ impl Service {
             }
         };
         let mut response = served.into_response();
-        if matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE) {
+        let is_busy = matches!(response.status(), StatusCode::TOO_MANY_REQUESTS | StatusCode::SERVICE_UNAVAILABLE);
+        // A repeat under the same key would get the child's own error again.
+        if is_busy && !response.headers().contains_key(REPLY_PART) {
             response.headers_mut().insert(RETRY_AFTER, HeaderValue::from(1));
         }
         response
@@ -204,7 +208,8 @@ impl Service {
                 Some(key) => Some(key.name_at(&self.hub.durables(), route.kind, id.as_str()).await.map_err(failed)?),
                 None => None,
             };
-            (operation.begin)(&self.hub, id.as_str(), key, &body).map(|reply| (permit, reply))
+            let admitted = Admitted { id: id.as_str(), principal: &grant.principal, key, body: &body };
+            (operation.begin)(&self.hub, admitted).map(|reply| (permit, reply))
         };
         let (_permit, reply) = begun.await.map_err(|error: ApiError| error.of_call(false))?;
         reply.await

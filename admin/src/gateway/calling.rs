@@ -1,0 +1,126 @@
+//! Takes a request to its child, and turns the reply into an answer.
+
+use std::sync::Arc;
+
+use axum::Json;
+use axum::http::{HeaderValue, StatusCode};
+use axum::response::{IntoResponse, Response};
+use futures_util::future::BoxFuture;
+use process_hub::Hub;
+use process_hub_durable::{Durable, DurableHub, DurableRef};
+use serde::Serialize;
+use serde_json::Value;
+
+use super::Verb;
+use super::endpoint::{Endpoint, Input, Signature};
+use super::limits::Warnings;
+use super::serving::{failed, parse};
+use crate::error::ApiError;
+use crate::shared::api::ErrorRow;
+
+/// The header of an answer that has only the `ok` or the `err` part of a reply. With it a client restores the reply.
+pub(super) const REPLY_PART: &str = "process-hub-reply";
+
+/// A request that has passed all checks.
+pub(super) struct Admitted<'a> {
+    pub(super) id: &'a str,
+    pub(super) principal: &'a str,
+    pub(super) key: Option<String>,
+    pub(super) body: &'a [u8],
+}
+
+/// Begins a call or a query.
+type Begin = Box<dyn Fn(&Hub, Admitted<'_>) -> Result<Reply, ApiError> + Send + Sync>;
+type Reply = BoxFuture<'static, Result<Response, ApiError>>;
+
+pub(super) struct Operation {
+    pub(super) signature: Signature,
+    pub(super) begin: Begin,
+}
+
+#[derive(Serialize)]
+struct RejectedBody<E> {
+    error: Rejected<E>,
+}
+
+#[derive(Serialize)]
+struct Rejected<E> {
+    #[serde(flatten)]
+    row: ErrorRow,
+    detail: E,
+}
+
+pub(super) fn is_error_status(status: &u16) -> bool {
+    (400..600).contains(status)
+}
+
+/// `None` if the value has no JSON form.
+fn answer(status: StatusCode, value: impl Serialize, part: Option<&'static str>) -> Option<Response> {
+    let mut response = Some(Json(value).into_response()).filter(|json| json.status().is_success())?;
+    *response.status_mut() = status;
+    if let Some(part) = part {
+        response.headers_mut().insert(REPLY_PART, HeaderValue::from_static(part));
+    }
+    Some(response)
+}
+
+/// `None` if the status is invalid, or the error has no JSON form.
+fn rejection(status: u16, detail: impl Serialize, has_effect: bool) -> Option<Response> {
+    let status = StatusCode::from_u16(status).ok().filter(|_| is_error_status(&status))?;
+    let error = ApiError::new(status, "rejected", "the child has rejected the request", "`detail` has the reason");
+    let row = error.of_call(has_effect).row();
+    answer(status, RejectedBody { error: Rejected { row, detail } }, Some("err"))
+}
+
+/// A principal that is too long stays unknown, since a part of it could name another user.
+fn on_behalf<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D> {
+    static WARNINGS: Warnings = Warnings::new();
+    child.clone().on_behalf_of(principal).unwrap_or_else(|error| {
+        if WARNINGS.is_due() {
+            tracing::warn!(error = error.to_string(), "the gateway passes no principal to a handler");
+        }
+        child
+    })
+}
+
+impl Operation {
+    pub(super) fn new<D: Durable, B, R: Serialize + 'static, E: Serialize + 'static>(
+        endpoint: Endpoint<D, B, R, E>,
+    ) -> Self {
+        let Endpoint { verb, signature, build, split, .. } = endpoint;
+        let (route, must_exist, is_call) = (signature.name.clone(), signature.must_exist, verb == Verb::Call);
+        let (split, part) = (Arc::new(split), signature.statuses.map(|_| "ok"));
+        let begin: Begin = Box::new(move |hub, Admitted { id, principal, key, body }| {
+            let mut child = hub.durable_ref::<D>(id).map_err(failed)?;
+            if must_exist {
+                child = child.existing();
+            }
+            if is_call {
+                child = on_behalf(child, principal);
+            }
+            if let Some(Ok(json)) = key.is_some().then(|| parse::<Value>(body)) {
+                child = child.for_request(&route, &json);
+            }
+            let (input, split) = (build(principal, body)?, Arc::clone(&split));
+            Ok(Box::pin(async move {
+                let reply = match (input, key) {
+                    (Input::Message(message), Some(key)) => child.call_strict(&key, message).await,
+                    (Input::Message(message), None) => child.call(message).await,
+                    (Input::Query(query), _) => child.query(query).await,
+                };
+                let reply = reply.map_err(failed)?;
+                let has_effect = is_call && !D::rolls_back(&reply);
+                let response = split(reply).and_then(|parts| match parts {
+                    Ok(value) => answer(StatusCode::OK, value, part),
+                    Err((status, detail)) => rejection(status, detail, has_effect),
+                });
+                response.ok_or_else(|| {
+                    let message = "the reply has another type, no JSON form, or an invalid status";
+                    ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", message, "report it to the operator")
+                        .of_call(is_call)
+                })
+            }))
+        });
+        Self { signature, begin }
+    }
+}

@@ -1,0 +1,86 @@
+//! The JSON schema of one body or reply, and its place among the named schemas of the OpenAPI document.
+
+use percent_encoding::percent_decode_str;
+use serde_json::{Map, Value, json};
+
+/// The beginning of a reference to a named schema.
+pub(super) const COMPONENTS: &str = "#/components/schemas/";
+
+#[derive(Debug)]
+pub(super) struct Schema {
+    root: Value,
+    /// The named schemas to which `root` refers.
+    definitions: Map<String, Value>,
+    /// The Rust type, if the schema allows any JSON because that type lacks `JsonSchema`.
+    pub(super) lacking: Option<&'static str>,
+}
+
+impl Default for Schema {
+    fn default() -> Self {
+        Self::given(json!({}))
+    }
+}
+
+fn is_allowed(character: char) -> bool {
+    character.is_ascii_alphanumeric() || "._-".contains(character)
+}
+
+/// Points all references to the schema `old` at `new`.
+fn redirect(value: &mut Value, old: &str, new: &str) {
+    let decoded = |name: &str| percent_decode_str(name).decode_utf8_lossy().replace("~1", "/").replace("~0", "~");
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|item| redirect(item, old, new)),
+        Value::Object(members) => {
+            let target = members.get("$ref").and_then(Value::as_str).and_then(|it| it.strip_prefix(COMPONENTS));
+            if target.is_some_and(|name| decoded(name) == old) {
+                members.insert("$ref".to_owned(), format!("{COMPONENTS}{new}").into());
+            }
+            members.values_mut().for_each(|member| redirect(member, old, new));
+        }
+        _ => {}
+    }
+}
+
+/// A definition whose name is invalid or belongs to another schema, and the name that it gets instead.
+fn next_renaming(definitions: &Map<String, Value>, components: &Map<String, Value>) -> Option<(String, String)> {
+    let fits = |name: &str, schema: &Value| components.get(name).is_none_or(|taken| taken == schema);
+    let (old, schema) = definitions.iter().find(|(name, it)| !name.chars().all(is_allowed) || !fits(name, it))?;
+    let stem = old.replace(|character| !is_allowed(character), "_");
+    let mut names = std::iter::once(stem.clone()).chain((2..=u32::MAX).map(|number| format!("{stem}{number}")));
+    Some((old.clone(), names.find(|name| !definitions.contains_key(name) && fits(name, schema))?))
+}
+
+impl Schema {
+    pub(super) fn given(root: Value) -> Self {
+        Self { root, definitions: Map::new(), lacking: None }
+    }
+
+    pub(super) fn lacking<T>() -> Self {
+        Self { lacking: Some(std::any::type_name::<T>()), ..Self::default() }
+    }
+
+    /// A type has two contracts: a field with a default is optional in a body, but always present in a reply.
+    #[cfg(feature = "schemas")]
+    pub(super) fn of<T: schemars::JsonSchema>(contract: schemars::generate::Contract) -> Self {
+        let mut settings = schemars::generate::SchemaSettings::draft2020_12();
+        (settings.definitions_path, settings.contract) = (COMPONENTS.into(), contract);
+        let mut generator = settings.into_generator();
+        let mut root = generator.subschema_for::<T>();
+        // Some generators of clients do not read the schemas `true` and `false`.
+        root.ensure_object();
+        Self { root: root.to_value(), definitions: generator.take_definitions(true), lacking: None }
+    }
+
+    /// Adds the definitions to the document's `components`, and returns the schema. Equal definitions of one name are
+    /// shared. Of two that differ, the later gets a number.
+    pub(super) fn add_to(&self, components: &mut Map<String, Value>) -> Value {
+        let (mut root, mut definitions) = (self.root.clone(), self.definitions.clone());
+        while let Some((old, new)) = next_renaming(&definitions, components) {
+            let schema = definitions.remove(&old).unwrap_or_default();
+            definitions.insert(new.clone(), schema);
+            definitions.values_mut().chain([&mut root]).for_each(|value| redirect(value, &old, &new));
+        }
+        components.extend(definitions);
+        root
+    }
+}
