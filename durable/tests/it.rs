@@ -5,6 +5,7 @@
 mod any_request;
 mod backup;
 mod bad_days;
+mod callers;
 mod children;
 mod events;
 mod index;

@@ -6,6 +6,7 @@ mod limits;
 mod program;
 mod proxies;
 mod retries;
+mod types;
 
 use std::time::Duration;
 

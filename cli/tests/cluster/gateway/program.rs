@@ -30,6 +30,8 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
     for (text, words) in [
         (file("old").replace("___", ""), "the token of \"ann\" is not 32 or more bytes"),
         (file("old").replace("call", "delete"), "unknown variant `delete`"),
+        (file("old").replace("id_prefix", "id = 'ann:1', id_prefix"), "either `id` or `id_prefix`"),
+        (file("old").replace("id_prefix = \"ann:\",", ""), "either `id` or `id_prefix`"),
         (file("old").replace("_\"\n", "_\n"), "line 4"),
         (format!("token = {:?}", token("old")), "line 1: invalid type: string, expected"),
         (format!("origins = ['*']\n{}", file("old")), "is no origin"),
@@ -65,7 +67,7 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
         [updates.next().await, updates.next().await],
         [Update::Gap, Update::Event(1, json!({"value": 3}))].map(Ok)
     );
-    fs::write(&path, file("new")).unwrap();
+    fs::write(&path, file("new").replace("id_prefix = \"ann:", "id = \"ann:1")).unwrap();
     assert_eq!(code(updates.next().await), "unauthorized");
     assert_eq!(tally("new", &issue()).query("get", &()).await, Ok(json!({"value": 3})));
     let warning = node.logs(&["WARN", "TLS handshake"]);
