@@ -8,7 +8,7 @@ use process_hub::{ChildId, layer};
 use serde_json::{Map, Value};
 
 use super::Durables;
-use super::calling::{Ask, TIMEOUT};
+use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
@@ -190,7 +190,7 @@ impl Durables {
                         None => Ask::DeleteOnce(key),
                     };
                     let address = Address::new(number, id.clone());
-                    requests.push(async move { node.request_as(&address, ask, timeout, true).await });
+                    requests.push(async move { node.request_with(&address, ask, timeout, Extras::BRIEF).await });
                 }
                 fields.push(field);
             }

@@ -7,7 +7,7 @@ use process_hub::layer::Position;
 use serde::{Deserialize, Serialize};
 
 use super::Durables;
-use super::calling::{Ask, TIMEOUT};
+use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
 use super::requests::require_protocol_6;
 use crate::driver::{Node, is_name};
@@ -199,7 +199,7 @@ impl Durables {
 
 impl Node {
     async fn erase_step(&self, address: &Address, rows: Vec<Bytes>) -> Result<(), DurableError> {
-        self.request_as(address, Ask::Erase(rows), TIMEOUT, true).await.map(drop)
+        self.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF).await.map(drop)
     }
 
     /// Whether a deleted child has stored events, as after a deletion under protocol 5.

@@ -10,7 +10,7 @@ mod erasing;
 mod json;
 mod limits;
 mod messages;
-mod older_keys;
+mod older_builds;
 mod prefixes;
 mod requests;
 mod searching;
