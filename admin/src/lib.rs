@@ -32,6 +32,7 @@ pub mod gateway;
 mod guard;
 mod health;
 mod idempotency;
+mod inbox;
 mod large;
 #[cfg(feature = "signals")]
 mod leaving;

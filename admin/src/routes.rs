@@ -80,6 +80,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         .merge(crate::backup::routes(streams.clone()))
         .merge(crate::search::routes())
         .merge(crate::messages::routes())
+        .merge(crate::inbox::routes())
         .merge(crate::requests::routes())
         .merge(crate::activities::routes())
         .merge(crate::subscribe::routes(streams))
@@ -138,7 +139,7 @@ fn steering() -> Router<NodeHandle> {
 async fn no_such_route(uri: Uri) -> ApiError {
     let hint = "the routes are /metrics, /v1/health, /v1/ready, /v1/ready/durable, /v1/checkup, /v1/findings, /v1/page/, /v1/members, /v1/hubs; /registry, /counts, /traffic, /events, /children, /steering, /settings, /plan, /cordon, \
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store, \
-                /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, /activities under \
+                /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /inbox, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, /activities under \
                 /v1/hubs/{hub}; /call, /events, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
     let hint = format!("{hint}; {SLASH_IN_ID}");

@@ -59,6 +59,8 @@ mod kind;
 #[deny(clippy::disallowed_types)]
 mod machine;
 mod messages;
+#[cfg(feature = "json")]
+mod outgoing;
 mod probe;
 mod record;
 #[cfg(feature = "json")]
@@ -85,10 +87,13 @@ pub use index::{Hit, Index, IndexValue, Search, SearchPage};
 pub use kind::{Durable, OldState, Parked};
 pub use machine::Budget;
 pub use messages::{MessageTo, QueryTo};
+#[cfg(feature = "json")]
+pub use outgoing::Outgoing;
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
 pub use store::StateStore;
+pub use store::inbox::{InboxBacklog, InboxMessage};
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.

@@ -87,4 +87,8 @@ pub(crate) enum Sabotage {
     IgnoreRetryAfter = 98,
     SkipNotice = 99,
     IgnoreLimits = 100,
+    KeepTakenMessages = 102,
+    PassFailedMessage = 103,
+    SkipLateCommits = 104,
+    CopyWithoutInbox = 106,
 }

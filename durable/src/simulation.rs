@@ -7,7 +7,7 @@ use process_hub::layer::Layer;
 use process_hub::{ChildId, Hub, HubBuilder};
 use smol_str::SmolStr;
 
-pub use crate::backup::simulated::{Content, open_archive};
+pub use crate::backup::simulated::{Content, open_archive, receiver_of};
 use crate::driver::{Node, Setup};
 use crate::record::export::Part;
 pub use crate::record::rows::Layout;
@@ -15,6 +15,7 @@ use crate::record::spill::Item;
 use crate::record::{MAX_RECORD, Outcome, Record, RecordInfo, decode_value, encode_value};
 pub use crate::record::{Order, Pending, RequestId};
 use crate::requests::ActivityError;
+pub use crate::store::inbox::{First, InboxChange, InboxRead, InboxTable};
 pub use crate::store::index_table::IndexTable;
 pub use crate::store::memory::Tables;
 pub use crate::store::row_table::RowTable;
@@ -263,7 +264,7 @@ pub fn epoch(body: &[u8]) -> Option<u64> {
 }
 
 /// Decodes `bytes` as a record or a part of an export, both as they are and wrapped in a valid header and hash. Also
-/// reads them as an item of a queue, as a search, and as its cursor.
+/// reads them as an item of a queue, as a message of the inbox, as a search, and as its cursor.
 ///
 /// # Panics
 /// When a record that was read does not survive being written and read again.
@@ -292,6 +293,9 @@ pub fn fuzz_record(bytes: &[u8]) {
     let sealed = crate::record::export::seal("k", "a", bytes);
     assert_eq!(crate::record::export::unseal("k", "a", &sealed), Ok(Some(bytes)));
     let _ = crate::record::export::unseal("k", "a", bytes);
+    let mut message = [b"PHI\x01", bytes].concat();
+    message.extend(process_hub::core::hashing::stable_hash(&message).to_le_bytes());
+    let _ = Content::default().add(crate::backup::INBOX, "1", &message);
     let mut part = [b"PHP\x01", bytes].concat();
     part.extend(process_hub::core::hashing::stable_hash(&part).to_le_bytes());
     if let Ok(part) = Part::decode(&part) {

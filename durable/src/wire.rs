@@ -37,11 +37,22 @@ pub(crate) struct Request {
     /// answers with its outcome.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) batch: Option<Box<Batch>>,
+    /// Present if `op` is a message from the inbox. Such a request never leaves its node.
+    #[serde(skip)]
+    pub(crate) post: Option<Post>,
+}
+
+/// The place of a message in the inbox.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Post {
+    pub(crate) number: u64,
+    /// The call of the message before this one, unless that had left the inbox when this one was read.
+    pub(crate) after: Option<u64>,
 }
 
 impl Request {
     pub(crate) fn new(id: ChildId, op: Op) -> Self {
-        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, origin: None, batch: None }
+        Self { id, op, wait_ms: 0, spare_ms: 0, is_strict: false, origin: None, batch: None, post: None }
     }
 
     /// The memory that the request takes while it waits, in bytes.

@@ -44,6 +44,8 @@ pub enum Promise {
     Unnoticed,
     /// A [backup](crate::Fault::Backup) holds all durable children as they were at one moment.
     ConsistentBackup,
+    /// A message from an application's transaction takes effect after those that were committed before it was sent.
+    InboxInOrder,
 }
 
 impl fmt::Display for Promise {
@@ -65,6 +67,7 @@ impl fmt::Display for Promise {
             Self::OnePerNode => "a node never runs two instances of one child",
             Self::Unnoticed => "planned acts fail no call, cut no attempt short, and cause no long wait",
             Self::ConsistentBackup => "a backup holds all durable children as they were at one moment",
+            Self::InboxInOrder => "the messages of an application's transactions take effect in order",
         })
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use process_hub_durable::Rate;
 
-use super::{HubArgs, duration};
+use super::{DurableInbox, HubArgs, duration};
 use crate::secret::Secret;
 
 #[derive(Debug, Subcommand)]
@@ -61,6 +61,8 @@ pub(crate) enum DurableCommand {
     Redeliver(MessageChoice),
     /// Give up unsent or parked messages
     DropMessage(MessageChoice),
+    /// Count, list, retry or drop the messages that applications have sent in their transactions
+    Inbox(DurableInbox),
     /// End a pending activity or ask, and give its child a failure that may have taken effect
     FailRequest(RequestChoice),
     /// Remove a pending activity or ask. Its child gets no result

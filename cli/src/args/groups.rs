@@ -21,6 +21,7 @@ pub(super) const DURABLE: Groups = &[
     ("One child", &["call", "query", "subscribe", "show", "fire", "delete"]),
     ("One kind", &["list", "search", "reindex", "keep-keys", "retire"]),
     ("Messages between children", &["messages", "redeliver", "drop-message"]),
+    ("Messages from applications", &["inbox"]),
     ("Activities and asks", &["limit", "retry", "fail-request", "drop-request"]),
     ("The store", &["backup", "restore", "move", "maintenance", "export", "import", "adopt-store"]),
 ];

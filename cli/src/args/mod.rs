@@ -5,6 +5,7 @@ pub(crate) mod config;
 mod durable;
 pub(crate) mod duration;
 mod groups;
+mod inbox;
 #[cfg(test)]
 mod manual;
 mod node;
@@ -29,6 +30,7 @@ pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableSearch, MessageChoice, NewStore,
     RequestChoice,
 };
+pub(crate) use inbox::DurableInbox;
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 

@@ -42,6 +42,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::Messages { kind, id: Some(id), at: args } => durable_messages::messages(args, kind, id),
         DurableCommand::Redeliver(choice) => durable_messages::settle(choice, true),
         DurableCommand::DropMessage(choice) => durable_messages::settle(choice, false),
+        DurableCommand::Inbox(args) => super::durable_inbox::inbox(args),
         DurableCommand::FailRequest(choice) => end_request(choice, true),
         DurableCommand::DropRequest(choice) => end_request(choice, false),
         DurableCommand::Retry { child, request } => durable_retries::retry(child, request.as_deref()),

@@ -4,6 +4,7 @@ mod authority;
 mod doctor;
 mod durable;
 mod durable_export;
+mod durable_inbox;
 mod durable_messages;
 mod durable_retries;
 mod durable_search;

@@ -5,7 +5,7 @@ use process_hub::ChildId;
 use process_hub::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 
-use super::{Archive, Found, invalid};
+use super::{Archive, Found, INBOX, invalid};
 use crate::driver::one_each;
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, ExportPage, read_head, require_own_store};
@@ -76,6 +76,9 @@ impl Archive {
     /// rows are read.
     pub async fn export(&self, kind: &str, next: Option<&[u8]>) -> Result<RecordPage, DurableError> {
         self.node().map_or(Ok(()), require_own_store)?;
+        if kind == INBOX {
+            return self.export_inbox(next).await;
+        }
         let cursor =
             next.map(decode_value::<Cursor>).transpose().map_err(|_| invalid("that is no place in an export"))?;
         self.require_kind(kind).await?;
@@ -120,6 +123,9 @@ impl Archive {
     /// # Errors
     /// When the kind is unknown, or the store fails.
     pub async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Result<VersionPage, DurableError> {
+        if kind == INBOX {
+            return self.inbox_versions(after).await;
+        }
         let ListPage { ids, next } = self.list(kind, after, PAGE_IDS).await?;
         let (mut page, is_late) = (VersionPage::default(), self.timer());
         for ids in ids.chunks(BATCH) {

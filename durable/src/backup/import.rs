@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use bytes::Bytes;
 use process_hub::ChildId;
 
-use super::{Archive, Found, Maintenance, invalid, refused};
+use super::{Archive, Found, INBOX, Maintenance, invalid, refused};
 use crate::driver::{lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, Imported};
@@ -35,6 +35,9 @@ impl Archive {
     /// # Errors
     /// When the kind is unknown, a record cannot be read, occurs twice or is that of another child, or the store cannot hold a child.
     pub async fn check(&self, kind: &str, records: &[(ChildId, Bytes)]) -> Result<(), DurableError> {
+        if kind == INBOX {
+            return self.check_inbox(records).map(drop);
+        }
         self.parts(kind, records, true).await.map(drop)
     }
 
@@ -49,6 +52,9 @@ impl Archive {
         records: &[(ChildId, Bytes)],
         replace: bool,
     ) -> Result<Imported, DurableError> {
+        if kind == INBOX {
+            return self.import_inbox(records, replace).await;
+        }
         let mut parts = self.parts(kind, records, self.is_restoring()).await?;
         self.register_kind(kind).await?;
         self.fit_indexes(kind, &mut parts).await?;
@@ -74,6 +80,9 @@ impl Archive {
         let terms = self.terms();
         if self.node().is_some() && !self.is_restoring() && !sabotaged!(terms, HostInMaintenance) {
             return Err(invalid("only a restore erases children: delete them instead"));
+        }
+        if kind == INBOX {
+            return self.erase_inbox(ids).await;
         }
         for ids in Vec::from_iter(BTreeSet::from_iter(ids).into_iter().cloned()).chunks(BATCH) {
             let writes = ids.iter().zip(self.load(kind, ids).await?).map(|(id, found)| Writes {
@@ -217,7 +226,7 @@ impl Archive {
                 let Some((row, puts, index)) = step else { return false };
                 let version = Version(self.random().to_le_bytes());
                 let head = Write { key: self.key(kind, id), expected: expected.replace(version), version, row };
-                writes.push(RowWrite { head, puts, removals: Vec::new(), index });
+                writes.push(RowWrite { puts, index, ..head.into() });
                 true
             });
             if writes.is_empty() {

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use process_hub::{ChildId, Hub};
 
-use super::{Archive, Maintenance, invalid};
+use super::{Archive, INBOX, Maintenance, invalid};
 use crate::driver::{Node, is_label_of, is_name, is_shard, is_store_label, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, DurableHub, require_own_store};
@@ -20,7 +20,7 @@ const PURGED_ROWS: usize = 1_024;
 
 impl Archive {
     /// The kinds that may have children, sorted: those in the store, whether or not a node has them, and those of all
-    /// nodes.
+    /// nodes. The last is [`INBOX`], if the inbox has messages.
     ///
     /// # Errors
     /// When the store fails.
@@ -74,11 +74,16 @@ impl Archive {
         let mut kinds: BTreeSet<_> = stored.filter(|kind| is_name(kind)).map(str::to_owned).collect();
         kinds.extend(control.kinds.iter().cloned());
         kinds.extend(self.node().map(declared_kinds).unwrap_or_default());
+        if self.has_messages().await? {
+            kinds.insert(INBOX.to_owned());
+        }
         Ok(kinds.into_iter().collect())
     }
 
     pub(super) async fn require_kind(&self, kind: &str) -> Result<(), DurableError> {
-        let Some(Err(unknown)) = self.node().map(|node| node.kind(kind)) else { return Ok(()) };
+        let Some(Err(unknown)) = self.node().map(|node| node.kind(kind)).filter(|_| kind != INBOX) else {
+            return Ok(());
+        };
         let is_known = self.takes_any_kind && is_name(kind) || self.kinds().await?.iter().any(|known| known == kind);
         if is_known { Ok(()) } else { Err(unknown) }
     }
@@ -119,7 +124,7 @@ impl Archive {
                 let head = Write { key: self.key(kind, &id), expected: page.version, version: node.new_version(), row };
                 ids.extend(head.row.is_some().then_some(id));
                 let removals = page.entries.into_iter().map(|entry| entry.key).collect();
-                writes.push(RowWrite { head, puts: Vec::new(), removals, index: index.clone() });
+                writes.push(RowWrite { removals, index: index.clone(), ..head.into() });
             }
             for written in node.write(writes).await {
                 match written {

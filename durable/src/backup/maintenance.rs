@@ -7,7 +7,7 @@ use process_hub::{NodeId, Runtime};
 
 use super::kinds::declared_kinds;
 use super::moving::Origin;
-use super::{Archive, Maintenance};
+use super::{Archive, INBOX, Maintenance};
 use crate::driver::{Node, is_shard, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{Durables, require_own_store};
@@ -95,7 +95,8 @@ impl Durables {
             if host.is_none() && node.layer.now().since(began) >= node.wait_for_unseen(purpose) {
                 let kinds = Archive::of(node).kinds_with(&control).await?;
                 let declared = declared_kinds(node);
-                let retired = kinds.iter().filter(|kind| !declared.contains(*kind)).cloned().collect();
+                let retired =
+                    kinds.iter().filter(|kind| !declared.contains(*kind) && *kind != INBOX).cloned().collect();
                 self.hold_maintenance(token, Maintenance::Backup).await?;
                 return Ok(Pause { token, kinds, retired, origin: encode_value(&Origin::new(node, control)) });
             }

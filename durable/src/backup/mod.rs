@@ -13,6 +13,7 @@
 
 mod export;
 mod import;
+mod inbox;
 mod kinds;
 mod maintenance;
 mod moving;
@@ -28,6 +29,7 @@ use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
 pub use self::export::{RecordPage, VersionPage};
+pub use self::inbox::INBOX;
 pub use self::kinds::retire;
 pub use self::maintenance::Pause;
 pub use self::snapshot::Snapshot;
@@ -109,6 +111,9 @@ impl Archive {
     }
 
     async fn list(&self, kind: &str, after: Option<&ChildId>, limit: usize) -> Result<ListPage, DurableError> {
+        if kind == INBOX {
+            return self.inbox_versions(after).await.map(|VersionPage { ids, next, .. }| ListPage { ids, next });
+        }
         self.require_kind(kind).await?;
         let listing = Listing { space: space(&self.hub, kind), after: after.cloned(), limit, with_deleted: true };
         Ok(self.ask(self.store.list_page(&listing)).await?)

@@ -8,7 +8,7 @@ use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
 
-use super::{Archive, Via, invalid};
+use super::{Archive, INBOX, Via, invalid};
 use crate::driver::{Node, lock, one_each};
 use crate::error::DurableError;
 use crate::machine::{CONTROL, Control, Maintenance};
@@ -68,7 +68,7 @@ impl Archive {
         let archive = Self { store: AnyStore::new(store), hub, via, takes_any_kind: true };
         let (expected, present) = archive.control().await?;
         let kinds = [kinds, &archive.kinds_with(&present).await?].concat();
-        control.add_kinds(&kinds);
+        control.add_kinds(&Vec::from_iter(kinds.iter().filter(|kind| *kind != INBOX)));
         for kind in kinds.iter().filter(|_| !present.is_left_by_move(former)) {
             let mut page = archive.list(kind, None, 1).await?;
             while let Some(after) = page.next.take_if(|_| page.ids.is_empty()) {

@@ -3,7 +3,7 @@
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
-use super::{Archive, Pause, invalid, refused};
+use super::{Archive, INBOX, Pause, inbox, invalid, refused};
 use crate::error::DurableError;
 use crate::record::Record;
 use crate::record::export::{End, Exported, Part, unseal};
@@ -20,12 +20,20 @@ pub async fn open_archive(store: Memory, pause: &Pause, seed: u64, wall_ms: u64)
     Archive::open_at(store, &pause.origin, &pause.kinds, ChaCha12Rng::seed_from_u64(seed), wall_ms).await
 }
 
-/// The data of a child that a copy must keep: its state, alarms, keys, messages, requests, maps and logs. The default is
-/// a child without a record.
+/// The kind and id of the child that an exported message of the inbox is for.
+#[must_use]
+pub fn receiver_of(record: &[u8]) -> Option<(String, String)> {
+    inbox::decode(record).ok().map(|message| (message.kind, message.id))
+}
+
+/// The data of a child that a copy must keep: its state, alarms, keys, messages, requests, maps, logs and inbox. The
+/// default is a child without a record.
 #[derive(Clone, Debug, Default)]
 pub struct Content {
     head: Record,
     rows: Vec<Exported>,
+    /// The number and the text of each message.
+    inbox: Vec<(u64, String)>,
 }
 
 impl Content {
@@ -38,7 +46,7 @@ impl Content {
             let current = table.entries().filter(|entry| entry.key.starts_with(&prefix));
             rows.extend(current.filter_map(|entry| head.exported(entry.clone())));
         }
-        Self { head, rows }
+        Self { head, rows, inbox: tables.inbox.of_child(key).map(|it| (it.number, it.message.clone())).collect() }
     }
 
     /// Adds the next record of the child's export.
@@ -46,6 +54,9 @@ impl Content {
     /// # Errors
     /// When an import could not read the record.
     pub fn add(&mut self, kind: &str, id: &str, record: &[u8]) -> Result<(), DurableError> {
+        if kind == INBOX {
+            return inbox::decode(record).map(|it| self.inbox.push((it.number, it.message)));
+        }
         let part = Part::decode(unseal(kind, id, record).map_err(invalid)?.unwrap_or(record)).map_err(refused)?;
         self.rows.extend(data(&part.rows).cloned());
         if let End::Head(head, _) = part.end {
@@ -57,6 +68,8 @@ impl Content {
 
 impl PartialEq for Content {
     fn eq(&self, other: &Self) -> bool {
-        self.rows == other.rows && self.head.matches(&other.head, 0) && other.head.matches(&self.head, 0)
+        (&self.rows, &self.inbox) == (&other.rows, &other.inbox)
+            && self.head.matches(&other.head, 0)
+            && other.head.matches(&self.head, 0)
     }
 }

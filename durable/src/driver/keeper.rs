@@ -130,7 +130,10 @@ impl Node {
         }
         // Before the first shard runs, so that a new hub has rows from its first call.
         self.keep_control().await;
+        let mut has_relay = false;
         while hub.is_alive() {
+            // Before the node is ready, so that its program can send at once.
+            has_relay = has_relay || self.start_relay().await;
             self.follow_move().await;
             let Survey { missing, refusal, .. } = self.survey();
             // A node on the former store stays ready while the others restart on the new one, and declares nothing.

@@ -5,6 +5,7 @@
 mod activities;
 mod checks;
 mod control;
+mod inbox;
 mod keeper;
 mod kinds;
 mod leaving;
@@ -102,6 +103,8 @@ struct Machine {
     contact: Contact,
     /// The call attempts that await an answer: the responder of each, and the trace in which it was sent.
     responders: BTreeMap<CallId, (Responder<Answer>, Option<Trace>)>,
+    /// The messages from the inbox that await an answer.
+    posts: BTreeMap<CallId, oneshot::Sender<Answer>>,
     /// The reads of callbacks that await an answer.
     lookups: BTreeMap<Ticket, oneshot::Sender<Option<Page>>>,
     /// The last number that a call or a lookup has got.
@@ -211,7 +214,10 @@ impl Node {
                 Effect::Publish(address, before, events) => {
                     self.layer.publish(self.state.names[address.kind], address.id, before, events);
                 }
-                Effect::Answer(id, answer) => answers.extend(machine.responders.remove(&id).zip(Some(answer))),
+                Effect::Answer(id, answer) => match machine.posts.remove(&id) {
+                    Some(relay) => _ = relay.send(answer),
+                    None => answers.extend(machine.responders.remove(&id).zip(Some(answer))),
+                },
                 Effect::Rows(ticket, page) => pages.extend(machine.lookups.remove(&ticket).zip(Some(page))),
                 _ => {}
             }

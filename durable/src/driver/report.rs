@@ -36,7 +36,7 @@ pub(super) struct Reporter {
     /// The calls of each kind from this node.
     calls: Vec<Arc<Meter>>,
     vitals: Arc<Vitals>,
-    troubles: Mutex<[Trouble; 10]>,
+    troubles: Mutex<[Trouble; 11]>,
     /// One for each variant of [`Mishap`].
     mishaps: Mutex<[Trouble; 8]>,
 }
@@ -54,6 +54,7 @@ enum Problem {
     NearlyFull,
     KeyReused,
     RolledBack,
+    Inbox,
 }
 
 #[derive(Clone, Copy)]
@@ -87,6 +88,10 @@ impl Reporter {
     /// How often the problem has happened since its last log line; `None` if it is too early for another line.
     fn times(&self, problem: Problem, now: Time) -> Option<u64> {
         lock(&self.troubles)[problem as usize].happened(now)
+    }
+
+    pub(super) fn inbox_parked(&self, now: Time) -> Option<u64> {
+        self.times(Problem::Inbox, now)
     }
 
     pub(super) fn note(&self, now: Time, address: &Address, note: &Note) {

@@ -162,7 +162,7 @@ impl Setup {
         layer.fill(&mut caller);
         let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
         let host = Host::new(config.clone(), seed);
-        let (responders, lookups, contact) = Default::default();
+        let (responders, posts, lookups, contact) = Default::default();
         Ok(State {
             work: WorkMeters::new(layer, &config),
             config,
@@ -182,7 +182,7 @@ impl Setup {
             numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
             health: Mutex::default(),
             other_store: Mutex::default(),
-            machine: Mutex::new(Machine { host, contact, responders, lookups, next_call: 0, tick_at: None }),
+            machine: Mutex::new(Machine { host, contact, responders, posts, lookups, next_call: 0, tick_at: None }),
         })
     }
 }

@@ -3,6 +3,7 @@
 mod calling;
 mod catalog;
 mod child_ref;
+mod inbox;
 #[cfg(feature = "json")]
 mod json;
 mod limits;

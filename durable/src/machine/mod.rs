@@ -9,6 +9,7 @@
 //! | `permits` | which activities may run now |
 //! | `throttle` | when the rate of an activity allows its next attempt |
 //! | `scanner` | when to look for due records |
+//! | `relay` | which messages of the inbox go to their children, and when to poll |
 //! | `control` | when to write the hub's control record, and which settings follow from it |
 //! | `health` | whether the node offers to host shards |
 //! | `contact` | whether the node has lost its store |
@@ -33,6 +34,7 @@ mod host;
 mod life;
 mod paging;
 mod permits;
+pub(crate) mod relay;
 pub(crate) mod roster;
 mod scanner;
 #[cfg(test)]

@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use futures_util::future::BoxFuture;
 use process_hub::ChildId;
 
+use super::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, InboxTable};
 use super::index_table::IndexTable;
 use super::row_table::RowTable;
 use super::{
@@ -82,6 +83,28 @@ impl RowStore for Memory {
     fn index(&self) -> Option<&dyn IndexStore> {
         Some(self)
     }
+
+    fn inbox(&self) -> Option<&dyn InboxStore> {
+        Some(self)
+    }
+}
+
+impl InboxStore for Memory {
+    fn firsts<'a>(&'a self, hub: &'a str, after: &'a [(String, String)], limit: usize) -> Answer<'a, Vec<First>> {
+        Box::pin(ready(Ok(lock(&self.tables).inbox.firsts(hub, after, limit))))
+    }
+
+    fn messages<'a>(&'a self, hub: &'a str, read: &'a InboxRead) -> Answer<'a, Vec<InboxMessage>> {
+        Box::pin(ready(Ok(lock(&self.tables).inbox.messages(hub, read))))
+    }
+
+    fn backlog<'a>(&'a self, hub: &'a str) -> Answer<'a, Vec<InboxBacklog>> {
+        Box::pin(ready(Ok(lock(&self.tables).inbox.backlog(hub))))
+    }
+
+    fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize> {
+        Box::pin(ready(Ok(lock(&self.tables).inbox.change(hub, change))))
+    }
 }
 
 impl IndexStore for Memory {
@@ -101,6 +124,7 @@ pub struct Tables {
     pub heads: BTreeMap<Key, (Version, Row)>,
     pub rows: BTreeMap<Key, RowTable>,
     pub index: IndexTable,
+    pub inbox: InboxTable,
 }
 
 #[allow(missing_docs, reason = "each method answers one request of a store")]
@@ -134,7 +158,7 @@ impl Tables {
         if key.control().and_then(|control| self.heads.get(&control)?.1.due_ms).is_some() {
             return Written::Unknown(fence::moved("memory"));
         }
-        if self.version(key) != write.head.expected {
+        if self.version(key) != write.head.expected || !self.inbox.take(key.names().0, &write.taken) {
             return Written::Conflict;
         }
         match &write.head.row {

@@ -14,6 +14,7 @@ pub mod conformance;
 mod fence;
 #[cfg(any(feature = "sqlite", feature = "postgres", feature = "s3"))]
 mod identity;
+pub(crate) mod inbox;
 mod index;
 pub(crate) mod index_table;
 pub(crate) mod memory;
@@ -34,6 +35,7 @@ use std::time::Duration;
 
 pub use any::AnyStore;
 use bytes::Bytes;
+pub use inbox::InboxStore;
 pub use index::{IndexPage, IndexRead, IndexStore};
 pub use memory::Memory;
 #[cfg(feature = "postgres")]

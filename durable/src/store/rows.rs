@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
-use super::{IndexStore, Key, StoreError, Version, Write, Written};
+use super::{InboxStore, IndexStore, Key, StoreError, Version, Write, Written};
 use crate::index::Index;
 
 /// The rows of a store: for each child, a map from bytes to bytes. See [`StateStore::rows`](super::StateStore::rows).
@@ -35,6 +35,12 @@ pub trait RowStore: Send + Sync + 'static {
     /// The store's index, if its writes apply [`RowWrite::index`]. Without one, kinds cannot have an index. A store that
     /// wraps another must forward this method.
     fn index(&self) -> Option<&dyn IndexStore> {
+        None
+    }
+
+    /// The store's inbox, for messages from an application's own transactions. A store that wraps another should forward
+    /// this method, and must then pass each [`RowWrite`] on whole.
+    fn inbox(&self) -> Option<&dyn InboxStore> {
         None
     }
 }
@@ -143,13 +149,16 @@ pub struct RowWrite {
     /// If set, replaces the child's indexed values and their version. An empty index of version 0 may come for any
     /// space, even if the store has no index for it.
     pub index: Option<Arc<Index>>,
+    /// The numbers of the messages that the write removes from the [inbox](RowStore::inbox). If one of them is gone or
+    /// parked, the write is a conflict. Empty for a store without an inbox.
+    pub taken: Vec<u64>,
 }
 
 impl RowWrite {
     /// Whether the write changes only the head.
     #[must_use]
     pub fn is_plain(&self) -> bool {
-        self.puts.is_empty() && self.removals.is_empty() && self.index.is_none()
+        self.puts.is_empty() && self.removals.is_empty() && self.index.is_none() && self.taken.is_empty()
     }
 
     /// The size of the head and the changes, in bytes.
@@ -162,6 +171,6 @@ impl RowWrite {
 
 impl From<Write> for RowWrite {
     fn from(head: Write) -> Self {
-        Self { head, puts: Vec::new(), removals: Vec::new(), index: None }
+        Self { head, puts: Vec::new(), removals: Vec::new(), index: None, taken: Vec::new() }
     }
 }

@@ -6,10 +6,10 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub::{ChildError, Runtime};
+use process_hub::{ChildError, ChildId, Runtime};
 use process_hub_durable::DurableHub;
 use process_hub_durable::backup::{Archive, Maintenance};
-use process_hub_durable::simulation::{Tables, key, open_archive};
+use process_hub_durable::simulation::{Tables, key, open_archive, receiver_of};
 use process_hub_durable::store::Memory;
 use rand::RngExt;
 
@@ -119,7 +119,8 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
         let mut page = snapshot.export(kind, None).await?;
         loop {
             for (id, record) in &page.records {
-                let child = backup.entry(key(node.hub.id().as_str(), kind, id.clone())).or_default();
+                let (of, child) = receiver_of(record).unwrap_or_else(|| (kind.clone(), id.to_string()));
+                let child = backup.entry(key(node.hub.id().as_str(), &of, ChildId::new(child)?)).or_default();
                 child.add(kind, id.as_str(), record)?;
             }
             let Some(next) = page.next else { break };

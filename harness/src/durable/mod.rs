@@ -2,6 +2,7 @@
 
 mod client;
 mod copies;
+mod mail;
 mod moments;
 mod oracle;
 mod outage;

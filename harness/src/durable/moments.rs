@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_durable::simulation::{Content, Tables};
+use process_hub_durable::simulation::{Content, Tables, key};
 use process_hub_durable::store::Key;
 
 use super::oracle::named;
@@ -12,7 +12,8 @@ use crate::invariants::Verdict;
 pub(super) type Contents = BTreeMap<Key, Content>;
 
 pub(super) fn contents(tables: &Tables) -> Contents {
-    tables.heads.keys().map(|key| (key.clone(), Content::stored(tables, key))).collect()
+    let inbox = tables.inbox.0.iter().filter_map(|((hub, _), it)| Some(key(hub, &it.kind, it.id.parse().ok()?)));
+    tables.heads.keys().cloned().chain(inbox).map(|key| (key.clone(), Content::stored(tables, &key))).collect()
 }
 
 fn holds(all: &Contents, key: &Key, content: &Content) -> bool {

@@ -1,5 +1,7 @@
 //! The simulated store of durable children, and each node's connection to it.
 
+mod inbox;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -10,12 +12,13 @@ use process_hub::{ChildId, Runtime};
 use process_hub_durable::ActivityError;
 use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, Tables, epoch};
 use process_hub_durable::store::{
-    AnyStore, Due, IndexPage, IndexRead, IndexStore, Key, Listing, Loaded, Profile, Read, RowPage, RowRead, RowStore,
-    RowWrite, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
+    AnyStore, Due, InboxStore, IndexPage, IndexRead, IndexStore, Key, Listing, Loaded, Profile, Read, RowPage, RowRead,
+    RowStore, RowWrite, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written,
 };
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 
+use super::mail::Mail;
 use super::moments::{Contents, Moments, contents, differing};
 use super::oracle::{Oracle, named};
 use super::story;
@@ -59,6 +62,7 @@ struct State {
     late: Vec<(Duration, Writer, RowWrite)>,
     rng: ChaCha8Rng,
     oracle: Oracle,
+    mail: Mail,
     watch: Watch,
 }
 
@@ -73,6 +77,7 @@ impl Store {
             late: Vec::new(),
             rng: stream(seed, "store"),
             oracle: Oracle::default(),
+            mail: Mail::default(),
             watch: Watch::default(),
         };
         Self { state: Mutex::new(state) }
@@ -90,6 +95,7 @@ impl Store {
 
     pub(super) fn check_at_rest(&self, wall_ms: u64) -> Verdict {
         let state = lock(&self.state);
+        state.mail.at_rest(&state.sites[state.current].tables.inbox)?;
         state.oracle.at_rest(state.sites[state.current].tables.heads.iter().map(|(key, (_, row))| (key, row)), wall_ms)
     }
 
@@ -162,6 +168,7 @@ impl State {
         self.backups.values_mut().for_each(|moments| moments.changed(&self.sites[site].tables, &write.key));
         for turn in turns {
             lock(&world.log).paths.stored(kind, turn);
+            report(world, self.mail.stored(&write.key, turn));
             self.watch.stored(world, &write.key, self.wall_ms, turn);
             let outage = lock(&world.store_faults.outage).stored(world.now(), self.wall_ms, turn);
             if let Some(span) = outage {
@@ -324,6 +331,12 @@ impl RowStore for Connection {
     fn index(&self) -> Option<&dyn IndexStore> {
         Some(self)
     }
+
+    /// Nodes poll only in a run that sends messages.
+    fn inbox(&self) -> Option<&dyn InboxStore> {
+        let is_used = lock(&self.0.world.store.state).mail.is_used();
+        if is_used { Some(self) } else { None }
+    }
 }
 
 impl IndexStore for Connection {
@@ -346,6 +359,9 @@ impl Observer for Connection {
     }
 
     fn began(&self, key: &Key, asked: Asked) -> u64 {
+        if let Asked::Call(name, _) = &asked {
+            lock(&self.0.world.store.state).mail.called(key, name);
+        }
         self.oracle(|oracle| oracle.began(key, asked))
     }
 

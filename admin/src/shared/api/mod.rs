@@ -4,6 +4,7 @@ pub mod activities;
 pub mod backup;
 pub mod checkup;
 pub mod durable;
+pub mod inbox;
 pub mod quorum;
 pub mod steering;
 pub mod traffic;

@@ -7,9 +7,9 @@ use process_hub_durable::backup::Archive;
 use process_hub_durable::store::AnyStore;
 use serde_json::json;
 
-use super::maintenance::{during, is_change};
+use super::maintenance::{Held, during, is_change};
 use super::target::{Importer, Mode, Target, wait};
-use super::{pull, report, stored_kinds};
+use super::{note, pull, report, stored_kinds};
 use crate::api::backup::Reason;
 use crate::args::{HubArgs, NewStore};
 use crate::client::at;
@@ -18,6 +18,19 @@ use crate::output::warn;
 
 /// How long a node that is cut off may go on writing. A node of this release waits by itself, if it has no fence.
 const UNFENCED: Duration = Duration::from_secs(22);
+/// How often the mark is set again. Each attempt waits some seconds for the transactions that have sent messages.
+const MARKS: usize = 12;
+
+fn mark(held: &Held<'_>) -> Outcome {
+    for _ in 1..MARKS {
+        match held.hold(Reason::Moved) {
+            Err(failure) if failure.code() == "store_failed" => note(format_args!("waiting: {}", failure.message())),
+            outcome => return outcome,
+        }
+        thread::sleep(Duration::from_secs(1));
+    }
+    held.hold(Reason::Moved)
+}
 
 pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
     let url = match (&to.store, &to.store_file) {
@@ -51,7 +64,7 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
             let copied = copy(kinds);
             if !is_marked && copied.as_ref().err().is_none_or(is_change) {
                 is_marked = true;
-                held.hold(Reason::Moved)?;
+                mark(held)?;
             }
             copied
         })?;

@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
+use process_hub_durable::backup::INBOX;
 use serde_json::{Value, json};
 
 use super::maintenance::{during, reason};
@@ -37,7 +38,7 @@ pub(crate) fn restore(args: &HubArgs, path: &Path, replace: bool, any_kind: bool
             Err(Failure::failed(format!("the hub has durable children, such as {kind} `{id}`"))
                 .hint("add --replace to undo all calls since the backup, and to erase the children that it lacks"))
         };
-        let mut kinds = kinds.iter().filter(|_| !may_replace);
+        let mut kinds = kinds.iter().filter(|kind| !may_replace && *kind != INBOX);
         kinds.try_for_each(|kind| {
             target.versions(kind, |ids| ids.first().map_or(Ok(()), |id| refuse(kind, id))).map(drop)
         })
@@ -62,6 +63,8 @@ pub(crate) fn restore(args: &HubArgs, path: &Path, replace: bool, any_kind: bool
                  `process-hub durable retire {kind} --erase` removes them"
             ));
         }
+        // A message that waits in the inbox is committed, and has had no effect that the restore could undo.
+        spared.push(INBOX.to_owned());
         let replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| !spared.contains(kind)).cloned().collect();
         let counts = importer.erase_others(&replaced, || held.check())?;
         // The nodes may have been restarted on an empty store, in place of a lost one.

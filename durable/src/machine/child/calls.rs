@@ -19,6 +19,8 @@ impl Child {
             let Some(call) = self.queue.pop_front() else { return };
             if call.deadline <= step.now.time {
                 step.refuse(&call, self.expiry());
+            } else if self.is_out_of_turn(&call, step) {
+                step.refuse(&call, Refusal::new(Why::Overloaded, "its node must read the inbox again"));
             } else if let Some(call) = self.begin_call(call, step) {
                 // The read under way is likely to bring the row. If not, the next step gets here again.
                 if self.fetch.is_none() {
@@ -115,7 +117,7 @@ impl Child {
                 let state = if is_cached(op, step) { &draft.stored.state } else { &draft.record.state };
                 let work = if let Op::Query { query, .. } = op {
                     Work::Query(query.clone())
-                } else if call.sender().is_some() {
+                } else if call.sender().is_some() || call.post.is_some() {
                     let from = call.batch.as_ref().and_then(|batch| batch.from.clone()).map(Box::new);
                     Work::Receive { message: call.message(), from, is_ask: call.is_ask() }
                 } else {
@@ -150,6 +152,10 @@ impl Child {
     fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
         let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
         let (claimant, outcome) = match (&call.op, outcome) {
+            // The inbox counts the failure. Stored under the message's key, it would rule out a retry.
+            (_, Outcome::Failed(text)) if call.post.is_some() => {
+                return step.refuse(&call, Refusal::new(Why::BadMessage, text));
+            }
             (_, reply @ Outcome::Reply(_)) if call.is_ask() => (Claimant::Inside, reply),
             (_, Outcome::Reply(_)) if call.sender().is_some() => (Claimant::Inside, Outcome::Reply(Bytes::new())),
             (_, failure) if call.sender().is_some() => (Claimant::Relief, failure),
@@ -180,6 +186,9 @@ impl Child {
     /// Goes on with a call whose outcome is in the draft.
     pub(super) fn conclude(&mut self, call: Call, outcome: Outcome, step: &mut Step<'_>) {
         let call = Call { has_run: true, ..call };
+        if let Some(post) = call.post {
+            return self.take_post(call, post, outcome, step);
+        }
         match (call.sender(), outcome) {
             (Some(_), Outcome::Reply(reply)) if call.is_ask() => self.ask_applied(call, reply, step),
             (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),

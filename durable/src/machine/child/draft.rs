@@ -9,6 +9,7 @@ use process_hub::core::Time;
 use process_hub::layer::Position;
 use smol_str::SmolStr;
 
+use super::inbox::Taken;
 use super::layers::Layers;
 use super::spilling::Window;
 use super::{Call, Step};
@@ -30,6 +31,7 @@ pub(super) struct Draft {
     pub(super) record: Record,
     pub(super) layers: Layers,
     pub(super) window: Window,
+    pub(super) taken: Taken,
     /// The length of the queues after the last turn, and the end of the pause if that turn has lengthened full queues.
     queued: u64,
     pub(super) rests_until: Option<Time>,
@@ -125,6 +127,7 @@ impl Draft {
             record,
             layers: Layers::default(),
             window: Window::default(),
+            taken: Taken::default(),
             rests_until: None,
             changes: 0,
             settled_at: 0,

@@ -6,6 +6,7 @@
 //! | `queue` | admits calls, expires them, and releases their answers |
 //! | `calls` | runs calls and queries |
 //! | `receiving` | applies the messages of other children |
+//! | `inbox` | takes the messages of applications |
 //! | `sending` | delivers and parks the child's own messages |
 //! | `slots` | which deliveries may begin |
 //! | `asking` | takes the replies to its asks |
@@ -28,6 +29,7 @@ mod audit;
 mod calls;
 mod cleaning;
 mod draft;
+mod inbox;
 mod layers;
 mod notices;
 mod queue;

@@ -8,7 +8,7 @@ use process_hub::core::Time;
 use super::{Child, Retry, Step};
 use crate::machine::CallId;
 use crate::record::{Origin, Seen};
-use crate::wire::{Answer, Batch, CallKey, Op, Refusal, Request, Why};
+use crate::wire::{Answer, Batch, CallKey, Op, Post, Refusal, Request, Why};
 
 /// One attempt of a call, a query or a delivery.
 #[derive(Debug)]
@@ -16,6 +16,7 @@ pub(in crate::machine) struct Call {
     pub(super) id: CallId,
     pub(super) op: Op,
     pub(super) batch: Option<Box<Batch>>,
+    pub(super) post: Option<Post>,
     pub(super) is_strict: bool,
     pub(super) origin: Option<Box<Origin>>,
     pub(super) size: usize,
@@ -37,9 +38,23 @@ impl Call {
     pub(in crate::machine) fn new(id: CallId, request: Request, now: Time) -> Self {
         let (size, deadline) = (request.size(), now + Duration::from_millis(request.wait_ms.into()));
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
-        let Request { op, batch, is_strict, origin, .. } = request;
+        let Request { op, batch, post, is_strict, origin, .. } = request;
         let (has_queued, arrived, has_run, applied) = Default::default();
-        Self { id, op, batch, is_strict, origin, size, deadline, last_deadline, has_queued, arrived, has_run, applied }
+        Self {
+            id,
+            op,
+            batch,
+            post,
+            is_strict,
+            origin,
+            size,
+            deadline,
+            last_deadline,
+            has_queued,
+            arrived,
+            has_run,
+            applied,
+        }
     }
 
     /// The sender's id, if this is a delivery from another child.
@@ -122,7 +137,8 @@ impl Child {
         }
         let call = Call { arrived: self.trips, has_queued: self.running.is_some() || !self.queue.is_empty(), ..call };
         // A repeat must not queue again: under overload it would miss its deadline, although the call has taken effect.
-        let keys = self.draft.as_ref().filter(|_| call.has_queued && call.sender().is_none()).map(|it| &it.record.keys);
+        let may_pass = call.has_queued && call.sender().is_none() && call.post.is_none();
+        let keys = self.draft.as_ref().filter(|_| may_pass).map(|it| &it.record.keys);
         if let Some(Seen::Done(outcome, first)) = keys.zip(call.op.key()).and_then(|(keys, key)| keys.find(key)) {
             return self.repeat(call, outcome, first, step);
         }

@@ -318,7 +318,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     let index = Index::change(&draft.stored.index, &draft.record.index)
         .filter(|_| !(sabotaged!(step, IndexOnlyOnce) && expected.is_some()));
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };
-    Request::Write(Box::new((RowWrite { head, puts, removals, index }, stored, std::mem::take(&mut draft.events))))
+    let write = RowWrite { head, puts, removals, index, taken: draft.taken.begin_write(step) };
+    Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
 }
 
 /// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one

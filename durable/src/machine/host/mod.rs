@@ -237,6 +237,10 @@ impl Host {
         shards.all(|shard| is_settled(&self.kinds[kind].shards[usize::from(shard)]))
     }
 
+    pub(crate) fn is_hosted(&self, kind: usize, shard: u8) -> bool {
+        self.kinds[kind].shards[usize::from(shard)].instances > 0
+    }
+
     pub(crate) fn hosted_shards(&self, kind: usize) -> usize {
         self.kinds[kind].shards.iter().filter(|shard| shard.instances > 0).count()
     }

@@ -87,7 +87,7 @@ impl World {
         for (row, puts, index) in steps {
             let (expected, version) = (self.store.version(&key), Version(self.random.random()));
             let head = Write { key: key.clone(), expected, version, row };
-            self.store.write(&RowWrite { head, puts, removals: Vec::new(), index });
+            self.store.write(&RowWrite { puts, index, ..head.into() });
             self.check_index(address.kind);
         }
         self.trace(|| format!("the store has {address:?}, imported: {:?}", self.store.record(&key)));

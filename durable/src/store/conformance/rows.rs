@@ -155,7 +155,7 @@ impl Space {
     fn put(&self, on: Option<&RowWrite>, name: &str, removals: &[&'static str]) -> RowWrite {
         let head = self.write("c", on.map(|write| &write.head), row(name.to_owned(), None));
         let removals = removals.iter().copied().map(Bytes::from).collect();
-        RowWrite { head, puts: vec![entry(name.to_owned(), name.to_owned())], removals, index: None }
+        RowWrite { puts: vec![entry(name.to_owned(), name.to_owned())], removals, ..head.into() }
     }
 
     async fn repeats(&self, store: &impl StateStore, rows: &dyn RowStore) -> Checked {

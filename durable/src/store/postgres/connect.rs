@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use tokio::net::lookup_host;
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode;
 
@@ -23,6 +24,8 @@ pub(super) struct Connector {
     settings: Mutex<Arc<Settings>>,
     /// The host to try first: the one after the last that failed.
     first: AtomicUsize,
+    /// Notified when a direct connection receives a hint of new messages in the inbox.
+    pub(super) hints: Arc<Notify>,
 }
 
 /// Moves [`Connector::first`] past a host unless it connects, also if the hub drops the request while the host hangs.
@@ -39,7 +42,8 @@ impl Drop for Attempt<'_> {
 
 impl Connector {
     pub(super) fn new(text: &str, latest: Latest) -> Result<Self, StoreError> {
-        Ok(Self { latest, settings: Mutex::new(Arc::new(Settings::new(text)?)), first: AtomicUsize::new(0) })
+        let settings = Mutex::new(Arc::new(Settings::new(text)?));
+        Ok(Self { latest, settings, first: AtomicUsize::new(0), hints: Arc::default() })
     }
 
     pub(super) fn settings(&self) -> Arc<Settings> {
@@ -67,7 +71,7 @@ impl Connector {
         for at in (first..).take(settings.hosts.len()).map(|at| at % settings.hosts.len()) {
             let (host, mut attempt) = (&settings.hosts[at], Attempt { first: &self.first, next: at + 1 });
             for address in addresses(&settings, host).await.map_err(|error| errors.push(error)).unwrap_or_default() {
-                match timeout(settings.timeout, connect_to(&settings, host, address)).await {
+                match timeout(settings.timeout, connect_to(&settings, host, address, self.hints.clone())).await {
                     Ok(Ok(connection)) => {
                         attempt.next = at;
                         return Ok(connection);
@@ -105,7 +109,12 @@ async fn addresses(settings: &Settings, host: &Host) -> Result<Vec<Option<IpAddr
     }
 }
 
-async fn connect_to(settings: &Settings, host: &Host, address: Option<IpAddr>) -> Result<Connection, Failure> {
+async fn connect_to(
+    settings: &Settings,
+    host: &Host,
+    address: Option<IpAddr>,
+    hints: Arc<Notify>,
+) -> Result<Connection, Failure> {
     let mut config = settings.config.clone();
     config.host(&host.name).port(host.port);
     address.map(|address| config.hostaddr(address));
@@ -126,5 +135,5 @@ async fn connect_to(settings: &Settings, host: &Host, address: Option<IpAddr>) -
         Some(address) => Endpoint::Tcp((address, host.port).into()),
         None => Endpoint::Socket(format!("{}/.s.PGSQL.{}", host.name, host.port)),
     };
-    Connection::start(client, socket, settings, endpoint, host.title.clone()).await
+    Connection::start(client, socket, settings, endpoint, host.title.clone(), hints).await
 }

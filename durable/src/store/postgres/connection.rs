@@ -11,6 +11,7 @@ use std::time::Duration;
 use deadpool_postgres::ClientWrapper;
 use futures_util::future::{join_all, join3, try_join_all};
 use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::sync::Notify;
 use tokio::time::timeout;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Row, SimpleQueryMessage, Socket};
@@ -121,12 +122,16 @@ impl Connection {
         options: &Settings,
         endpoint: Endpoint,
         name: String,
+        hints: Arc<Notify>,
     ) -> Result<Self, Failure> {
         let is_unconfirmed = Arc::new(AtomicBool::new(false));
         let flag = is_unconfirmed.clone();
         // The driver yields a notice before it passes on the answer that follows.
         let task = tokio::spawn(async move {
             while let Some(Ok(message)) = poll_fn(|context| socket.poll_message(context)).await {
+                if matches!(message, AsyncMessage::Notification(_)) {
+                    hints.notify_waiters();
+                }
                 if matches!(message, AsyncMessage::Notice(notice) if notice.routine() == Some("SyncRepWaitForLSN")) {
                     flag.store(true, Ordering::SeqCst);
                 }
@@ -146,6 +151,8 @@ impl Connection {
         if is_direct {
             let session = settings(false) + "SET default_transaction_isolation = 'read committed'";
             client.batch_execute(&session).await.map_err(error)?;
+            // Polls find the messages of a server that refuses this.
+            let _ = client.batch_execute("LISTEN process_hub_inbox").await;
         }
         Ok(Self { client, cancellation, name, is_direct, is_snapshot: false, is_unconfirmed })
     }

@@ -7,6 +7,7 @@ mod connection;
 mod conninfo;
 mod errors;
 mod history;
+mod inbox;
 mod index;
 mod pool;
 mod probe;

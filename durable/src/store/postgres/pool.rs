@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 use tokio_postgres::Row;
 use tokio_postgres::error::SqlState;
@@ -85,6 +85,10 @@ impl Pool {
             None => self.connector.connect().await?.into_snapshot(&self.known).await?,
         };
         Ok(Self::of(self.connector.clone(), Some(Pinned { connection, _permits: [turn.ok(), permit.ok()] })))
+    }
+
+    pub(super) fn hints(&self) -> &Notify {
+        &self.connector.hints
     }
 
     pub(super) fn is_snapshot(&self) -> bool {

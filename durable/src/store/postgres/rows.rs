@@ -10,7 +10,7 @@ use tokio_postgres::error::SqlState;
 use super::connection::Parameter;
 use super::probe::ONE_AT_A_TIME;
 use super::{Postgres, column, signed};
-use crate::store::{Entry, IndexStore, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, Written};
+use crate::store::{Entry, InboxStore, IndexStore, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, Written};
 
 const TABLE: &str = "CREATE TABLE IF NOT EXISTS process_hub_rows (space text COLLATE \"C\", id text COLLATE \"C\", \
     key bytea, expires bigint, value bytea NOT NULL, PRIMARY KEY (space, id, key)); \
@@ -190,6 +190,10 @@ impl RowStore for Postgres {
     }
 
     fn index(&self) -> Option<&dyn IndexStore> {
+        Some(self)
+    }
+
+    fn inbox(&self) -> Option<&dyn InboxStore> {
         Some(self)
     }
 }

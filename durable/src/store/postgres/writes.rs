@@ -36,19 +36,19 @@ const DRAIN: Duration = Duration::from_secs(8);
 const DRAIN_CHECK: Duration = Duration::from_millis(10);
 
 /// Writes records. `won` has the versions of the writes that this statement has carried out. Records are found by
-/// address: a join on their keys scans the whole table if it was empty when the plan was made. The arguments add
-/// the column `indexed`, which a store has only once a kind has an index. If one of the spaces `$9` has a fence, the
-/// statement writes nothing, and returns null.
+/// address: a join on their keys scans the whole table if it was empty when the plan was made. The first argument is a
+/// condition for each write. The others add the column `indexed`, which a store has only once a kind has an index. If
+/// one of the spaces `$9` has a fence, the statement writes nothing, and returns null.
 #[rustfmt::skip]
 macro_rules! heads {
-    ($($array:literal, $name:literal, $update:literal, $insert:literal)?) => { concat!(
-        "WITH fence AS MATERIALIZED (
+    ($condition:literal $(, $array:literal, $name:literal, $update:literal, $insert:literal)?) => { concat!(
+        "fence AS MATERIALIZED (
             SELECT NULL::bytea FROM process_hub_children WHERE space = ANY ($9::text[]) AND due IS NOT NULL),
         w AS MATERIALIZED (
             SELECT *, (SELECT ctid FROM process_hub_children WHERE space = w.space AND id = w.id AND w.expected IS NOT NULL) AS at
             FROM unnest($1::text[], $2::text[], $3::bytea[], $4::bytea[], $5::bigint[], $6::boolean[], $7::bytea[],
                 $8::smallint[]", $($array,)? ") w (space, id, expected, version, due, deleted, body, shard", $($name,)? ")
-            WHERE NOT EXISTS (SELECT FROM fence)),
+            WHERE NOT EXISTS (SELECT FROM fence)", $condition, "),
         updated AS (
             UPDATE process_hub_children c SET version = w.version, due = w.due, deleted = w.deleted, body = w.body", $($update,)? " FROM w
             WHERE w.body IS NOT NULL AND c.ctid = w.at AND c.version = w.expected RETURNING w.version),
@@ -63,7 +63,7 @@ macro_rules! heads {
     ) };
 }
 
-const WRITE: &str = concat!(heads!(), " SELECT * FROM won UNION ALL SELECT * FROM fence");
+const WRITE: &str = concat!("WITH ", heads!(""), " SELECT * FROM won UNION ALL SELECT * FROM fence");
 
 /// A change without a value is a removal. The addresses of rows are current: the statement's snapshot has the head's
 /// expected version, and so the child's latest rows.
@@ -83,11 +83,12 @@ macro_rules! rows { () => {
             FROM changes c WHERE c.value IS NULL)))"
 } }
 
-const WRITE_WITH_ROWS: &str = concat!(heads!(), rows!(), " SELECT * FROM won UNION ALL SELECT * FROM fence");
+const WRITE_WITH_ROWS: &str = concat!("WITH ", heads!(""), rows!(), " SELECT * FROM won UNION ALL SELECT * FROM fence");
 
 /// A head with a version in `$16` gets the values in `$17` to `$22`, and loses all others.
-const WRITE_WITH_INDEX: &str = concat!(
-    heads!(", $16::bigint[]", ", indexed", ", indexed = coalesce(w.indexed, c.indexed)", ", coalesce(indexed, 0)"),
+#[rustfmt::skip]
+macro_rules! indexed { ($condition:literal) => { concat!(
+    heads!($condition, ", $16::bigint[]", ", indexed", ", indexed = coalesce(w.indexed, c.indexed)", ", coalesce(indexed, 0)"),
     rows!(),
     ", entries AS MATERIALIZED (
         SELECT * FROM unnest($17::bytea[], $18::text[], $19::text[], $20::text[], $21::text[], $22::bigint[])
@@ -102,9 +103,29 @@ const WRITE_WITH_INDEX: &str = concat!(
         DELETE FROM process_hub_index WHERE ctid = ANY (ARRAY(
             SELECT i.ctid FROM w, LATERAL (SELECT ctid, name FROM process_hub_index WHERE space = w.space AND id = w.id OFFSET 0) i
             WHERE w.indexed IS NOT NULL AND w.version = ANY (ARRAY(SELECT * FROM won))
-                AND (w.version, i.name) NOT IN (SELECT version, name FROM entries))))
+                AND (w.version, i.name) NOT IN (SELECT version, name FROM entries))))"
+) } }
+
+const WRITE_WITH_INDEX: &str = concat!("WITH ", indexed!(""), " SELECT * FROM won UNION ALL SELECT * FROM fence");
+
+/// Rule 102: the writes `$23` take the messages `$25` of the hubs `$24`. A write loses unless it has locked all of its
+/// messages, unparked and at the addresses that the statement's snapshot has.
+#[rustfmt::skip]
+macro_rules! taking { ($writes:ident $(, $more:expr)?) => { concat!(
+    "WITH taken AS MATERIALIZED (
+        SELECT version, (SELECT ctid FROM process_hub_inbox WHERE hub = t.hub AND number = t.number) AS seen,
+            (SELECT CASE WHEN NOT parked THEN ctid END FROM process_hub_inbox
+             WHERE hub = t.hub AND number = t.number FOR UPDATE) AS locked
+        FROM unnest($23::bytea[], $24::text[], $25::bigint[]) t (version, hub, number)), ",
+    $writes!(" AND version NOT IN (SELECT version FROM taken WHERE (seen = locked) IS NOT TRUE)"),
+    $($more,)?
+    ", consumed AS (
+        DELETE FROM process_hub_inbox WHERE ctid = ANY (ARRAY(SELECT seen FROM taken WHERE version IN (SELECT * FROM won))))
     SELECT * FROM won UNION ALL SELECT * FROM fence"
-);
+) } }
+
+const TAKE_WITH_ROWS: &str = taking!(heads, rows!());
+const TAKE_WITH_INDEX: &str = taking!(indexed);
 
 impl Postgres {
     fn locked(&self) -> MutexGuard<'_, HashSet<Key>> {
@@ -172,10 +193,17 @@ impl Postgres {
         }));
         let indexes = writes.iter().filter_map(|(head, rows)| Some((head.version, (*rows)?.index.as_deref()?)));
         let indexes = BTreeMap::from_iter(indexes);
+        let taken = column(
+            writes
+                .iter()
+                .filter_map(|(_, rows)| *rows)
+                .flat_map(|write| write.taken.iter().map(|it| (&write.head, *it))),
+        );
         let fences = fence::spaces(heads.iter().copied());
         let (fences, mut won) = (column(fences.iter().map(|space| space.as_str())), Vec::new());
         if let ([Write { key, expected: Some(expected), version, row: Some(row) }], []) = (&heads[..], &changes[..])
             && indexes.is_empty()
+            && taken.is_empty()
         {
             let (space, id, due) = (key.space.as_str(), key.id.as_str(), row.due_ms.map(signed));
             let parameters: [&dyn Parameter; 8] =
@@ -189,7 +217,7 @@ impl Postgres {
             let contents = || heads.iter().map(|write| write.row.as_ref());
             let indexed = heads.iter().filter_map(|head| Some((*head, indexes.get(&head.version)?.values())));
             let entries = column(indexed.flat_map(|(head, values)| values.iter().map(move |it| (head, it.0, it.1))));
-            let columns: [&dyn Parameter; 22] = [
+            let columns: [&dyn Parameter; 25] = [
                 &column(heads.iter().map(|write| write.key.space.as_str())),
                 &column(heads.iter().map(|write| write.key.id.as_str())),
                 &column(heads.iter().map(|write| write.expected.as_ref().map(bytes))),
@@ -212,12 +240,17 @@ impl Postgres {
                 &column(entries.iter().map(|(_, name, _)| name.as_str())),
                 &column(entries.iter().map(|(.., value)| value.as_text())),
                 &column(entries.iter().map(|(.., value)| value.as_integer())),
+                &column(taken.iter().map(|(head, _)| bytes(&head.version))),
+                &column(taken.iter().map(|(head, _)| head.key.names().0)),
+                &column(taken.iter().map(|(_, number)| signed(*number))),
             ];
             let (sql, len) = if changes.is_empty() { (WRITE, 9) } else { (WRITE_WITH_ROWS, 15) };
-            let plain = (sql, &columns[..len]);
+            let (plain, indexed) = match taken.is_empty() {
+                true => ((sql, &columns[..len]), (WRITE_WITH_INDEX, &columns[..22])),
+                false => ((TAKE_WITH_ROWS, &columns[..]), (TAKE_WITH_INDEX, &columns[..])),
+            };
             let only_clears = indexes.values().map(|index| index.version()).max() == Some(0);
-            won = match self.query(prelude, if indexes.is_empty() { plain } else { (WRITE_WITH_INDEX, &columns) }).await
-            {
+            won = match self.query(prelude, if indexes.is_empty() { plain } else { indexed }).await {
                 // A store without an index has nothing to clear.
                 Err(Failure { code: Some(SqlState::UNDEFINED_COLUMN), .. }) if only_clears => {
                     self.query(prelude, plain).await?
@@ -231,6 +264,10 @@ impl Postgres {
             |write: &&Write| write.row.as_ref().is_some_and(|row| row.due_ms.is_some()) && write.key.is_control();
         if !versions.is_empty() && heads.iter().any(sets_fence) {
             self.await_writers().await?;
+            let hubs = column(heads.iter().copied().filter(sets_fence).map(|write| write.key.names().0));
+            for hub in hubs {
+                self.await_senders(hub).await?;
+            }
         }
         Ok(versions)
     }

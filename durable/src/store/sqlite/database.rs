@@ -259,7 +259,7 @@ impl File {
         let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
         let mut connection = Connection::open_with_flags(&self.path, flags)?;
-        connection.set_prepared_statement_cache_capacity(32);
+        connection.set_prepared_statement_cache_capacity(48);
         connection.busy_handler(Some(keeps_waiting))?;
         let began = Instant::now();
         // Retry here: changing the journal mode ignores the busy handler, and nodes that start together all change it.

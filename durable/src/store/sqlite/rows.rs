@@ -5,9 +5,10 @@ use futures_util::future::BoxFuture;
 use rusqlite::{Connection, OptionalExtension, params};
 
 use super::database::{Database, begin_reads};
-use super::{signed, write_one};
+use super::{inbox, signed, write_one};
 use crate::store::{
-    Entry, IndexStore, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, StoreTrouble, Version, Written,
+    Entry, InboxStore, IndexStore, RowPage, RowRead, RowStore, RowWrite, Select, StoreError, StoreTrouble, Version,
+    Written,
 };
 
 /// The table has a rowid: without one, a search reads the whole of each large value that it passes. `value` comes last,
@@ -72,6 +73,10 @@ impl RowStore for Database {
     fn index(&self) -> Option<&dyn IndexStore> {
         Some(self)
     }
+
+    fn inbox(&self) -> Option<&dyn InboxStore> {
+        Some(self)
+    }
 }
 
 fn page(connection: &Connection, read: &RowRead) -> rusqlite::Result<RowPage> {
@@ -112,8 +117,12 @@ fn entry(row: &rusqlite::Row<'_>) -> rusqlite::Result<Entry> {
 }
 
 fn write_with_rows(connection: &Connection, write: &RowWrite) -> rusqlite::Result<Written> {
+    if !inbox::may_take(connection, write)? {
+        return Ok(Written::Conflict);
+    }
     let written = write_one(connection, &write.head)?;
     if written == Written::Done && !write.is_plain() {
+        inbox::take(connection, write)?;
         let (space, id) = (write.head.key.space.as_str(), write.head.key.id.as_str());
         let (mut remove, mut put) = (connection.prepare_cached(REMOVE)?, connection.prepare_cached(PUT)?);
         for key in &write.removals {

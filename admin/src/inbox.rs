@@ -1,0 +1,52 @@
+//! Routes that show, retry and drop the messages in the inbox.
+
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Path, Query, State};
+use axum::routing::get;
+use axum::{Json, Router};
+use process_hub::NodeHandle;
+use serde::Deserialize;
+
+use crate::backup::HubPath;
+use crate::body::Sent;
+use crate::durable::{Answer, KindPath, durables, failed};
+use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, NumbersBody};
+
+pub(crate) fn routes() -> Router<NodeHandle> {
+    Router::new()
+        .route("/v1/hubs/{hub}/inbox", get(backlog).post(retry).delete(remove))
+        .route("/v1/hubs/{hub}/inbox/{kind}", get(messages))
+}
+
+async fn backlog(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxRow> {
+    Ok(Json(InboxRow { kinds: durables(&node, &path?.0)?.inbox_backlog().await.map_err(failed)? }))
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Page {
+    #[serde(default)]
+    after: u64,
+    #[serde(default)]
+    parked: bool,
+}
+
+async fn messages(
+    State(node): State<NodeHandle>,
+    path: KindPath,
+    page: Result<Query<Page>, QueryRejection>,
+) -> Answer<InboxPageRow> {
+    let (Path((name, kind)), Query(page)) = (path?, page?);
+    let messages = durables(&node, &name)?.inbox_messages(&kind, page.parked, page.after).await.map_err(failed)?;
+    Ok(Json(InboxPageRow { messages }))
+}
+
+async fn retry(State(node): State<NodeHandle>, path: HubPath, body: Sent<NumbersBody>) -> Answer<InboxChangedRow> {
+    let changed = durables(&node, &path?.0)?.retry_inbox_messages(&body.0.numbers).await.map_err(failed)?;
+    Ok(Json(InboxChangedRow { changed }))
+}
+
+async fn remove(State(node): State<NodeHandle>, path: HubPath, body: Sent<NumbersBody>) -> Answer<InboxChangedRow> {
+    let changed = durables(&node, &path?.0)?.drop_inbox_messages(&body.0.numbers).await.map_err(failed)?;
+    Ok(Json(InboxChangedRow { changed }))
+}

@@ -1,0 +1,170 @@
+//! Decides which messages of the inbox a node passes to its children, what follows from a failure, and when to poll.
+//!
+//! Each node polls for the children that have messages, and gives those that it hosts a *round*: it reads their first
+//! messages, and passes these on together. Rule 104: no position outlasts a round, so a late commit is never skipped.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub::core::Time;
+
+use super::{Config, Now};
+use crate::record::{Schedule, brief};
+use crate::store::inbox::{First, InboxChange, InboxMessage, InboxRead};
+use crate::wire::{Refusal, Why};
+
+/// The pause between polls while messages flow.
+pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
+/// The pause if the last message or hint is at most this old. The store hints once a second.
+const PAUSES: [(Duration, Duration); 2] =
+    [(Duration::from_secs(2), SHORTEST_PAUSE), (Duration::from_secs(3_600), Duration::from_millis(150))];
+pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
+/// The most messages in a round, and their most bytes unless the first is larger.
+const ROUND: (usize, usize) = (64, 16 << 10);
+/// The memory for the rounds of one kind. Each counts with its first message, and twice the bytes of a round.
+const KIND_BYTES: usize = 8 << 20;
+
+/// A kind's index in [`Config::kinds`], and an id that may be invalid.
+pub(crate) type Recipient = (usize, String);
+
+#[derive(Debug)]
+pub(crate) struct Relay {
+    config: Config,
+    lanes: Vec<Lane>,
+    /// When a message was last due, on any node.
+    active_at: Option<Time>,
+    /// Only a deliberate defect reads this.
+    highest: u64,
+}
+
+/// Rule 105: each kind has its own page and memory, and its children take turns.
+#[derive(Debug, Default)]
+struct Lane {
+    /// The next poll begins after this id.
+    after: String,
+    /// The children in a round, and the bytes that count for each.
+    rounds: BTreeMap<String, usize>,
+}
+
+/// The result of one message in a round.
+#[derive(Clone, Debug)]
+pub(crate) enum Fate {
+    Taken,
+    Undecodable(String),
+    Refused(Refusal),
+}
+
+fn is_due(now: Now, retry_ms: u64) -> bool {
+    Schedule { at_ms: retry_ms, attempts: 0 }.wait_ms(now.wall_ms) == 0
+}
+
+impl Relay {
+    pub(crate) fn new(config: Config) -> Self {
+        Self { lanes: config.kinds.iter().map(|_| Lane::default()).collect(), config, active_at: None, highest: 0 }
+    }
+
+    /// The kind and id after which each page of the next poll begins.
+    pub(crate) fn cursors(&self) -> Vec<(String, String)> {
+        let lanes = self.config.kinds.iter().zip(&self.lanes);
+        lanes.map(|(kind, lane)| (kind.name.to_owned(), lane.after.clone())).collect()
+    }
+
+    /// Returns the children whose rounds begin.
+    pub(crate) fn polled(&mut self, now: Now, firsts: &[First], hosts: impl Fn(usize, &str) -> bool) -> Vec<Recipient> {
+        let (mut begun, skipped) =
+            (Vec::new(), if sabotaged!(self.config, SkipLateCommits) { self.highest } else { 0 });
+        for (kind, lane) in self.lanes.iter_mut().enumerate() {
+            let page: Vec<_> = firsts.iter().filter(|first| first.kind == self.config.kinds[kind].name).collect();
+            let (mut bytes, mut has_more) = (lane.rounds.values().sum::<usize>(), page.len() >= self.config.sizes.page);
+            for first in page {
+                let is_ready = is_due(now, first.retry_ms) && first.number >= skipped;
+                if is_ready {
+                    self.active_at = Some(now.time);
+                }
+                if is_ready && !lane.rounds.contains_key(&first.id) && hosts(kind, &first.id) {
+                    if bytes >= KIND_BYTES {
+                        has_more = true;
+                        break;
+                    }
+                    let reserved = first.bytes + 2 * ROUND.1;
+                    (bytes, self.highest) = (bytes + reserved, self.highest.max(first.number));
+                    lane.rounds.insert(first.id.clone(), reserved);
+                    begun.push((kind, first.id.clone()));
+                }
+                lane.after.clone_from(&first.id);
+            }
+            if !has_more {
+                lane.after.clear();
+            }
+        }
+        begun
+    }
+
+    pub(crate) fn read(&self, children: &[Recipient]) -> InboxRead {
+        let children = children.iter().map(|(kind, id)| (self.config.kinds[*kind].name.to_owned(), id.clone()));
+        InboxRead::Next { children: children.collect(), limit: ROUND.0.min(self.config.sizes.batch), bytes: ROUND.1 }
+    }
+
+    /// The messages of each child's round. Rule 103: a round ends before a message that waits for its retry.
+    pub(crate) fn rounds(&self, now: Now, children: &[Recipient], read: Vec<InboxMessage>) -> Vec<Vec<InboxMessage>> {
+        let mut all = BTreeMap::<_, Vec<InboxMessage>>::new();
+        read.into_iter().for_each(|it| all.entry((it.kind.clone(), it.id.clone())).or_default().push(it));
+        let round = |(kind, id): &Recipient| -> Vec<InboxMessage> {
+            let own = all.remove(&(self.config.kinds[*kind].name.to_owned(), id.clone())).unwrap_or_default();
+            invariant!(own.is_sorted_by_key(|it| it.number), "rule 103: the messages to {id} are out of order");
+            own.into_iter().take_while(|it| is_due(now, it.retry_ms)).collect()
+        };
+        children.iter().map(round).collect()
+    }
+
+    /// The change to the first message of a round that was not taken, unless the next round can simply try it again.
+    pub(crate) fn judge(&self, now: Now, kind: usize, round: &[InboxMessage], fates: &[Fate]) -> Option<InboxChange> {
+        let at = fates.iter().position(|fate| !matches!(fate, Fate::Taken))?;
+        let (message, mut retry) = (round.get(at)?, Schedule { at_ms: 0, attempts: round.get(at)?.attempts });
+        retry.postpone(now.wall_ms);
+        let (parked, error) = match &fates[at] {
+            Fate::Undecodable(text) | Fate::Refused(Refusal { why: Why::KeyReused, text }) => (true, text),
+            Fate::Refused(Refusal { why: Why::BadMessage, text }) => {
+                (self.config.kinds[kind].attempts.is_some_and(|most| retry.attempts >= most), text)
+            }
+            // The child is the cause, so its later messages would fail too.
+            Fate::Refused(Refusal { why: Why::Unreadable | Why::Newer | Why::Full, text }) => (false, text),
+            Fate::Refused(_) | Fate::Taken => return None,
+        };
+        invariant!(
+            !self.config.is_audited() || !fates[at..].iter().any(|fate| matches!(fate, Fate::Taken)),
+            "rule 103: a message has passed the failed message {}",
+            message.number
+        );
+        // PostgreSQL refuses a text with a null character.
+        let error = brief(error).replace('\0', " ");
+        Some(InboxChange::Fail {
+            number: message.number,
+            attempts: retry.attempts,
+            retry_ms: retry.at_ms,
+            parked,
+            error,
+        })
+    }
+
+    pub(crate) fn ended(&mut self, (kind, id): &Recipient) {
+        let had_round = self.lanes[*kind].rounds.remove(id).is_some();
+        invariant!(had_round, "a round of {id} ends, but has not begun");
+    }
+
+    pub(crate) fn hinted(&mut self, now: Time) {
+        self.active_at = Some(now);
+    }
+
+    /// The time until the next poll.
+    pub(crate) fn pause(&self, now: Time) -> Duration {
+        if self.lanes.iter().any(|lane| !lane.after.is_empty()) {
+            return SHORTEST_PAUSE;
+        }
+        let quiet = self.active_at.map_or(Duration::MAX, |at| now.since(at));
+        PAUSES.into_iter().find(|(within, _)| quiet <= *within).map_or(LONGEST_PAUSE, |(_, pause)| pause)
+    }
+}

@@ -1,0 +1,192 @@
+//! The inbox in an SQLite table, which the view `process_hub_send` of `inbox.sql` fills.
+
+use rusqlite::{Connection, OptionalExtension, Params, Row, params};
+
+use super::database::{Database, begin_reads};
+use super::signed;
+use crate::store::RowWrite;
+use crate::store::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, fill};
+
+const SCHEMA: &str = include_str!("inbox.sql");
+/// Numbers begin at the clock in microseconds, so those of a backup from an older store are lower.
+const OPEN: &str = "
+    INSERT OR IGNORE INTO process_hub_inboxes VALUES (?, CAST((julianday('now') - 2440587.5) * 86400000000 AS INTEGER))";
+
+const FIRST: &str = "
+    SELECT id, number, octet_length(message), retry_ms FROM process_hub_inbox INDEXED BY process_hub_inbox_waiting
+    WHERE hub = ? AND kind = ? AND id > CAST(? AS TEXT) AND NOT parked ORDER BY id, number LIMIT 1";
+const NEXT: &str = "
+    SELECT * FROM process_hub_inbox INDEXED BY process_hub_inbox_waiting
+    WHERE hub = ? AND kind = ? AND id = ? AND NOT parked ORDER BY number";
+const LIST: &str = "
+    SELECT * FROM process_hub_inbox
+    WHERE hub = ?1 AND number > ?2 AND (?3 IS NULL OR kind = ?3) AND (parked OR NOT ?4) ORDER BY number";
+const BACKLOG: &str = "
+    SELECT kind, sum(NOT parked), sum(parked), min(sent_ms) FILTER (WHERE NOT parked) FROM process_hub_inbox
+    WHERE hub = ? GROUP BY kind ORDER BY kind";
+
+const PUT: &str = "INSERT OR REPLACE INTO process_hub_inbox VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)";
+const RAISE: &str = "UPDATE process_hub_inboxes SET number = max(number, ?2) WHERE hub = ?1";
+const FAIL: &str = "
+    UPDATE process_hub_inbox SET attempts = ?3, retry_ms = ?4, parked = ?5, error = ?6 WHERE hub = ?1 AND number = ?2";
+const RETRY: &str = "
+    UPDATE process_hub_inbox SET attempts = 0, retry_ms = 0, parked = 0, error = NULL
+    WHERE hub = ? AND number = ? AND error IS NOT NULL";
+const DROP: &str = "DELETE FROM process_hub_inbox WHERE hub = ? AND number = ?";
+
+fn has_inbox(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
+    Ok(connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_sending'")?.exists([])?
+        && connection.prepare_cached("SELECT 1 FROM process_hub_inboxes WHERE hub = ?")?.exists([hub])?)
+}
+
+/// SQLite stores any bytes as text, and one such text must not fail the read of all messages.
+fn text(row: &Row<'_>, column: usize) -> rusqlite::Result<Option<String>> {
+    Ok(row.get_ref(column)?.as_bytes_or_null()?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
+}
+
+fn unsigned(row: &Row<'_>, column: usize) -> rusqlite::Result<u64> {
+    row.get(column).map(i64::unsigned_abs)
+}
+
+fn message(row: &Row<'_>) -> rusqlite::Result<InboxMessage> {
+    Ok(InboxMessage {
+        number: unsigned(row, 1)?,
+        kind: text(row, 2)?.unwrap_or_default(),
+        id: text(row, 3)?.unwrap_or_default(),
+        key: text(row, 4)?,
+        sent_ms: unsigned(row, 5)?,
+        attempts: row.get(6)?,
+        retry_ms: unsigned(row, 7)?,
+        parked: row.get(8)?,
+        error: text(row, 9)?,
+        message: text(row, 10)?.unwrap_or_default(),
+    })
+}
+
+fn page(
+    connection: &Connection,
+    sql: &str,
+    values: impl Params,
+    (limit, bytes): (usize, usize),
+) -> rusqlite::Result<Vec<InboxMessage>> {
+    let (mut select, mut failure) = (connection.prepare_cached(sql)?, None);
+    let rows = select.query_map(values, message)?;
+    let page = fill(rows.map_while(|row| row.map_err(|error| failure = Some(error)).ok()), limit, bytes);
+    failure.map_or(Ok(page), Err)
+}
+
+fn for_each(connection: &Connection, sql: &str, hub: &str, numbers: &[u64]) -> rusqlite::Result<usize> {
+    numbers.iter().map(|number| connection.prepare_cached(sql)?.execute(params![hub, signed(*number)])).sum()
+}
+
+/// Rule 102: whether all messages that a write takes are still waiting.
+pub(super) fn may_take(connection: &Connection, write: &RowWrite) -> rusqlite::Result<bool> {
+    let waiting = "SELECT 1 FROM process_hub_inbox WHERE hub = ? AND number = ? AND NOT parked";
+    for number in &write.taken {
+        if !connection.prepare_cached(waiting)?.exists(params![write.head.key.names().0, signed(*number)])? {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+pub(super) fn take(connection: &Connection, write: &RowWrite) -> rusqlite::Result<usize> {
+    for_each(connection, DROP, write.head.key.names().0, &write.taken)
+}
+
+fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::Result<usize> {
+    match change {
+        InboxChange::Open => connection.execute_batch(SCHEMA).and_then(|()| connection.execute(OPEN, [hub])).map(|_| 0),
+        _ if !has_inbox(connection, hub)? => Ok(0),
+        InboxChange::Put(messages) => {
+            for it in messages {
+                let (number, sent_ms, retry_ms) = (signed(it.number), signed(it.sent_ms), signed(it.retry_ms));
+                let InboxMessage { kind, id, key, attempts, parked, error, message, .. } = it;
+                let values = params![hub, number, kind, id, key, sent_ms, attempts, retry_ms, parked, error, message];
+                connection.prepare_cached(PUT)?.execute(values)?;
+                connection.prepare_cached(RAISE)?.execute(params![hub, number])?;
+            }
+            Ok(messages.len())
+        }
+        InboxChange::Fail { number, attempts, retry_ms, parked, error } => {
+            connection.execute(FAIL, params![hub, signed(*number), attempts, signed(*retry_ms), parked, error])
+        }
+        InboxChange::Retry(numbers) => for_each(connection, RETRY, hub, numbers),
+        InboxChange::Drop(numbers) => for_each(connection, DROP, hub, numbers),
+    }
+}
+
+impl InboxStore for Database {
+    fn firsts<'a>(&'a self, hub: &'a str, after: &'a [(String, String)], limit: usize) -> Answer<'a, Vec<First>> {
+        let (hub, after) = (hub.to_owned(), after.to_vec());
+        Box::pin(self.read(move |connection| {
+            let _transaction = begin_reads(connection)?;
+            let (mut select, mut firsts) = (connection.prepare_cached(FIRST)?, Vec::new());
+            for (kind, after) in after {
+                let first = |row: &Row<'_>| -> rusqlite::Result<(Vec<u8>, First)> {
+                    let (id, number) = (text(row, 0)?.unwrap_or_default(), unsigned(row, 1)?);
+                    let (bytes, retry_ms) = (unsigned(row, 2)? as usize, unsigned(row, 3)?);
+                    Ok((
+                        row.get_ref(0)?.as_bytes()?.to_vec(),
+                        First { kind: kind.clone(), id, number, bytes, retry_ms },
+                    ))
+                };
+                let mut after = after.into_bytes();
+                for _ in 0..limit {
+                    let Some((id, next)) = select.query_row(params![hub, kind, after], first).optional()? else {
+                        break;
+                    };
+                    after = id;
+                    firsts.push(next);
+                }
+            }
+            Ok(firsts)
+        }))
+    }
+
+    fn messages<'a>(&'a self, hub: &'a str, read: &'a InboxRead) -> Answer<'a, Vec<InboxMessage>> {
+        let (hub, read) = (hub.to_owned(), read.clone());
+        Box::pin(self.read(move |connection| {
+            let _transaction = begin_reads(connection)?;
+            match read {
+                InboxRead::Next { children, limit, bytes } => {
+                    let mut messages = Vec::new();
+                    for (kind, id) in children {
+                        messages.extend(page(connection, NEXT, params![hub, kind, id], (limit, bytes))?);
+                    }
+                    Ok(messages)
+                }
+                InboxRead::List { .. } if !has_inbox(connection, &hub)? => Ok(Vec::new()),
+                InboxRead::List { after, kind, only_parked, limit, bytes } => {
+                    page(connection, LIST, params![hub, signed(after), kind, only_parked], (limit, bytes))
+                }
+            }
+        }))
+    }
+
+    fn backlog<'a>(&'a self, hub: &'a str) -> Answer<'a, Vec<InboxBacklog>> {
+        let hub = hub.to_owned();
+        Box::pin(self.read_aside(move |connection| {
+            if !has_inbox(connection, &hub)? {
+                return Ok(Vec::new());
+            }
+            let sum = |row: &Row<'_>| -> rusqlite::Result<InboxBacklog> {
+                let (waiting, parked) = (unsigned(row, 1)?, unsigned(row, 2)?);
+                let oldest_ms = row.get::<_, Option<i64>>(3)?.map(i64::unsigned_abs);
+                Ok(InboxBacklog { kind: text(row, 0)?.unwrap_or_default(), waiting, parked, oldest_ms })
+            };
+            connection.prepare_cached(BACKLOG)?.query_map([hub.as_str()], sum)?.collect()
+        }))
+    }
+
+    fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize> {
+        Box::pin(async move {
+            let (name, hub, change) = (hub.to_owned(), hub.to_owned(), change.clone());
+            // Look first, so that a start does not wait for another process's write lock.
+            if matches!(change, InboxChange::Open) && self.read(move |connection| has_inbox(connection, &name)).await? {
+                return Ok(0);
+            }
+            self.change(move |connection| apply(connection, &hub, &change)).await
+        })
+    }
+}

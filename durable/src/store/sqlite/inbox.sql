@@ -1,0 +1,29 @@
+CREATE TABLE IF NOT EXISTS process_hub_inboxes (hub TEXT NOT NULL PRIMARY KEY, number INTEGER NOT NULL);
+CREATE TABLE IF NOT EXISTS process_hub_inbox (
+    hub TEXT NOT NULL, number INTEGER NOT NULL, kind TEXT NOT NULL, id TEXT NOT NULL, key TEXT, sent_ms INTEGER NOT NULL,
+    attempts INTEGER NOT NULL, retry_ms INTEGER NOT NULL, parked INTEGER NOT NULL, error TEXT, message TEXT NOT NULL,
+    PRIMARY KEY (hub, number));
+CREATE INDEX IF NOT EXISTS process_hub_inbox_waiting ON process_hub_inbox (hub, kind, id, number) WHERE NOT parked;
+CREATE VIEW IF NOT EXISTS process_hub_send (hub, kind, id, key, message) AS SELECT NULL, NULL, NULL, NULL, NULL WHERE 0;
+CREATE TRIGGER IF NOT EXISTS process_hub_sending INSTEAD OF INSERT ON process_hub_send BEGIN
+    SELECT CASE
+        WHEN NOT EXISTS (SELECT 1 FROM process_hub_inboxes WHERE hub = new.hub) THEN
+            RAISE(ABORT, 'process_hub_send: the hub has no inbox here: correct the name, or start its nodes, which need protocol 6')
+        WHEN (length(new.kind) BETWEEN 1 AND 64 AND new.kind NOT GLOB '*[^A-Za-z0-9._-]*') IS NOT 1 THEN
+            RAISE(ABORT, 'process_hub_send: the kind is invalid: give 1 to 64 letters, digits, -, _ or .')
+        WHEN (length(CAST(new.id AS BLOB)) BETWEEN 1 AND 256 AND new.id NOT GLOB '*[' || char(1, 45, 31, 127) || ']*') IS NOT 1 THEN
+            RAISE(ABORT, 'process_hub_send: the id is invalid: give 1 to 256 bytes without control characters')
+        WHEN length(CAST(new.key AS BLOB)) NOT BETWEEN 1 AND 256 THEN
+            RAISE(ABORT, 'process_hub_send: the key is invalid: give 1 to 256 bytes, or NULL')
+        WHEN (length(CAST(new.message AS BLOB)) <= 262144) IS NOT 1 THEN
+            RAISE(ABORT, 'process_hub_send: the message is NULL or too large: give up to 256 KiB of JSON')
+        WHEN NOT json_valid(CAST(new.message AS TEXT)) THEN RAISE(ABORT, 'process_hub_send: the message is not JSON: correct its syntax')
+        WHEN EXISTS (SELECT 1 FROM process_hub_children WHERE space = new.hub || '/$hub' AND due IS NOT NULL) THEN
+            RAISE(ABORT, 'process_hub_send: the hub has moved: send to its new store')
+    END;
+    UPDATE process_hub_inboxes SET number = number + 1 WHERE hub = new.hub;
+    INSERT INTO process_hub_inbox
+    SELECT hub, number, CAST(new.kind AS TEXT), CAST(new.id AS TEXT), CAST(new.key AS TEXT),
+        CAST((julianday('now') - 2440587.5) * 86400000 AS INTEGER), 0, 0, 0, NULL, CAST(new.message AS TEXT)
+    FROM process_hub_inboxes WHERE hub = new.hub;
+END;
