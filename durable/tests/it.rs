@@ -7,6 +7,8 @@ mod backup;
 mod bad_days;
 mod children;
 mod events;
+#[cfg(feature = "json")]
+mod inbox;
 mod index;
 mod messages;
 #[cfg(feature = "postgres")]

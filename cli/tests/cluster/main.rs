@@ -29,6 +29,7 @@ mod files;
 mod finding;
 mod gateway;
 mod generated;
+mod inbox;
 mod manual;
 mod metrics;
 mod mixed;

@@ -2,6 +2,8 @@
 
 mod counter;
 mod hosted;
+#[cfg(feature = "json")]
+mod inbox;
 mod pooler;
 mod server;
 mod standby;

@@ -10,6 +10,7 @@
 //! ```
 
 mod backup;
+mod inbox;
 mod index;
 mod records;
 mod rows;
@@ -42,7 +43,7 @@ type Checked = Result<(), Violation>;
 
 /// Runs all tests. `connect` must give a new client of the same store each time. That store must be empty or have been
 /// used by these tests only: they assign it to the cluster `conformance`, and leave records in it. Rows, the index,
-/// the list of spaces, snapshots and the fence are tested if the store has them.
+/// the inbox, the list of spaces, snapshots and the fence are tested if the store has them.
 ///
 /// The tests cannot show that acknowledged writes survive a crash of the store.
 ///
@@ -58,6 +59,7 @@ pub async fn run<S: StateStore>(connect: impl Fn() -> S) -> Result<(), Violation
     records::run(&stores).await?;
     rows::run(&stores).await?;
     backup::run(&stores).await?;
+    inbox::run(&stores[0]).await?;
     index::run(&stores).await
 }
 

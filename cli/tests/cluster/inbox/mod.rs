@@ -1,0 +1,58 @@
+//! Tests the inbox through the program's commands, and its stored forms.
+
+#[cfg(feature = "postgres")]
+mod postgres;
+
+use crate::backup::{alone, fails, reaches};
+use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::{until, when};
+
+/// Both have `{"add":3}` for the tally `c`, and a parked `{"add":4}`. The store also has a message that fits no tally.
+const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/store-1-inbox.sqlite");
+const BACKUP: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/durable-export-2-inbox.jsonl");
+
+#[test]
+fn an_operator_sees_retries_and_drops_parked_messages() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::copy(STORE, dir.path().join("store.db")).unwrap();
+    let node = alone(dir.path());
+    reaches(&node, "c", 3);
+    eventually_says(&node, &["durable", "inbox", "tally", "--parked"], "unknown variant `subtract`");
+    until("`doctor` reports the parked messages", || {
+        let (_, said) = client(&node, &["doctor", "--json"]);
+        when(said.contains("inbox_parked"), said)
+    });
+    says(&node, &["durable", "inbox", "--json"], r#""parked":2"#);
+    fails(&node, &["inbox", "tally", "--drop"], 2, "--parked");
+    fails(&node, &["inbox", "tally", "--retry", "--number", "9"], 1, "has no message 9");
+    says(&node, &["durable", "inbox", "tally", "--retry", "--number", "2"], "1 retried");
+    reaches(&node, "c", 7);
+    says(&node, &["durable", "inbox", "tally", "--drop", "--parked"], "1 dropped");
+    says(&node, &["durable", "inbox"], "the inbox is empty");
+}
+
+#[test]
+fn a_restore_brings_messages_back_and_keeps_later_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let (node, copy) = (alone(dir.path()), dir.path().join("copy.jsonl").display().to_string());
+    let send = "INSERT INTO process_hub_send VALUES ('demo', 'unknown', 'x', NULL, '\"later\"')";
+    rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap();
+    fails(&node, &["import", BACKUP], 1, "NOT imported");
+    says(&node, &["durable", "restore", BACKUP], "2 restored, 0 erased");
+    reaches(&node, "c", 3);
+    says(&node, &["durable", "inbox", "tally"], "attempt 5 has failed: on purpose");
+    says(&node, &["durable", "inbox", "unknown"], "\"later\"");
+    says(&node, &["durable", "backup", &copy], "3 children are in");
+}
+
+#[test]
+fn no_application_can_send_beside_protocol_5() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = crate::backup::url(dir.path(), "store.db");
+    let node = Node::start("n1", &["--store", &store, "--set", "first_start=true", "--max-protocol", "5"]);
+    node.ready();
+    let send = "INSERT INTO process_hub_send VALUES ('demo', 'tally', 'c', NULL, '1')";
+    let error = rusqlite::Connection::open(dir.path().join("store.db")).unwrap().execute_batch(send).unwrap_err();
+    assert!(error.to_string().contains("no such table"), "{error}");
+    says(&node, &["durable", "inbox"], "the inbox is empty");
+}
