@@ -9,6 +9,8 @@ mod callers;
 mod children;
 mod erasing;
 mod events;
+#[cfg(feature = "json")]
+mod inbox;
 mod index;
 mod messages;
 #[cfg(feature = "postgres")]

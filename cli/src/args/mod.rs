@@ -6,6 +6,7 @@ mod durable;
 mod durable_data;
 pub(crate) mod duration;
 mod groups;
+mod inbox;
 #[cfg(test)]
 mod manual;
 mod node;
@@ -31,6 +32,7 @@ pub(crate) use durable::{
     RequestChoice,
 };
 pub(crate) use durable_data::{DurableEach, DurableErase};
+pub(crate) use inbox::DurableInbox;
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 
