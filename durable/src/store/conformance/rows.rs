@@ -214,6 +214,7 @@ impl Space {
         for round in 0..30 {
             let write = |racer| RowWrite {
                 index: None,
+                taken: Vec::new(),
                 head: self.write("c", head.as_ref(), row("", None).filter(|_| round % 5 != 4)),
                 puts: vec![entry(format!("{round} {racer}"), "")],
                 removals: removals.clone(),
