@@ -80,8 +80,8 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     }
 
     /// Declares the activities that the kind runs and the kinds that it asks, and which message each result becomes.
-    /// [`Durable::handle`] gets exactly one for each request. If it panics or times out on that, it is retried like an
-    /// alarm, and the request is not repeated.
+    /// [`Durable::handle`] gets exactly one for each request. If it panics, times out or calls [`Turn::fail`] on that, it
+    /// is retried like an alarm, and the request is not repeated.
     fn results(on: &mut Results<Self>) {
         let _ = on;
     }

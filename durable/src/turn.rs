@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use process_hub::layer::{self, MAX_EVENT};
-use process_hub::{ChildId, MissingResource, Publisher};
+use process_hub::{ChildError, ChildId, MissingResource, Publisher};
 use smol_str::SmolStr;
 
 use crate::env::Env;
@@ -31,12 +31,13 @@ pub struct Turn<D> {
     published: u64,
     pub(crate) orders: Vec<Order>,
     pub(crate) rows: Rows,
+    pub(crate) failure: Option<ChildError>,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
-        Self { id, env, sender, principal: None, published, orders: Vec::new(), rows, kind: PhantomData }
+        Self { id, env, sender, principal: None, published, orders: Vec::new(), rows, failure: None, kind: PhantomData }
     }
 
     /// The child's id.
@@ -229,6 +230,12 @@ impl<D: Durable> Turn<D> {
         self.orders.push(Order::Publish { event, kept_until_ms });
         self.published = self.published.saturating_add(1);
         Ok(self.published)
+    }
+
+    /// Makes this turn fail when its callback returns, as a panic would. Nothing of the turn is stored. A caller gets
+    /// [`ErrorKind::Failed`] with this text, and a result, an alarm or another child's message is retried.
+    pub fn fail(&mut self, error: impl Into<ChildError>) {
+        self.failure = Some(error.into());
     }
 
     /// Discards the state, maps, logs and stored events at the end of this turn, and cancels the alarms set so far.

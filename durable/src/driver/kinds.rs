@@ -211,6 +211,9 @@ pub(crate) async fn run<D: Durable>(
         }
     };
     turn.rows.refusal.take().map_or(Ok(()), Err)?;
+    if let Some(failure) = &turn.failure {
+        return Ok(Ran::Failed(failure.to_string()));
+    }
     if let (true, Ok(reply)) = (rolls_back, &reply) {
         if let (Env::Node(node), Some(cause)) = (&turn.env, unheard(&work)) {
             node.note(address, &Note::RolledBack(format!("{cause}, with the reply {}", readable(reply))));
