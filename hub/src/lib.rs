@@ -1,7 +1,13 @@
 #![doc = include_str!("../README.md")]
 #![forbid(unsafe_code)]
 
+#[doc(hidden)]
+pub mod __private;
+
 pub use driver::*;
+pub use process_hub_macros::child;
+#[cfg(feature = "durable")]
+pub use process_hub_macros::durable;
 
 /// Durable children: named values that always exist, keep their state through any crash, and cost no memory while they
 /// are idle. Needs the feature `durable`, or that of a store: `sqlite`, `postgres` or `s3`.
@@ -62,6 +68,8 @@ pub mod prelude {
     pub use driver::prelude::*;
     #[cfg(feature = "gateway")]
     pub use process_hub_admin::gateway::Gateway;
+    #[cfg(feature = "schemas")]
+    pub use process_hub_admin::gateway::schemars::{self, JsonSchema};
     #[cfg(feature = "durable")]
     pub use process_hub_durable::prelude::*;
     #[cfg(feature = "tcp")]

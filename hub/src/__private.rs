@@ -1,0 +1,155 @@
+//! The items that the code of the macros uses. They can change in any release.
+
+use std::fmt::Display;
+
+use driver::ChildError;
+pub use serde;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be an argument or a reply, because serde cannot write and read it",
+    label = "this type is sent between nodes",
+    note = "derive `Serialize` and `Deserialize` for your own types; for an error, `ChildError` will do"
+)]
+pub trait Value {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> Value for T {}
+
+/// `Checked<T, { check::<T>() }>` is `T`. If the check fails, the compiler takes the type as erroneous, and so omits the
+/// many errors that serde's derives would cause.
+pub type Checked<T, const CHECK: usize> = <[(); CHECK] as Same<T>>::Type;
+
+#[must_use]
+pub const fn check<T: Value>() -> usize {
+    0
+}
+
+#[diagnostic::on_unimplemented(
+    message = "`{Self}` cannot be the state of a durable child",
+    label = "this type is stored",
+    note = "derive `Default`, `Serialize` and `Deserialize` for it"
+)]
+pub trait Stored: Default + Serialize + DeserializeOwned {}
+
+#[diagnostic::do_not_recommend]
+impl<T: Default + Serialize + DeserializeOwned> Stored for T {}
+
+#[must_use]
+pub const fn check_state<T: Stored>() -> usize {
+    0
+}
+
+pub trait Same<T> {
+    type Type;
+}
+
+impl<T> Same<T> for [(); 0] {
+    type Type = T;
+}
+
+/// Moves the error for a future that is not `Send` to the method that returns that future.
+pub fn sendable<F: Future + Send>(future: F) -> impl Future<Output = F::Output> + Send {
+    future
+}
+
+/// A reply of any type. The inherent methods apply to a `Result`, under whichever alias, and [`NoResult`] to the rest.
+#[derive(Debug)]
+pub struct Returned<'a, T>(pub &'a T);
+
+impl<T, E> Returned<'_, Result<T, E>> {
+    #[must_use]
+    pub fn is_err(&self) -> bool {
+        self.0.is_err()
+    }
+
+    /// With the bound on the block, an error without `Display` would get `NoResult`, and count as a success.
+    #[must_use]
+    pub fn error(&self) -> Option<ChildError>
+    where
+        E: Display,
+    {
+        self.0.as_ref().err().map(text)
+    }
+}
+
+pub trait NoResult {
+    fn is_err(&self) -> bool {
+        false
+    }
+
+    fn error(&self) -> Option<ChildError> {
+        None
+    }
+}
+
+impl<T> NoResult for Returned<'_, T> {}
+
+#[diagnostic::on_unimplemented(
+    message = "the method of an alarm or a result cannot return `{Self}`",
+    label = "no caller receives this value",
+    note = "return nothing, or a `Result` whose error implements `Display`"
+)]
+pub trait Outcome {
+    fn into_result(self) -> Result<(), ChildError>;
+}
+
+#[diagnostic::do_not_recommend]
+impl Outcome for () {
+    fn into_result(self) -> Result<(), ChildError> {
+        Ok(())
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<T, E: Display> Outcome for Result<T, E> {
+    fn into_result(self) -> Result<(), ChildError> {
+        self.map(drop).map_err(text)
+    }
+}
+
+#[diagnostic::on_unimplemented(
+    message = "`start` cannot return `{Self}`",
+    note = "return `Self`, or a `Result` of `Self` whose error implements `Display`"
+)]
+pub trait Started<C> {
+    fn into_result(self) -> Result<C, ChildError>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<C> Started<C> for C {
+    fn into_result(self) -> Result<C, ChildError> {
+        Ok(self)
+    }
+}
+
+#[diagnostic::do_not_recommend]
+impl<C, E: Display> Started<C> for Result<C, E> {
+    fn into_result(self) -> Result<C, ChildError> {
+        self.map_err(text)
+    }
+}
+
+#[diagnostic::on_unimplemented(
+    message = "a child of the type `{Self}` cannot be started",
+    note = "derive `Default` for it, or add `fn start(…) -> Self` to this block"
+)]
+pub trait StartsByDefault: Sized {
+    fn start() -> Result<Self, ChildError>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<C: Default> StartsByDefault for C {
+    fn start() -> Result<Self, ChildError> {
+        Ok(Self::default())
+    }
+}
+
+pub fn unknown_alarm(kind: &str, name: &str) -> Result<(), ChildError> {
+    Err(text(format_args!("kind `{kind}` has set the alarm `{name}`: add a method of that name, marked `#[alarm]`")))
+}
+
+fn text(error: impl Display) -> ChildError {
+    ChildError::new(error.to_string())
+}

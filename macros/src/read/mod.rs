@@ -1,0 +1,209 @@
+//! Reads the user's `impl` block into a [`Kind`], and finds the mistakes that need no knowledge of types.
+
+mod method;
+mod options;
+mod types;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{ToTokens, format_ident, quote};
+use syn::ext::IdentExt;
+use syn::{Error, ImplItem, Item, ItemImpl};
+
+pub(crate) use self::method::{Argument, Form, Method, Role};
+use self::options::KindOptions;
+
+/// Which of the two macros runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sort {
+    Child,
+    Durable,
+}
+
+impl Sort {
+    /// The optional items of the kind's trait. The block overrides one with an item of the same name.
+    pub(crate) fn overridable(self) -> impl Iterator<Item = &'static str> {
+        let names = match self {
+            Self::Child => {
+                "ENCODING RESTART REPLY_GRACE migrate_args needs role_changed defer_move prepare_handover \
+                 accept_handover merge stop"
+            }
+            Self::Durable => {
+                "VERSION READS IDLE KEEP_KEYS TURN_TIMEOUT ROWS INDEX_VERSION INDEX_NAMES AUTO_REINDEX KEEP_EVENTS \
+                 MESSAGE_ATTEMPTS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs"
+            }
+        };
+        names.split(' ')
+    }
+
+    /// The kind's reference, and the names of its own methods, which would hide a typed method.
+    pub(crate) fn reference(self) -> (&'static str, impl Iterator<Item = &'static str>) {
+        let (reference, names) = match self {
+            Self::Child => ("ChildRef", "id pid with_timeout with_pid call cast ask tell subscribe stream clone"),
+            Self::Durable => (
+                "DurableRef",
+                "id with_timeout for_request on_behalf_of existing call call_once call_strict query query_cached \
+                 delete subscribe subscribe_after wait_for ask ask_once read clone",
+            ),
+        };
+        (reference, names.split(' '))
+    }
+}
+
+/// The compile errors of one expansion.
+#[derive(Default)]
+pub(crate) struct Mistakes(Vec<Error>);
+
+impl Mistakes {
+    fn record(&mut self, error: Error) {
+        self.0.push(error);
+    }
+
+    fn add(&mut self, place: impl ToTokens, text: impl Display) {
+        self.record(Error::new_spanned(place, text));
+    }
+}
+
+impl ToTokens for Mistakes {
+    fn to_tokens(&self, tokens: &mut TokenStream) {
+        tokens.extend(self.0.iter().map(Error::to_compile_error));
+    }
+}
+
+/// A kind of child, as its `impl` block describes it.
+pub(crate) struct Kind {
+    pub(crate) sort: Sort,
+    pub(crate) options: KindOptions,
+    /// The last word of the type, with which the generated names begin.
+    ident: Ident,
+    /// The user's block, without the markers and the overrides.
+    pub(crate) block: ItemImpl,
+    pub(crate) methods: Vec<Method>,
+    pub(crate) overrides: Vec<ImplItem>,
+    /// The item `type Event`.
+    pub(crate) event: Option<ImplItem>,
+}
+
+impl Kind {
+    /// Fails with the code to keep if the item is no block of a concrete type.
+    pub(crate) fn read(
+        sort: Sort,
+        options: TokenStream,
+        item: TokenStream,
+        mistakes: &mut Mistakes,
+    ) -> Result<Self, TokenStream> {
+        let mut block = match syn::parse2(item.clone()) {
+            Ok(Item::Impl(block)) => block,
+            Ok(_) => {
+                mistakes.record(Error::new(Span::call_site(), "put this attribute on the type's `impl` block"));
+                return Err(item);
+            }
+            Err(error) => return Err(error.into_compile_error()),
+        };
+        let ident = match concrete_type(&block) {
+            Ok(ident) => ident,
+            Err(error) => {
+                mistakes.record(error);
+                for item in &mut block.items {
+                    if let ImplItem::Fn(function) = item {
+                        method::take_markers(function);
+                    }
+                }
+                return Err(block.into_token_stream());
+            }
+        };
+        let (options, items) = (KindOptions::read(sort, options, mistakes), std::mem::take(&mut block.items));
+        let mut kind = Self { sort, options, ident, block, methods: Vec::new(), overrides: Vec::new(), event: None };
+        kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.outside(reply));
+        items.into_iter().for_each(|item| kind.place(item, mistakes));
+        kind.check_names(mistakes);
+        kind.check_single_uses(mistakes);
+        Ok(kind)
+    }
+
+    fn place(&mut self, mut item: ImplItem, mistakes: &mut Mistakes) {
+        let method = if let ImplItem::Fn(function) = &mut item { Method::read(self, function, mistakes) } else { None };
+        match (method, name_of(&item)) {
+            (Some(method), _) => self.methods.push(method),
+            (None, Some(name)) if name == "Event" => return self.event = Some(item),
+            (None, Some(name)) if self.sort.overridable().any(|it| name == it) => return self.overrides.push(item),
+            (None, _) => {}
+        }
+        self.block.items.push(item);
+    }
+
+    /// Calls, queries and results share the enum of replies, and so their names. Alarms have names of their own.
+    fn check_names(&self, mistakes: &mut Mistakes) {
+        let mut owners = BTreeMap::new();
+        for method in self.methods.iter().filter(|method| method.conditions.is_empty()) {
+            for name in [&method.name].into_iter().chain(&method.aliases) {
+                if let Some(owner) = owners.insert((method.role == Role::Alarm, name), &method.ident) {
+                    let text = format!("`{owner}` has the written name \"{name}\" too: change one `name` or `alias`");
+                    mistakes.add(&method.ident, text);
+                }
+            }
+        }
+    }
+
+    fn check_single_uses(&self, mistakes: &mut Mistakes) {
+        let mut only_one = |is_one: &dyn Fn(&Method) -> bool, text: &str| {
+            if let Some(second) = self.methods.iter().filter(|it| it.conditions.is_empty() && is_one(it)).nth(1) {
+                mistakes.add(&second.ident, text);
+            }
+        };
+        for role in [Role::Call, Role::Query] {
+            let text = "a second `untagged` method could get the messages of the first: remove one `untagged`";
+            only_one(&|it| it.role == role && it.is_untagged, text);
+        }
+        let text = "only one method can take the names of all other alarms: remove this method's parameter";
+        only_one(&|it| it.role == Role::Alarm && !it.arguments.is_empty(), text);
+        if let (Some(alarm), Some(_)) = (self.overridden("alarm"), self.with_role(Role::Alarm).next()) {
+            mistakes.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
+        }
+    }
+
+    /// A type from the block, for use outside the block.
+    fn outside(&self, written: impl ToTokens) -> TokenStream {
+        types::replace_self(written.into_token_stream(), &self.ty())
+    }
+
+    pub(crate) fn ty(&self) -> TokenStream {
+        let ty = &self.block.self_ty;
+        quote!(#ty)
+    }
+
+    /// The name of a generated item, such as `OrderReply`.
+    pub(crate) fn named(&self, suffix: &str) -> Ident {
+        format_ident!("{}{suffix}", self.ident, span = Span::call_site())
+    }
+
+    pub(crate) fn with_role(&self, role: Role) -> impl Iterator<Item = &Method> {
+        self.methods.iter().filter(move |method| method.role == role)
+    }
+
+    pub(crate) fn overridden(&self, name: &str) -> Option<&Ident> {
+        self.overrides.iter().filter_map(name_of).find(|ident| *ident == name)
+    }
+}
+
+fn concrete_type(block: &ItemImpl) -> syn::Result<Ident> {
+    if let Some((name, _)) = &block.trait_ {
+        return Err(Error::new_spanned(name, "the macro implements the trait: write a plain `impl` block"));
+    }
+    if !block.generics.params.is_empty() {
+        return Err(Error::new_spanned(&block.generics, "a kind is one concrete type: remove these parameters"));
+    }
+    let unnamed = || Error::new_spanned(&block.self_ty, "a kind must be a struct or an enum");
+    Ok(types::last_segment(&block.self_ty).ok_or_else(unnamed)?.ident.unraw())
+}
+
+fn name_of(item: &ImplItem) -> Option<&Ident> {
+    match item {
+        ImplItem::Const(constant) => Some(&constant.ident),
+        ImplItem::Fn(function) => Some(&function.sig.ident),
+        ImplItem::Type(ty) => Some(&ty.ident),
+        _ => None,
+    }
+}

@@ -1,0 +1,102 @@
+//! The lists of names that must follow other crates, and the rarer mistakes. `tests/mistakes` has the usual ones.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use quote::quote;
+use syn::{ImplItem, Item, TraitItem, Visibility};
+
+use crate::read::Sort;
+
+fn items(file: &str) -> Vec<Item> {
+    let source = std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("..").join(file)).unwrap();
+    syn::parse_file(&source).unwrap().items
+}
+
+#[test]
+fn every_optional_item_of_the_traits_can_be_overridden() {
+    for (sort, file) in [(Sort::Child, "driver/src/child.rs"), (Sort::Durable, "durable/src/kind.rs")] {
+        let members = items(file).into_iter().flat_map(|it| if let Item::Trait(it) = it { it.items } else { vec![] });
+        let optional = members.filter_map(|member| match member {
+            TraitItem::Const(constant) => constant.default.map(|_| constant.ident.to_string()),
+            TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),
+            _ => None,
+        });
+        // The markers give these two.
+        let optional = BTreeSet::from_iter(optional.filter(|name| name != "results" && name != "query_rows"));
+        assert_eq!(optional, sort.overridable().map(str::to_owned).collect(), "{file}");
+    }
+}
+
+#[test]
+fn no_method_of_a_reference_hides_a_typed_method() {
+    for (sort, file) in
+        [(Sort::Child, "driver/src/handle/child_ref.rs"), (Sort::Durable, "durable/src/handle/child_ref.rs")]
+    {
+        let (reference, reserved) = sort.reference();
+        let members = items(file).into_iter().flat_map(|item| match item {
+            Item::Impl(syn::ItemImpl { self_ty, items, .. }) if quote!(#self_ty).to_string().starts_with(reference) => {
+                items
+            }
+            _ => Vec::new(),
+        });
+        let public = members.filter_map(|member| match member {
+            ImplItem::Fn(it) if matches!(it.vis, Visibility::Public(_)) => Some(it.sig.ident.to_string()),
+            _ => None,
+        });
+        let public = BTreeSet::from_iter(public.chain(["clone".to_owned()]));
+        assert_eq!(public, reserved.map(str::to_owned).collect(), "{file}");
+    }
+}
+
+#[track_caller]
+fn assert_refused(sort: Sort, options: &str, item: &str, words: &str) {
+    let code = crate::expand(sort, options.parse().unwrap(), item.parse().unwrap());
+    syn::parse2::<syn::File>(code.clone()).unwrap();
+    let code = code.to_string();
+    let errors = Vec::from_iter(code.split("compile_error").skip(1).map(|rest| rest.split('}').next().unwrap()));
+    assert!(matches!(errors[..], [error] if error.contains(words)), "{item}: {errors:?}");
+}
+
+#[test]
+fn a_wrong_item_or_option_gets_one_error() {
+    let (name, block) = (r#"kind = "cart""#, "impl Cart {}");
+    for (options, item, words) in [
+        (name, "struct Cart;", "on the type's `impl` block"),
+        (name, "impl Durable for Cart {}", "write a plain `impl` block"),
+        (name, "impl<T> Cart<T> { #[call] fn add(&mut self) {} }", "one concrete type"),
+        (r#"kind = "my cart""#, block, "1 to 64 letters"),
+        (r#"name = "cart""#, block, "the options here are `kind`"),
+        (r#"kind = "cart", rename_all = "pascal""#, block, "PascalCase"),
+    ] {
+        assert_refused(Sort::Durable, options, item, words);
+    }
+}
+
+#[test]
+fn a_wrong_method_gets_one_error() {
+    use Sort::{Child, Durable};
+    for (sort, methods, words) in [
+        (Durable, "#[call] fn add(self) {}", "take `&mut self`"),
+        (Durable, "#[call] #[query] fn add(&self) {}", "one marker"),
+        (Durable, "#[call] fn add<T>(&mut self, item: T) {}", "remove the generics"),
+        (Durable, "#[call] fn add(&mut self, item: impl Into<String>) {}", "concrete type"),
+        (Durable, "#[call] fn add(&mut self, item: Cow<'_, str>) {}", "owned"),
+        (Durable, "#[call] fn add(&mut self, _: u8, count: u8) {}", "give it a name"),
+        (Durable, "#[call] fn add(&mut self, #[serde(default)] count: u8) {}", "add the option `fields`"),
+        (Durable, "#[call] fn add(&mut self, reply: Responder<u8>) {}", "remove the responder"),
+        (Durable, "#[call(existing)] fn add(&mut self) {}", "add `public`"),
+        (Durable, "#[query(public, principal)] fn mine(&self) {}", "`principal: String`"),
+        (Durable, "#[query] fn count(&self, ctx: &mut Turn<Self>) {}", "a query has no turn"),
+        (Durable, "#[result(public)] fn done(&mut self, a: A, b: B) {}", "unknown option"),
+        (Durable, "#[result] fn done(&mut self, result: B) {}", "must take the activity"),
+        (Durable, "#[call(untagged)] fn a(&self) {} #[call(untagged)] fn b(&self) {}", "remove one `untagged`"),
+        (Durable, "#[alarm] fn a(&self, a: &str) {} #[alarm] fn b(&self, b: &str) {}", "only one method"),
+        (Durable, "#[alarm] fn a(&self) {} fn alarm(&self) {}", "mark this method too"),
+        (Child, "fn start(&mut self) {}", "takes no `self`"),
+        (Child, "#[call(public)] fn add(&mut self) {}", "unknown option"),
+        (Child, "#[call] fn add(&mut self, reply: Responder<u8>) -> u8 {}", "remove the return type"),
+    ] {
+        assert_refused(sort, r#"kind = "cart""#, &format!("impl Cart {{ {methods} }}"), words);
+    }
+}

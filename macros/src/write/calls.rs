@@ -1,0 +1,171 @@
+//! The typed methods: one trait for each handle of the kind.
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{format_ident, quote};
+
+use super::enums::Enums;
+use super::{allow, checks, gateway};
+use crate::read::{Argument, Kind, Method, Role, Sort};
+
+/// One typed method.
+pub(super) struct Typed<'a> {
+    pub(super) method: &'a Method,
+    /// Whether the method is the variant that takes an idempotency key, in `key()`.
+    pub(super) is_once: bool,
+    pub(super) receiver: TokenStream,
+    pub(super) arguments: &'a [Argument],
+    pub(super) output: TokenStream,
+    pub(super) body: TokenStream,
+}
+
+/// A parameter that differs from an argument of the same name.
+pub(super) fn key() -> Ident {
+    Ident::new("key", Span::mixed_site())
+}
+
+pub(super) fn future(value: &TokenStream, error: &TokenStream) -> TokenStream {
+    quote!(impl ::core::future::Future<Output = ::core::result::Result<#value, #error>> + ::core::marker::Send)
+}
+
+pub(super) fn callable(kind: &Kind) -> impl Iterator<Item = &Method> {
+    kind.methods.iter().filter(|method| matches!(method.role, Role::Call | Role::Query))
+}
+
+/// The values of [`Typed::is_once`] for a durable method. A method of the user keeps its name.
+pub(super) fn variants(kind: &Kind, method: &Method) -> impl Iterator<Item = bool> + use<> {
+    let once = format_ident!("{}_once", method.ident);
+    let has_once = method.role == Role::Call && callable(kind).all(|other| other.ident != once);
+    [false].into_iter().chain(has_once.then_some(true))
+}
+
+/// Each trait, with its implementation.
+pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenStream)> {
+    let ty = kind.ty();
+    if kind.sort == Sort::Child {
+        let methods = callable(kind).map(|method| on_child_ref(enums, method));
+        return vec![extension(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods)];
+    }
+    let calls = callable(kind).flat_map(|it| variants(kind, it).map(|is_once| on_durable_ref(enums, it, is_once)));
+    let tests = callable(kind).map(|method| on_test_child(kind, enums, method));
+    let mut traits = vec![
+        extension(kind, "Calls", &quote!(::process_hub::durable::DurableRef<#ty>), calls),
+        extension(kind, "TestCalls", &quote!(::process_hub::durable::testing::TestChild<#ty>), tests),
+    ];
+    traits.extend(gateway::client(kind, enums));
+    traits
+}
+
+pub(super) fn extension<'a>(
+    kind: &Kind,
+    suffix: &str,
+    handle: &TokenStream,
+    methods: impl Iterator<Item = Typed<'a>>,
+) -> (TokenStream, TokenStream) {
+    let (name, bound, kind, allow) = (kind.named(suffix), checks::state_bound(kind), kind.named(""), allow());
+    let item = |Typed { method, is_once, receiver, arguments, output, body }| {
+        let (conditions, key, own) = (&method.conditions, key(), &method.ident);
+        let (ident, key, manner) = match is_once {
+            true => (format_ident!("{own}_once"), quote!(#key: &str,), " under an idempotency key"),
+            false => (own.clone(), quote!(), ""),
+        };
+        let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
+        let signature = quote!(#(#conditions)* fn #ident(#receiver, #key #(#parameters),*) -> #output);
+        let documentation = format!("Runs `{kind}::{own}` on the child{manner}.");
+        (quote!(#[doc = #documentation] #signature;), quote!(#[inline] #[track_caller] #signature { #body }))
+    };
+    let (declarations, definitions): (Vec<_>, Vec<_>) = methods.map(item).unzip();
+    let documentation = format!("The methods of the kind `{kind}`, on its handle.");
+    (
+        quote!(#[doc = #documentation] #allow pub trait #name { #(#declarations)* }),
+        quote!(impl #name for #handle #bound { #(#definitions)* }),
+    )
+}
+
+fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> Typed<'a> {
+    let (reply, send) = match &method.streamed {
+        Some(item) => (quote!(::process_hub::ReplyStream<#item>), quote!(stream)),
+        None => (enums.reply_of(method).clone(), quote!(ask)),
+    };
+    let (output, wrapped) = (future(&reply, &quote!(::process_hub::CallError)), wrapped(enums, method));
+    let body = quote!(Self::#send(self, #wrapped));
+    Typed { method, is_once: false, receiver: quote!(&self), arguments: &method.arguments, output, body }
+}
+
+fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, is_once: bool) -> Typed<'a> {
+    let (key, wrapped) = (key(), wrapped(enums, method));
+    let body = match (method.role, is_once) {
+        (Role::Query, _) => quote!(Self::read(self, #wrapped)),
+        (_, true) => quote!(Self::ask_once(self, #key, #wrapped)),
+        (_, false) => quote!(Self::ask(self, #wrapped)),
+    };
+    let output = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError));
+    Typed { method, is_once, receiver: quote!(&self), arguments: &method.arguments, output, body }
+}
+
+fn on_test_child<'a>(kind: &Kind, enums: &Enums<'_>, method: &'a Method) -> Typed<'a> {
+    let (request, unwrap) = (enums.requests_of(method).value(method), unwrap(kind, method));
+    let (receiver, run) = match method.role {
+        Role::Query => (quote!(&self), quote!(query)),
+        _ => (quote!(&mut self), quote!(call)),
+    };
+    let body = quote!(#unwrap(Self::#run(self, #request)).expect("each method has its own reply"));
+    let output = enums.reply_of(method).clone();
+    Typed { method, is_once: false, receiver, arguments: &method.arguments, output, body }
+}
+
+/// The type that ties a method's message to its reply.
+fn wrapper(method: &Method) -> Ident {
+    format_ident!("__{}", method.ident, span = Span::call_site())
+}
+
+fn wrapper_trait(kind: &Kind, method: &Method) -> TokenStream {
+    let ty = kind.ty();
+    match (kind.sort, method.role) {
+        (Sort::Child, _) => quote!(::process_hub::MessageFor<#ty>),
+        (_, Role::Query) => quote!(::process_hub::durable::QueryTo<#ty>),
+        _ => quote!(::process_hub::durable::MessageTo<#ty>),
+    }
+}
+
+fn wrapped(enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let (wrapper, request) = (wrapper(method), enums.requests_of(method).value(method));
+    quote!(#wrapper { request: #request })
+}
+
+/// The function that takes a method's reply out of the kind's.
+pub(super) fn unwrap(kind: &Kind, method: &Method) -> TokenStream {
+    let (wrapper, wrapper_trait) = (wrapper(method), wrapper_trait(kind, method));
+    quote!(<#wrapper as #wrapper_trait>::from_reply)
+}
+
+pub(super) fn wrappers(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let definition = |method: &Method| {
+        let (conditions, wrapper, wrapper_trait) = (&method.conditions, wrapper(method), wrapper_trait(kind, method));
+        let (request, reply, replies) = (enums.requests_of(method).ty(), enums.reply_of(method), enums.reply_type());
+        let into = if method.role == Role::Query { quote!(into_query) } else { quote!(into_message) };
+        let (pattern, bound) = (enums.reply(method, &quote!(__reply)), checks::state_bound(kind));
+        quote! {
+            #(#conditions)*
+            struct #wrapper { request: #request }
+
+            #(#conditions)*
+            impl #wrapper_trait for #wrapper #bound {
+                type Reply = #reply;
+
+                #[inline]
+                fn #into(self) -> #request {
+                    self.request
+                }
+
+                #[inline]
+                fn from_reply(__reply: #replies) -> ::core::option::Option<#reply> {
+                    match __reply {
+                        #pattern => ::core::option::Option::Some(__reply),
+                        _ => ::core::option::Option::None,
+                    }
+                }
+            }
+        }
+    };
+    callable(kind).map(definition).collect()
+}

@@ -1,0 +1,52 @@
+//! Aliases that turn a wrong type into one error.
+//!
+//! A type that lacks serde's traits would fail at each use, a dozen times. So the generated code names that type through
+//! an alias, which is the same type, but contains a constant that checks the traits. If the constant fails, the compiler
+//! reports that once, and accepts the alias everywhere.
+
+use proc_macro2::{Ident, TokenStream};
+use quote::{format_ident, quote, quote_spanned};
+use syn::spanned::Spanned;
+
+use crate::read::{Kind, Role, Sort};
+
+fn state(kind: &Kind) -> Ident {
+    format_ident!("__{}", kind.named("State"))
+}
+
+/// The alias of the option `reply`.
+pub(super) fn shared_reply(kind: &Kind) -> Option<Ident> {
+    kind.options.reply.as_ref().map(|_| format_ident!("__{}", kind.named("Reply")))
+}
+
+/// For each `impl` that needs the traits of a durable child's state. The clause holds even if the state lacks them.
+pub(super) fn state_bound(kind: &Kind) -> Option<TokenStream> {
+    let state = state(kind);
+    (kind.sort == Sort::Durable).then(|| quote!(where #state: ::process_hub::__private::Stored))
+}
+
+pub(super) fn aliases(kind: &Kind) -> TokenStream {
+    let checked = |name: &Ident, ty: &TokenStream, check: &str| {
+        let check = Ident::new(check, ty.span());
+        alias(name, ty, &quote_spanned!(ty.span()=> ::process_hub::__private::#check::<#ty>()))
+    };
+    let mut all = TokenStream::new();
+    all.extend((kind.sort == Sort::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
+    all.extend(shared_reply(kind).zip(kind.options.reply.as_ref()).map(|(name, ty)| checked(&name, ty, "check")));
+    for method in &kind.methods {
+        let mut own = Vec::from_iter(method.mistake.iter().map(|error| alias(&method.checked, &quote!(()), error)));
+        if method.mistake.is_none() && method.role != Role::Alarm {
+            own.extend(method.arguments.iter().map(|argument| checked(&argument.checked, &argument.ty, "check")));
+            let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
+            own.extend(is_sent.then(|| checked(&method.checked, &method.reply, "check")));
+        }
+        let conditions = &method.conditions;
+        all.extend(own.iter().map(|alias| quote!(#(#conditions)* #alias)));
+    }
+    all
+}
+
+fn alias(name: &Ident, ty: &TokenStream, check: &TokenStream) -> TokenStream {
+    let allow = super::allow();
+    quote!(#allow type #name = ::process_hub::__private::Checked<#ty, { #check }>;)
+}

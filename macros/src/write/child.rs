@@ -1,0 +1,69 @@
+//! The implementation of `Child`.
+
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+use syn::spanned::Spanned;
+
+use super::enums::{Enums, tuple};
+use super::{allow, invoke};
+use crate::read::{Kind, Method, Role};
+
+pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow());
+    let (message, reply) = (enums.messages.ty(), enums.reply_type());
+    let start = kind.with_role(Role::Start).next();
+    let arguments = start.map_or(&[][..], |start| &start.arguments);
+    let args = tuple(arguments.iter().map(|argument| &argument.checked));
+    let pattern = tuple(arguments.iter().map(|argument| &argument.name));
+    let started = match start {
+        Some(start) => {
+            let (output, value) = (&start.reply, invoke(start));
+            quote_spanned!(start.output=> <#output as ::process_hub::__private::Started<Self>>::into_result(#value))
+        }
+        None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
+    };
+    let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
+    quote! {
+        impl ::process_hub::Child for #ty {
+            const KIND: &'static str = #name;
+            type Args = #args;
+            type Message = #message;
+            type Reply = #reply;
+
+            #allow
+            async fn start(
+                #pattern: Self::Args,
+                __context: &mut ::process_hub::Context<Self>,
+            ) -> ::core::result::Result<Self, ::process_hub::ChildError> {
+                #started
+            }
+
+            #allow
+            async fn handle(
+                &mut self,
+                __message: <Self as ::process_hub::Child>::Message,
+                __context: &mut ::process_hub::Context<Self>,
+            ) -> <Self as ::process_hub::Child>::Reply {
+                let __state = self;
+                match __message { #(#arms)* }
+            }
+
+            #(#overrides)*
+        }
+    }
+}
+
+fn arm(enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let (conditions, pattern, value) = (&method.conditions, enums.messages.value(method), invoke(method));
+    let (replies, variant) = (&enums.replies, &method.variant);
+    let reply = if method.takes_responder {
+        quote!({
+            let __responder = __context.reply_later().map(#replies::#variant);
+            #value;
+            #replies::RepliesLater
+        })
+    } else {
+        enums.reply(method, &value)
+    };
+    quote!(#(#conditions)* #pattern => #reply,)
+}

@@ -1,0 +1,193 @@
+//! The implementation of `Durable`.
+
+use proc_macro2::TokenStream;
+use quote::{quote, quote_spanned};
+
+use super::enums::Enums;
+use super::{allow, checks, invoke};
+use crate::read::{Kind, Method, Role};
+
+pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let (ty, name, overrides) = (kind.ty(), &kind.options.kind, &kind.overrides);
+    let (message, query, reply) = (enums.messages.ty(), enums.queries.ty(), enums.reply_type());
+    let reads_rows = enums.queries.methods.iter().any(|method| method.takes_context && method.conditions.is_empty());
+    let rows = (reads_rows && kind.overridden("ROWS").is_none()).then(|| {
+        quote!(
+            const ROWS: bool = true;
+        )
+    });
+    let callbacks = [
+        Some(handle(kind, enums)),
+        Some(results(enums)),
+        Some(self::query(enums)),
+        enums.queries.methods.iter().any(|method| needs_query_rows(method)).then(|| query_rows(enums)),
+        kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
+        kind.overridden("alarm").is_none().then(|| alarm(kind)),
+    ];
+    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow(), checks::state_bound(kind));
+    quote! {
+        impl ::process_hub::durable::Durable for #ty #bound {
+            const KIND: &'static str = #name;
+            type Message = #message;
+            type Query = #query;
+            type Reply = #reply;
+            #rows
+            #(#allow #callbacks)*
+            #(#overrides)*
+        }
+    }
+}
+
+fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let arms = enums.messages.methods.iter().map(|method| {
+        let (conditions, pattern, value) = (&method.conditions, enums.messages.value(method), invoke(method));
+        let (replies, variant) = (&enums.replies, &method.variant);
+        let reply = match &kind.options.reply {
+            _ if method.role == Role::Call => enums.reply(method, &value),
+            Some(_) => {
+                let error = quote_spanned!(method.output=> error());
+                quote!({
+                    use ::process_hub::__private::NoResult as _;
+                    let __reply: Self::Reply = #value;
+                    if let ::core::option::Option::Some(__error) = ::process_hub::__private::Returned(&__reply).#error {
+                        __context.fail(__error);
+                    }
+                    __reply
+                })
+            }
+            None => {
+                let outcome = outcome(method);
+                quote!({
+                    if let ::core::result::Result::Err(__error) = #outcome {
+                        __context.fail(__error);
+                    }
+                    #replies::#variant
+                })
+            }
+        };
+        quote!(#(#conditions)* #pattern => #reply,)
+    });
+    quote! {
+        async fn handle(
+            &mut self,
+            __message: Self::Message,
+            __context: &mut ::process_hub::durable::Turn<Self>,
+        ) -> Self::Reply {
+            let __state = self;
+            match __message { #(#arms)* }
+        }
+    }
+}
+
+/// Runs a method that has no caller, as a `Result<(), ChildError>`.
+fn outcome(method: &Method) -> TokenStream {
+    let (output, value) = (&method.reply, invoke(method));
+    quote_spanned!(method.output=> <#output as ::process_hub::__private::Outcome>::into_result(#value))
+}
+
+fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let is_err = quote!(::process_hub::__private::Returned(__reply).is_err());
+    let arms = kind.with_role(Role::Call).map(|method| {
+        let (conditions, pattern) = (&method.conditions, enums.reply(method, &quote!(__reply)));
+        quote!(#(#conditions)* #pattern => #is_err,)
+    });
+    let body =
+        if kind.options.reply.is_some() { is_err.clone() } else { quote!(match __reply { #(#arms)* _ => false }) };
+    quote! {
+        fn rolls_back(__reply: &Self::Reply) -> bool {
+            use ::process_hub::__private::NoResult as _;
+            #body
+        }
+    }
+}
+
+fn results(enums: &Enums<'_>) -> TokenStream {
+    let declarations = enums.messages.methods.iter().filter(|it| it.mistake.is_none()).filter_map(|method| {
+        let (first, asked, place) = (&method.arguments.first()?.ty, &method.options.asked, method.ident.span());
+        let declare = match method.role {
+            Role::Result => quote_spanned!(place=> activity::<#first>),
+            Role::Answer => quote_spanned!(place=> ask::<#asked>),
+            Role::FailedAttempt => quote_spanned!(place=> failed_attempt::<#first>),
+            Role::Unreadable => quote_spanned!(place=> unreadable),
+            Role::Start | Role::Call | Role::Query | Role::Alarm => return None,
+        };
+        let (conditions, names) = (&method.conditions, method.arguments.iter().map(|argument| &argument.name));
+        // With a type for each argument, the compiler blames the wrong one.
+        let typed = method.arguments.iter().map(|argument| {
+            let (name, ty) = (&argument.name, &argument.ty);
+            quote!(let #name: #ty = #name;)
+        });
+        let message = enums.messages.value(method);
+        Some(quote!(#(#conditions)* __results.#declare(|#(#names),*| { #(#typed)* #message });))
+    });
+    quote! {
+        fn results(__results: &mut ::process_hub::durable::Results<Self>) {
+            #(#declarations)*
+        }
+    }
+}
+
+fn needs_query_rows(method: &Method) -> bool {
+    method.is_async || method.takes_context
+}
+
+fn query_arm(enums: &Enums<'_>, method: &Method, reply: &TokenStream) -> TokenStream {
+    let (conditions, pattern) = (&method.conditions, enums.queries.value(method));
+    quote!(#(#conditions)* #pattern => #reply,)
+}
+
+fn query(enums: &Enums<'_>) -> TokenStream {
+    let arms = enums.queries.methods.iter().map(|method| {
+        let text = format!("only `Durable::query_rows` answers `{}`", method.ident);
+        let reply = match needs_query_rows(method) {
+            true => quote!(::core::panic!(#text)),
+            false => enums.reply(method, &invoke(method)),
+        };
+        query_arm(enums, method, &reply)
+    });
+    quote! {
+        fn query(&self, __query: Self::Query) -> Self::Reply {
+            let __state = self;
+            match __query { #(#arms)* }
+        }
+    }
+}
+
+fn query_rows(enums: &Enums<'_>) -> TokenStream {
+    let methods = enums.queries.methods.iter().filter(|method| needs_query_rows(method));
+    let arms = methods.map(|method| query_arm(enums, method, &enums.reply(method, &invoke(method))));
+    quote! {
+        async fn query_rows(self, __query: Self::Query, __context: &::process_hub::durable::Rows) -> Self::Reply {
+            let __state = &self;
+            match __query {
+                #(#arms)*
+                __query => ::process_hub::durable::Durable::query(__state, __query),
+            }
+        }
+    }
+}
+
+fn alarm(kind: &Kind) -> TokenStream {
+    let mut methods = Vec::from_iter(kind.with_role(Role::Alarm));
+    methods.sort_by_key(|method| method.arguments.len());
+    let arms = methods.iter().map(|method| {
+        let Method { conditions, name, aliases, .. } = method;
+        let pattern =
+            method.arguments.first().map(|any| &any.name).map_or(quote!(#name #(| #aliases)*), |it| quote!(#it));
+        let outcome = outcome(method);
+        quote!(#(#conditions)* #pattern => #outcome,)
+    });
+    quote! {
+        async fn alarm(
+            &mut self,
+            __name: &str,
+            __context: &mut ::process_hub::durable::Turn<Self>,
+        ) -> ::core::result::Result<(), ::process_hub::ChildError> {
+            let __state = self;
+            match __name {
+                #(#arms)*
+                _ => ::process_hub::__private::unknown_alarm(<Self as ::process_hub::durable::Durable>::KIND, __name),
+            }
+        }
+    }
+}

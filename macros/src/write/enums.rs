@@ -1,0 +1,166 @@
+//! The types of a kind's messages, queries and replies.
+
+use proc_macro2::{Ident, TokenStream};
+use quote::{ToTokens, quote};
+
+use super::{allow, checks};
+use crate::read::{Argument, Form, Kind, Method, Role, Sort};
+
+/// The messages of a kind, or its queries.
+pub(super) struct Requests<'a> {
+    name: Ident,
+    pub(super) methods: Vec<&'a Method>,
+}
+
+impl Requests<'_> {
+    /// The only method, if its argument is the whole request. An untagged enum would be slower, and would hide that
+    /// type from the check of a release.
+    fn bare(&self) -> Option<&Method> {
+        let [only] = self.methods[..] else { return None };
+        (only.is_untagged && only.form_of(only.arguments.len()) == Form::Tuple).then_some(only)
+    }
+
+    pub(super) fn ty(&self) -> TokenStream {
+        let name = &self.name;
+        self.bare().map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked)))
+    }
+
+    /// A request as a pattern or an expression, with the arguments in variables of their names.
+    pub(super) fn value(&self, method: &Method) -> TokenStream {
+        let (name, variant, names) = (&self.name, &method.variant, method.arguments.iter().map(|it| &it.name));
+        match method.form_of(method.arguments.len()) {
+            _ if self.bare().is_some() => tuple(names),
+            Form::Fields => quote!(#name::#variant { #(#names),* }),
+            Form::Tuple if method.arguments.is_empty() => quote!(#name::#variant),
+            Form::Tuple => quote!(#name::#variant(#(#names),*)),
+        }
+    }
+
+    /// Serde wants an untagged variant last.
+    fn variants(&self) -> Vec<TokenStream> {
+        let mut methods = self.methods.clone();
+        methods.sort_by_key(|method| method.is_untagged);
+        let variant = |method: &Method| {
+            let types = method.arguments.iter().map(|it| &it.checked);
+            let content = match method.form_of(method.arguments.len()) {
+                Form::Fields => fields(&method.arguments),
+                Form::Tuple if method.arguments.is_empty() => quote!(),
+                Form::Tuple => quote!((#(#types),*)),
+            };
+            let (untagged, head) = (method.is_untagged.then(|| quote!(#[serde(untagged)])), head(method));
+            quote!(#untagged #head #content)
+        };
+        methods.into_iter().map(variant).collect()
+    }
+}
+
+pub(super) struct Enums<'a> {
+    kind: &'a Kind,
+    pub(super) messages: Requests<'a>,
+    pub(super) queries: Requests<'a>,
+    pub(super) replies: Ident,
+}
+
+impl<'a> Enums<'a> {
+    pub(super) fn of(kind: &'a Kind) -> Self {
+        let name = |chosen: &Option<Ident>, suffix| chosen.clone().unwrap_or_else(|| kind.named(suffix));
+        let messages = kind.methods.iter().filter(|it| it.role == Role::Call || it.role.is_result()).collect();
+        let queries = kind.with_role(Role::Query).collect();
+        Self {
+            kind,
+            messages: Requests { name: name(&kind.options.messages, "Message"), methods: messages },
+            queries: Requests { name: name(&kind.options.queries, "Query"), methods: queries },
+            replies: name(&kind.options.replies, "Reply"),
+        }
+    }
+
+    pub(super) fn requests_of(&self, method: &Method) -> &Requests<'a> {
+        if method.role == Role::Query { &self.queries } else { &self.messages }
+    }
+
+    pub(super) fn reply_type(&self) -> Ident {
+        checks::shared_reply(self.kind).unwrap_or_else(|| self.replies.clone())
+    }
+
+    /// [`Enums::reply_of`], under its checked alias.
+    pub(super) fn checked_reply_of(&self, method: &Method) -> Ident {
+        checks::shared_reply(self.kind).unwrap_or_else(|| method.checked.clone())
+    }
+
+    /// The type that a caller of this method gets.
+    pub(super) fn reply_of<'m>(&'m self, method: &'m Method) -> &'m TokenStream {
+        self.kind.options.reply.as_ref().unwrap_or(&method.reply)
+    }
+
+    /// A call's or a query's reply as a pattern or an expression.
+    pub(super) fn reply(&self, method: &Method, content: &TokenStream) -> TokenStream {
+        let (replies, variant) = (&self.replies, &method.variant);
+        if self.kind.options.reply.is_some() { content.clone() } else { quote!(#replies::#variant(#content)) }
+    }
+
+    pub(super) fn definitions(&self) -> TokenStream {
+        let mut definitions = TokenStream::new();
+        if self.messages.bare().is_none() {
+            definitions.extend(self.definition(&self.messages.name, "messages", &self.messages.variants()));
+        }
+        if self.queries.bare().is_none() && self.kind.sort == Sort::Durable {
+            definitions.extend(self.definition(&self.queries.name, "queries", &self.queries.variants()));
+        }
+        if self.kind.options.reply.is_none() {
+            definitions.extend(self.definition(&self.replies, "replies", &self.reply_variants()));
+        }
+        definitions
+    }
+
+    /// The placeholder comes first, as in `messages!`, because bincode writes the places of variants.
+    fn reply_variants(&self) -> Vec<TokenStream> {
+        let placeholder = (self.kind.sort == Sort::Child).then(|| {
+            quote! {
+                /// The placeholder for a reply that a responder sends later. No caller receives it.
+                RepliesLater
+            }
+        });
+        let variants = self.messages.methods.iter().chain(&self.queries.methods).map(|method| {
+            let (head, reply) = (head(method), &method.checked);
+            if method.role.is_result() { head } else { quote!(#head(#reply)) }
+        });
+        placeholder.into_iter().chain(variants).collect()
+    }
+
+    fn definition(&self, name: &Ident, content: &str, variants: &[TokenStream]) -> TokenStream {
+        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow());
+        let documentation = format!("The {content} of the kind `{}`.", self.kind.named(""));
+        quote! {
+            #[doc = #documentation]
+            #[derive(#(#derives),*)]
+            #serde
+            #allow
+            #[allow(missing_docs)]
+            pub enum #name { #(#variants),* }
+        }
+    }
+}
+
+/// A variant without its content.
+fn head(method: &Method) -> TokenStream {
+    let Method { conditions, name, aliases, variant, .. } = method;
+    quote!(#(#conditions)* #[serde(rename = #name #(, alias = #aliases)*)] #variant)
+}
+
+pub(super) fn serde() -> TokenStream {
+    quote! {
+        #[derive(::process_hub::__private::serde::Serialize, ::process_hub::__private::serde::Deserialize)]
+        #[serde(crate = "::process_hub::__private::serde")]
+    }
+}
+
+pub(super) fn fields(arguments: &[Argument]) -> TokenStream {
+    let fields =
+        arguments.iter().map(|Argument { attributes, name, checked, .. }| quote!(#(#attributes)* #name: #checked));
+    quote!({ #(#fields),* })
+}
+
+/// One part stands for itself.
+pub(super) fn tuple(parts: impl ExactSizeIterator<Item: ToTokens>) -> TokenStream {
+    if parts.len() == 1 { quote!(#(#parts)*) } else { quote!((#(#parts),*)) }
+}

@@ -1,0 +1,139 @@
+//! The routes of the public methods, and their typed methods on the gateway's client.
+
+use proc_macro2::{Span, TokenStream};
+use quote::{format_ident, quote};
+use syn::ext::IdentExt;
+use syn::punctuated::Punctuated;
+use syn::{Expr, Meta, Token};
+
+use super::calls::{self, Typed};
+use super::checks;
+use super::enums::{self, Enums};
+use crate::read::{Argument, Form, Kind, Method, Role, Sort};
+
+/// The body of a request to a public method.
+struct Body<'a> {
+    arguments: &'a [Argument],
+    ty: TokenStream,
+    /// The body as a pattern or an expression, with the arguments in variables of their names.
+    value: TokenStream,
+    form: Form,
+}
+
+impl<'a> Body<'a> {
+    fn of(method: &'a Method) -> Self {
+        let arguments = method.arguments.get(method.options.takes_principal.into()..).unwrap_or_default();
+        let (form, names) = (method.form_of(arguments.len()), arguments.iter().map(|argument| &argument.name));
+        let (ty, value) = match form {
+            Form::Fields => {
+                let name = format_ident!("__{}Body", method.variant, span = Span::call_site());
+                (quote!(#name), quote!(#name { #(#names),* }))
+            }
+            Form::Tuple => (enums::tuple(arguments.iter().map(|argument| &argument.checked)), enums::tuple(names)),
+        };
+        Self { arguments, ty, value, form }
+    }
+}
+
+fn public(kind: &Kind) -> impl Iterator<Item = &Method> {
+    kind.methods.iter().filter(|method| method.options.is_public)
+}
+
+fn route(method: &Method) -> String {
+    method.options.route.clone().unwrap_or_else(|| method.ident.unraw().to_string())
+}
+
+/// The types of the bodies, and the implementations of `Public` and of the client's `Kind`.
+pub(super) fn items(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
+    let (ty, name, bound, mut items) = (kind.ty(), &kind.options.kind, checks::state_bound(kind), TokenStream::new());
+    if cfg!(feature = "client") && kind.sort == Sort::Durable {
+        items.extend(quote! {
+            impl ::process_hub::client::Kind for #ty {
+                const NAME: &'static str = #name;
+            }
+        });
+    }
+    for (method, body) in public(kind).map(|method| (method, Body::of(method))) {
+        if cfg!(any(feature = "client", feature = "gateway")) && body.form == Form::Fields {
+            let (conditions, serde, name) = (&method.conditions, enums::serde(), &body.ty);
+            let fields = enums::fields(body.arguments);
+            items.extend(quote!(#(#conditions)* #serde struct #name #fields));
+        }
+    }
+    if cfg!(feature = "gateway") && public(kind).next().is_some() {
+        let endpoints = public(kind).map(|method| endpoint(kind, enums, method));
+        items.extend(quote! {
+            impl ::process_hub::gateway::Public for #ty #bound {
+                fn endpoints(__exposed: ::process_hub::gateway::Exposed<Self>) -> ::process_hub::gateway::Exposed<Self> {
+                    use ::process_hub::gateway::Fallback as _;
+                    #(#endpoints)*
+                    __exposed
+                }
+            }
+        });
+    }
+    items
+}
+
+/// For a type without a schema or without statuses, the compiler picks the methods of `Fallback`, which do nothing.
+fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
+    let (Body { arguments, ty, value, form }, route) = (Body::of(method), route(method));
+    let (request, unwrap) = (enums.requests_of(method).value(method), calls::unwrap(kind, method));
+    let create = match (method.role, method.arguments.first().filter(|_| method.options.takes_principal)) {
+        (_, Some(Argument { name, .. })) => {
+            quote!(query_as(#route, |#name, #value| { let #name = ::core::convert::Into::into(#name); #request }, #unwrap))
+        }
+        (Role::Query, None) => quote!(query(#route, |#value| #request, #unwrap)),
+        (_, None) => quote!(call(#route, |#value| #request, #unwrap)),
+    };
+    let description = Some(&method.description).filter(|text| !text.is_empty()).map(|text| quote!(.description(#text)));
+    let existing = method.options.needs_existing.then(|| quote!(.existing()));
+    let body = if form == Form::Fields { arguments.iter().map(field).collect() } else { quote!(.body_schema()) };
+    let (conditions, reply) = (&method.conditions, enums.checked_reply_of(method));
+    quote! {
+        #(#conditions)*
+        let __exposed = __exposed.endpoint(
+            ::process_hub::gateway::Endpoint::<Self, #ty, #reply>::#create
+                #description #existing .statuses() #body .reply_schema().error_schema(),
+        );
+    }
+}
+
+fn field(argument: &Argument) -> TokenStream {
+    let lists =
+        argument.attributes.iter().map(|it| it.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated));
+    let options = Vec::from_iter(lists.flatten().flatten());
+    let option = |name| options.iter().find(|option| option.path().is_ident(name));
+    let renamed: Option<&Expr> = option("rename").and_then(|it| Some(&it.require_name_value().ok()?.value));
+    let own = argument.name.unraw().to_string();
+    let (name, ty) = (renamed.map_or(quote!(#own), |name| quote!(#name)), &argument.ty);
+    let presence = if argument.is_option || option("default").is_some() { quote!(optional) } else { quote!(required) };
+    quote!(.field(::process_hub::gateway::Field::<#ty>::#presence(#name).schema()))
+}
+
+/// The trait for the client's handle, with its implementation.
+pub(super) fn client(kind: &Kind, enums: &Enums<'_>) -> Option<(TokenStream, TokenStream)> {
+    public(kind).next().filter(|_| cfg!(feature = "client"))?;
+    let typed = |method, is_once| {
+        let (Body { arguments, ty, value, .. }, route, key) = (Body::of(method), route(method), calls::key());
+        let send = match (method.role, is_once) {
+            (Role::Query, _) => quote!(Self::query(self, ::process_hub::client::Query::new(#route), &__body)),
+            (_, true) => quote!(Self::call_once(self, #key, ::process_hub::client::Call::new(#route), &__body)),
+            (_, false) => quote!(Self::call(self, ::process_hub::client::Call::new(#route), &__body)),
+        };
+        let reply = enums.reply_of(method);
+        let (output, checked) =
+            (calls::future(reply, &quote!(::process_hub::client::Error)), enums.checked_reply_of(method));
+        let body = quote! {
+            let __body: #ty = #value;
+            async move {
+                let __reply: ::core::result::Result<#checked, _> = #send.await;
+                __reply
+            }
+        };
+        Typed { method, is_once, receiver: quote!(&self), arguments, output, body }
+    };
+    let methods = public(kind).flat_map(|it| calls::variants(kind, it).map(move |is_once| typed(it, is_once)));
+    let ty = kind.ty();
+    Some(calls::extension(kind, "ClientCalls", &quote!(::process_hub::client::Remote<#ty>), methods))
+}

@@ -1,0 +1,63 @@
+//! Writes the code of a kind. Each piece that can fail to compile carries the place in the user's code that is to blame.
+//!
+//! Local names begin with `__`, so that they differ from the user's arguments, constants and types.
+
+mod calls;
+mod checks;
+mod child;
+mod durable;
+mod enums;
+mod gateway;
+
+use proc_macro2::{Ident, Span, TokenStream};
+use quote::{quote, quote_spanned};
+
+use self::enums::Enums;
+use crate::read::{Kind, Method, Role, Sort};
+
+pub(crate) fn all(kind: &Kind) -> TokenStream {
+    let (enums, block, ty) = (Enums::of(kind), &kind.block, kind.ty());
+    let (aliases, definitions) = (checks::aliases(kind), enums.definitions());
+    let publisher = kind.event.iter().map(|event| quote!(impl ::process_hub::Publisher for #ty { #event }));
+    let implementation = match kind.sort {
+        Sort::Child => child::implementation(kind, &enums),
+        Sort::Durable => durable::implementation(kind, &enums),
+    };
+    let (traits, implementations): (Vec<_>, Vec<_>) = calls::traits(kind, &enums).into_iter().unzip();
+    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow());
+    quote! {
+        #block
+        #aliases
+        #definitions
+        #implementation
+        #(#publisher)*
+        #(#traits)*
+        #allow
+        const _: () = { #wrappers #routes #(#implementations)* };
+    }
+}
+
+/// Silences the lints that the user could not satisfy in generated code.
+fn allow() -> TokenStream {
+    quote! {
+        #[allow(dead_code, missing_debug_implementations, non_camel_case_types, private_bounds, private_interfaces)]
+        #[allow(unreachable_code, unreachable_patterns, unreachable_pub, unused_imports, unused_variables)]
+        #[allow(clippy::all, clippy::pedantic, clippy::expect_used)]
+    }
+}
+
+/// Runs a method, with its arguments in variables of their names, and its context in `__context`.
+fn invoke(method: &Method) -> TokenStream {
+    if method.mistake.is_some() {
+        return quote!(::core::unreachable!());
+    }
+    // These variables must resolve like their definitions, also when the block comes from a `macro_rules!`.
+    let local = |name| Ident::new(name, Span::call_site());
+    let inputs = (method.role != Role::Start).then(|| local("__state")).into_iter();
+    let inputs = inputs.chain(method.arguments.iter().map(|argument| argument.name.clone()));
+    let inputs = inputs.chain(method.takes_responder.then(|| local("__responder")));
+    let inputs = inputs.chain(method.takes_context.then(|| local("__context")));
+    let ident = &method.ident;
+    let call = quote_spanned!(ident.span()=> Self::#ident(#(#inputs),*));
+    if method.is_async { quote_spanned!(ident.span()=> ::process_hub::__private::sendable(#call).await) } else { call }
+}

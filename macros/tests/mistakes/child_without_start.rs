@@ -1,0 +1,14 @@
+use process_hub::prelude::*;
+
+struct Game(u32);
+
+#[process_hub::child(kind = "game")]
+// error: `Game` cannot be started
+impl Game {
+    #[call]
+    fn add(&mut self) {}
+}
+
+fn main() {
+    let _ = |child: ChildRef<Game>| drop(child.add());
+}
