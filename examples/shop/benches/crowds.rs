@@ -12,7 +12,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt, stream};
-use process_hub_client::Update;
+use process_hub::client::Update;
 use shop::kinds::{Basket, Order, Status};
 use tokio::time::sleep;
 
@@ -74,7 +74,7 @@ async fn subscribers(orders: u64) {
     let subscribe = async |number| shop.client.child("order", format!("o{}", number % orders)).subscribe().await;
     let all: Vec<_> = stream::iter(0..SUBSCRIBERS).map(subscribe).buffered(CALLERS).map(Result::unwrap).collect().await;
     println!("{SUBSCRIBERS} subscribers of {orders} orders add {} MiB to {before}", mebibytes(&node[0]) - before);
-    let follow = |mut updates: process_hub_client::Subscription<Order>| {
+    let follow = |mut updates: process_hub::client::Subscription<Order>| {
         tokio::spawn(async move {
             assert!(matches!(updates.next().await, Ok(Update::Gap)));
             for status in [Status::Reserving, Status::Paying] {

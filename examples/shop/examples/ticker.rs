@@ -5,34 +5,24 @@
 use std::time::Duration;
 
 use anyhow::{Context as _, Result};
+use process_hub::durable::store::AnyStore;
+use process_hub::gateway::{Exposed, Grant, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
-use process_hub_durable::prelude::*;
-use process_hub_durable::store::AnyStore;
-use process_hub_tcp::{Node, leave_on_signal};
+use process_hub::tcp::leave_on_signal;
 use tokio::net::TcpListener;
 
 #[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Ticker {}
 
-impl Publisher for Ticker {
-    type Event = String;
-}
-
-impl Durable for Ticker {
-    const KIND: &'static str = "ticker";
+#[process_hub::durable(kind = "ticker", reply = Option<u64>)]
+impl Ticker {
     const KEEP_EVENTS: Duration = Duration::from_secs(3_600);
-    type Message = String;
-    type Query = ();
-    /// The event's number.
-    type Reply = Option<u64>;
+    type Event = String;
 
-    async fn handle(&mut self, text: String, ctx: &mut Turn<Self>) -> Option<u64> {
+    /// Returns the event's number.
+    #[call(public, untagged)]
+    fn post(&mut self, text: String, ctx: &mut Turn<Self>) -> Option<u64> {
         ctx.publish(&text).ok()
-    }
-
-    fn query(&self, (): ()) -> Option<u64> {
-        None
     }
 }
 
@@ -48,7 +38,7 @@ async fn main() -> Result<()> {
     let mut config = HubConfig::new("news".parse()?);
     config.first_start = true;
     let hub = node.hub(config).state_store(AnyStore::from_url(store)?).durable::<Ticker>().start().await?;
-    let gateway = Gateway::new(hub).expose(Exposed::<Ticker>::new().call("post", |text| text).events());
+    let gateway = Gateway::new(hub).expose(Exposed::<Ticker>::public().events());
     let listener = TcpListener::bind(("127.0.0.1", port.parse::<u16>()?)).await?;
     let server = gateway.tokens(tokens).origins([origin]).serve(listener)?;
     leave_on_signal(&node).await?;

@@ -8,13 +8,12 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::Html;
 use axum::routing::get;
 use clap::Parser;
+use process_hub::admin::Admin;
+use process_hub::durable::store::AnyStore;
+use process_hub::gateway::{Exposed, Grant, Limits, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub_admin::Admin;
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tokens, Verb};
-use process_hub_durable::prelude::*;
-use process_hub_durable::store::AnyStore;
-use process_hub_tcp::{Node, leave_on_signal};
-use shop::kinds::{self, Item, Ledger, Order, Payments, Step, Stock};
+use process_hub::tcp::leave_on_signal;
+use shop::kinds::{self, Item, Ledger, Order, Payments};
 use shop::provider;
 use tokio::net::TcpListener;
 
@@ -80,18 +79,17 @@ async fn main() -> Result<()> {
     }
 }
 
-/// Outsiders can send only these messages, so none can forge a `Step::Charged`.
+/// Outsiders reach only the methods marked `public`, so none can forge the result of a charge.
 fn gateway(hub: Hub, token: &str) -> Result<Gateway> {
     let (tokens, kinds) = (Tokens::default(), [Order::KIND, Item::KIND, Ledger::KIND]);
     tokens.insert(token, kinds.iter().fold(Grant::new("clerk"), |grant, kind| grant.allow(kind, "", Verb::ALL)))?;
-    let orders = Exposed::<Order>::new().call("place", Step::Place).call("cancel", |()| Step::Cancel);
     // The clerk is the only principal, so it may take all of the gateway.
     let mut limits = Limits::default();
     limits.per_principal = limits.streams;
     Ok(Gateway::new(hub)
         .limits(limits)
-        .expose(orders.query("show", |()| ()).search(["status", "cents"]).events())
-        .expose(Exposed::<Item>::new().call("add", Stock::Add).query("show", |()| ()))
-        .expose(Exposed::<Ledger>::new().query("show", |()| ()).events())
+        .expose(Exposed::<Order>::public().search(["status", "cents"]).events())
+        .expose(Exposed::<Item>::public())
+        .expose(Exposed::<Ledger>::public().events())
         .tokens(tokens))
 }

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::put;
 use axum::{Json, Router};
 use futures_util::future::BoxFuture;
-use process_hub_durable::ActivityError;
+use process_hub::durable::ActivityError;
 use reqwest::RequestBuilder;
 
 use crate::bank::Bank;

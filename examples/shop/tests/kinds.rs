@@ -1,18 +1,21 @@
-//! The shop's kinds, one at a time and without a node.
+//! The shop's kinds, one at a time and without a node, and the macros with which they are written.
 
 #![allow(clippy::unwrap_used)]
 
+mod forms;
+mod macros;
+
 use std::time::Duration;
 
-use process_hub_durable::testing::TestChild;
-use process_hub_durable::{Failure, FailureKind};
+use process_hub::durable::testing::TestChild;
+use process_hub::durable::{Failure, FailureKind};
 use shop::kinds::*;
 
 const TEA: Item = Item { stock: 3, cents: 250 };
 
 fn placed() -> TestChild<Order> {
     let mut order = TestChild::<Order>::new("o1");
-    order.call(Step::Place(Basket { item: "tea".into(), count: 2, card: "good".into() })).unwrap();
+    order.place(Basket { item: "tea".into(), count: 2, card: "good".into() }).unwrap();
     assert_eq!(order.asked::<Item>(), [("tea".into(), Stock::Reserve(2))]);
     order
 }
@@ -33,7 +36,7 @@ fn a_paid_order_is_booked_and_can_be_refunded() {
     assert_eq!(order.alarm("deadline"), None);
     let statuses: Vec<_> = order.published().iter().map(|order| order.status).collect();
     assert_eq!(statuses, [Status::Reserving, Status::Paying, Status::Paid]);
-    order.call(Step::Cancel).unwrap();
+    order.cancel().unwrap();
     assert_eq!(order.sent::<Ledger>(), [("main".into(), 500), ("main".into(), -500)]);
     assert_eq!(order.running::<Refund>()[0].1.charge, key);
     assert!(!order.finish::<Refund>(Ok(())).unwrap().is_open());
@@ -62,7 +65,7 @@ fn an_order_releases_a_reservation_that_was_never_confirmed() {
 #[test]
 fn a_refused_order_leaves_nothing_behind() {
     let mut order = TestChild::<Order>::new("o1");
-    assert!(order.call(Step::Place(Basket { count: 1, ..Basket::default() })).is_err());
+    assert!(order.place(Basket { count: 1, ..Basket::default() }).is_err());
     assert!(order.state().is_none());
 }
 
@@ -79,7 +82,7 @@ fn an_item_returns_only_the_units_that_the_sender_has_taken() {
 #[test]
 fn the_ledger_reports_each_night_at_three() {
     let mut ledger = TestChild::<Ledger>::new("main");
-    ledger.call(500).unwrap();
+    ledger.book(500).unwrap();
     assert_eq!(ledger.alarm("report"), Some(Duration::from_secs(3 * 3_600)));
     ledger.advance(Duration::from_secs(48 * 3_600));
     assert_eq!(ledger.published(), [Books { entries: 1, cents: 500 }, Books::default()]);

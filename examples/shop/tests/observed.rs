@@ -4,12 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use metrics_exporter_prometheus::PrometheusBuilder;
+use process_hub::durable::store::Memory;
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
-use process_hub_durable::store::Memory;
-use process_hub_tcp::Node;
 use shop::bank::DECLINED;
-use shop::kinds::{self, Basket, Item, Order, Payments, Step, Stock};
+use shop::kinds::{self, Basket, Item, ItemCalls, Order, OrderCalls, Payments};
 use shop::provider;
 use tracing_subscriber::fmt::format::FmtSpan;
 
@@ -26,9 +24,9 @@ async fn asks_and_activities_have_spans_and_metrics() -> anyhow::Result<()> {
     let hub = kinds::register(node.hub(config)).state_store(Memory::default()).resource(payments).start().await?;
 
     let timeout = Duration::from_secs(600);
-    hub.durable_ref::<Item>("tea")?.with_timeout(timeout).call(Stock::Add(Item { stock: 1, cents: 1 })).await?.unwrap();
+    hub.durable_ref::<Item>("tea")?.with_timeout(timeout).add(Item { stock: 1, cents: 1 }).await?.unwrap();
     let order = hub.durable_ref::<Order>("o1")?.with_timeout(timeout);
-    order.call(Step::Place(Basket { item: "tea".into(), count: 1, card: DECLINED.into() })).await?.unwrap();
+    order.place(Basket { item: "tea".into(), count: 1, card: DECLINED.into() }).await?.unwrap();
     order.wait_for((), |order| order.as_ref().is_ok_and(|order| !order.is_open())).await?.unwrap();
 
     let text = std::fs::read_to_string(log)? + &metrics.render();

@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result};
 use metrics_exporter_prometheus::PrometheusBuilder;
+use process_hub::admin::Admin;
+use process_hub::durable::store::AnyStore;
+use process_hub::gateway::{Exposed, Grant, Tls, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub_admin::Admin;
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tls, Tokens, Verb};
-use process_hub_durable::{prelude::*, store::AnyStore};
-use process_hub_tcp::{Node, Signals, TlsFiles};
-use shop::kinds::{Item, Stock}; // a durable kind and its message
+use process_hub::tcp::{Signals, TlsFiles};
+use shop::kinds::Item; // a durable kind
 use tokio::net::TcpListener;
 
 fn variable(name: &str) -> Result<String> {
@@ -50,7 +50,7 @@ async fn main() -> Result<()> {
 
     let tokens = Tokens::default();
     tokens.insert(file("gateway-token")?, Grant::new("web").allow(Item::KIND, "", Verb::ALL))?;
-    let items = Exposed::<Item>::new().call("add", Stock::Add).query("show", |()| ());
+    let items = Exposed::<Item>::public();
     let tls = Tls::new(file("gateway.pem")?.as_bytes(), file("gateway.key")?.as_bytes())?;
     let gateway = Gateway::new(hub).expose(items).tokens(tokens).tls(tls).probes(probes.clone()).serve(clients)?;
 

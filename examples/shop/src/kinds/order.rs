@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use process_hub::durable::{Failure, Index};
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
-use process_hub_durable::{Failure, Index, Results};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{Charge, Item, Ledger, Payments, Refund, Stock};
 
 /// How long an order may take until it is paid.
 pub const DEADLINE: Duration = Duration::from_secs(30);
+const NOT_PLACED: &str = "place the order first, with a count and a valid card";
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Order {
     pub status: Status,
     pub basket: Basket,
@@ -21,14 +22,14 @@ pub struct Order {
     pub payment: Option<String>,
 }
 
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize, JsonSchema)]
 pub struct Basket {
     pub item: String,
     pub count: u16,
     pub card: String,
 }
 
-#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Status {
     #[default]
     New,
@@ -38,7 +39,7 @@ pub enum Status {
     Released(Reason),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 pub enum Reason {
     SoldOut,
     Declined,
@@ -46,83 +47,88 @@ pub enum Reason {
     Cancelled,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub enum Step {
-    Place(Basket),
-    Cancel,
-    Reserved(Stock, Result<Result<Item, ChildError>, Failure>),
-    Charged(Charge, Result<(), Failure>),
-    Refunded(Refund, Result<(), Failure>),
-}
+type Reply = Result<Order, ChildError>;
 
-impl Publisher for Order {
-    type Event = Self;
-}
-
-impl Durable for Order {
-    const KIND: &'static str = "order";
+#[process_hub::durable(kind = "order", messages = Step, rename_all = "PascalCase", reply = Reply, derive(Clone, Debug))]
+impl Order {
     const INDEX_VERSION: u32 = 1;
-    type Message = Step;
-    type Query = ();
-    type Reply = Result<Self, ChildError>;
-
-    fn results(on: &mut Results<Self>) {
-        on.ask::<Item>(Step::Reserved).activity(Step::Charged).activity(Step::Refunded);
-    }
-
-    fn rolls_back(reply: &Self::Reply) -> bool {
-        reply.is_err()
-    }
+    type Event = Self;
 
     fn needs() -> Needs {
         Needs::resource::<Payments>()
     }
 
-    async fn handle(&mut self, step: Step, ctx: &mut Turn<Self>) -> Self::Reply {
-        match (self.status, step) {
-            (Status::New, Step::Place(basket)) if basket.count > 0 && basket.card.len() <= 64 => {
-                ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
-                ctx.set_alarm("deadline", DEADLINE);
-                (self.status, self.basket) = (Status::Reserving, basket);
-            }
-            (Status::New, _) => return Err(ChildError::new("place the order first, with a count and a valid card")),
-            (_, Step::Place(_)) => return Err(ChildError::new("this order exists: choose another id")),
-            (Status::Reserving, Step::Reserved(_, Ok(Ok(item)))) => {
-                (self.status, self.cents) = (Status::Paying, i64::from(item.cents) * i64::from(self.basket.count));
-                self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
-            }
-            (_, Step::Reserved(..)) => self.release(Reason::SoldOut, ctx)?,
-            (Status::Paying, Step::Charged(_, Ok(()))) => {
-                ctx.cancel_alarm("deadline");
-                ctx.send::<Ledger>(Ledger::ID, self.cents)?;
-                self.status = Status::Paid;
-            }
-            // The charge has failed, or comes too late.
-            (_, Step::Charged(_, result)) => {
-                self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
-                self.release(Reason::Declined, ctx)?;
-                self.refund(ctx)?;
-            }
-            (Status::Paid, Step::Cancel) => {
+    /// Reserves the stock, and then charges the card.
+    #[call(public)]
+    fn place(&mut self, basket: Basket, ctx: &mut Turn<Self>) -> Reply {
+        if self.status != Status::New {
+            return Err(ChildError::new("this order exists: choose another id"));
+        }
+        if basket.count == 0 || basket.card.len() > 64 {
+            return Err(ChildError::new(NOT_PLACED));
+        }
+        ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
+        ctx.set_alarm("deadline", DEADLINE);
+        (self.status, self.basket) = (Status::Reserving, basket);
+        self.publish(ctx)
+    }
+
+    /// Gives the stock back, and refunds the payment.
+    #[call(public)]
+    fn cancel(&mut self, ctx: &mut Turn<Self>) -> Reply {
+        match self.status {
+            Status::New => return Err(ChildError::new(NOT_PLACED)),
+            Status::Paid => {
                 ctx.send::<Ledger>(Ledger::ID, -self.cents)?;
                 self.release(Reason::Cancelled, ctx)?;
                 self.refund(ctx)?;
             }
-            (_, Step::Cancel) => self.release(Reason::Cancelled, ctx)?,
-            // If the provider rejects the refund, the order stays open for a person to look at.
-            (_, Step::Refunded(_, result)) => _ = self.payment.take_if(|_| result.is_ok()),
+            _ => self.release(Reason::Cancelled, ctx)?,
         }
-        ctx.publish(self)?;
-        Ok(self.clone())
+        self.publish(ctx)
     }
 
-    async fn alarm(&mut self, _deadline: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
+    #[result(ask = Item)]
+    fn reserved(&mut self, _: Stock, item: Result<Result<Item, ChildError>, Failure>, ctx: &mut Turn<Self>) -> Reply {
+        if let (Status::Reserving, Ok(Ok(item))) = (self.status, item) {
+            (self.status, self.cents) = (Status::Paying, i64::from(item.cents) * i64::from(self.basket.count));
+            self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
+        } else {
+            self.release(Reason::SoldOut, ctx)?;
+        }
+        self.publish(ctx)
+    }
+
+    #[result]
+    fn charged(&mut self, _: Charge, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
+        if self.status == Status::Paying && result.is_ok() {
+            ctx.cancel_alarm("deadline");
+            ctx.send::<Ledger>(Ledger::ID, self.cents)?;
+            self.status = Status::Paid;
+        } else {
+            // The charge has failed, or comes too late.
+            self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            self.release(Reason::Declined, ctx)?;
+            self.refund(ctx)?;
+        }
+        self.publish(ctx)
+    }
+
+    /// If the provider rejects the refund, the order stays open for a person to look at.
+    #[result]
+    fn refunded(&mut self, _: Refund, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
+        self.payment.take_if(|_| result.is_ok());
+        self.publish(ctx)
+    }
+
+    #[alarm]
+    fn deadline(&mut self, ctx: &mut Turn<Self>) -> Reply {
         self.release(Reason::Expired, ctx)?;
-        ctx.publish(self)?;
-        Ok(())
+        self.publish(ctx)
     }
 
-    fn query(&self, (): ()) -> Self::Reply {
+    #[query(public, untagged)]
+    fn show(&self) -> Reply {
         Ok(self.clone())
     }
 
@@ -131,12 +137,15 @@ impl Durable for Order {
         index.text("status", if self.is_open() { "open" } else { end });
         index.integer("cents", self.cents);
     }
-}
 
-impl Order {
     /// Whether the order still waits for its stock, its payment or its refund.
     pub fn is_open(&self) -> bool {
         self.status == Status::Reserving || self.status != Status::Paid && self.payment.is_some()
+    }
+
+    fn publish(&self, ctx: &mut Turn<Self>) -> Reply {
+        ctx.publish(self)?;
+        Ok(self.clone())
     }
 
     /// Gives the stock back, and stops the charge. If the reservation is still under way, the release arrives after it.

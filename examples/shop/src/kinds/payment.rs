@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use process_hub_durable::{Activity, ActivityError, Attempt};
+use process_hub::durable::{Activity, ActivityError, Attempt};
 use serde::{Deserialize, Serialize};
 
 /// A payment provider. It charges once for each key, and never for a key that was refunded.

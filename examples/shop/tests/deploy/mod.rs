@@ -13,7 +13,7 @@ use axum::extract::Path;
 use axum::routing::put;
 use axum::{Json, Router};
 use futures_util::{StreamExt, stream};
-use process_hub_client::{Client, Search};
+use process_hub::client::{Client, Search};
 use shop::bank::Bank;
 use shop::kinds::{Basket, Charge, DEADLINE, Order};
 use tokio::time::{Instant, interval_at, sleep, sleep_until, timeout};

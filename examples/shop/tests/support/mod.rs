@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use futures_util::{StreamExt, stream};
-use process_hub_client::{Client, Search};
+use process_hub::client::{Client, Search};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use shop::bank::Bank;

@@ -7,19 +7,18 @@ use std::time::Duration;
 
 use anyhow::Result;
 use clap::Parser;
+use process_hub::admin::Admin;
+use process_hub::durable::release::{Release, Types};
+use process_hub::durable::store::AnyStore;
+use process_hub::durable::{Log, Map};
+use process_hub::gateway::{Exposed, Grant, Limits, Tokens, Verb};
 use process_hub::prelude::*;
-use process_hub_admin::Admin;
-use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tokens, Verb};
-use process_hub_durable::prelude::*;
-use process_hub_durable::release::{Release, Types};
-use process_hub_durable::store::AnyStore;
-use process_hub_durable::{Log, Map};
-use process_hub_tcp::{Node, leave_on_signal};
+use process_hub::tcp::leave_on_signal;
 use shop::kinds::{Charge, Item, Ledger, Payments, Refund};
 use shop::provider;
 use tokio::net::TcpListener;
 
-use self::order::{Order, Step};
+use self::order::Order;
 
 /// The flags that the deploy test gives to both releases.
 #[derive(Parser)]
@@ -70,7 +69,7 @@ async fn main() -> Result<()> {
     let (tokens, mut limits) = (Tokens::default(), Limits::default());
     tokens.insert(&token, Grant::new("clerk").allow(Order::KIND, "", Verb::ALL))?;
     limits.per_principal = limits.streams;
-    let orders = Exposed::<Order>::new().call("place", Step::Place).search(["status", "cents", "item"]);
+    let orders = Exposed::<Order>::public().search(["status", "cents", "item"]);
     let app: axum::Router = Gateway::new(hub).limits(limits).expose(orders).tokens(tokens).router()?;
     let operators = TcpListener::bind(("127.0.0.1", options.admin_port)).await?;
     let _admin = Admin::new(node.clone()).token(&token).serve(operators)?;

@@ -1,12 +1,13 @@
 //! The shop's order, one release later. A basket has the new field `note`, which changes the state, the messages, the
 //! replies and the events. The index has the new value `item`. The rest is a copy of `src/kinds/order.rs`, whose
-//! handler takes only a `Turn` of its own type.
+//! methods take only a `Turn` of their own type.
 
+use process_hub::durable::{Failure, Index};
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
-use process_hub_durable::{Failure, Index, Results};
 use serde::{Deserialize, Serialize};
 use shop::kinds::{Charge, DEADLINE, Item, Ledger, Payments, Reason, Refund, Status, Stock};
+
+const NOT_PLACED: &str = "place the order first, with a count and a valid card";
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(crate) struct Order {
@@ -25,84 +26,87 @@ pub(crate) struct Basket {
     note: String,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Step {
-    Place(Basket),
-    Cancel,
-    Reserved(Stock, Result<Result<Item, ChildError>, Failure>),
-    Charged(Charge, Result<(), Failure>),
-    Refunded(Refund, Result<(), Failure>),
-}
+type Reply = Result<Order, ChildError>;
 
-impl Publisher for Order {
-    type Event = Self;
-}
-
-impl Durable for Order {
-    const KIND: &'static str = "order";
+#[process_hub::durable(kind = "order", rename_all = "PascalCase", reply = Reply)]
+impl Order {
     /// Only the release after this one may use `note`, and raise `VERSION`.
     const READS: u32 = 1;
     const INDEX_VERSION: u32 = 2;
     const INDEX_NAMES: &'static [(&'static str, u32)] = &[("status", 1), ("cents", 1)];
-    type Message = Step;
-    type Query = ();
-    type Reply = Result<Self, ChildError>;
-
-    fn results(on: &mut Results<Self>) {
-        on.ask::<Item>(Step::Reserved).activity(Step::Charged).activity(Step::Refunded);
-    }
-
-    fn rolls_back(reply: &Self::Reply) -> bool {
-        reply.is_err()
-    }
+    type Event = Self;
 
     fn needs() -> Needs {
         Needs::resource::<Payments>()
     }
 
-    async fn handle(&mut self, step: Step, ctx: &mut Turn<Self>) -> Self::Reply {
-        match (self.status, step) {
-            (Status::New, Step::Place(basket)) if basket.count > 0 && basket.card.len() <= 64 => {
-                ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
-                ctx.set_alarm("deadline", DEADLINE);
-                (self.status, self.basket) = (Status::Reserving, basket);
-            }
-            (Status::New, _) => return Err(ChildError::new("place the order first, with a count and a valid card")),
-            (_, Step::Place(_)) => return Err(ChildError::new("this order exists: choose another id")),
-            (Status::Reserving, Step::Reserved(_, Ok(Ok(item)))) => {
-                (self.status, self.cents) = (Status::Paying, i64::from(item.cents) * i64::from(self.basket.count));
-                self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
-            }
-            (_, Step::Reserved(..)) => self.release(Reason::SoldOut, ctx)?,
-            (Status::Paying, Step::Charged(_, Ok(()))) => {
-                ctx.cancel_alarm("deadline");
-                ctx.send::<Ledger>(Ledger::ID, self.cents)?;
-                self.status = Status::Paid;
-            }
-            (_, Step::Charged(_, result)) => {
-                self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
-                self.release(Reason::Declined, ctx)?;
-                self.refund(ctx)?;
-            }
-            (Status::Paid, Step::Cancel) => {
+    #[call(public)]
+    fn place(&mut self, basket: Basket, ctx: &mut Turn<Self>) -> Reply {
+        if self.status != Status::New {
+            return Err(ChildError::new("this order exists: choose another id"));
+        }
+        if basket.count == 0 || basket.card.len() > 64 {
+            return Err(ChildError::new(NOT_PLACED));
+        }
+        ctx.ask::<Item>(&basket.item, Stock::Reserve(basket.count))?;
+        ctx.set_alarm("deadline", DEADLINE);
+        (self.status, self.basket) = (Status::Reserving, basket);
+        self.publish(ctx)
+    }
+
+    #[call]
+    fn cancel(&mut self, ctx: &mut Turn<Self>) -> Reply {
+        match self.status {
+            Status::New => return Err(ChildError::new(NOT_PLACED)),
+            Status::Paid => {
                 ctx.send::<Ledger>(Ledger::ID, -self.cents)?;
                 self.release(Reason::Cancelled, ctx)?;
                 self.refund(ctx)?;
             }
-            (_, Step::Cancel) => self.release(Reason::Cancelled, ctx)?,
-            (_, Step::Refunded(_, result)) => _ = self.payment.take_if(|_| result.is_ok()),
+            _ => self.release(Reason::Cancelled, ctx)?,
         }
-        ctx.publish(self)?;
-        Ok(self.clone())
+        self.publish(ctx)
     }
 
-    async fn alarm(&mut self, _deadline: &str, ctx: &mut Turn<Self>) -> Result<(), ChildError> {
+    #[result(ask = Item)]
+    fn reserved(&mut self, _: Stock, item: Result<Result<Item, ChildError>, Failure>, ctx: &mut Turn<Self>) -> Reply {
+        if let (Status::Reserving, Ok(Ok(item))) = (self.status, item) {
+            (self.status, self.cents) = (Status::Paying, i64::from(item.cents) * i64::from(self.basket.count));
+            self.payment = Some(ctx.run(Charge { card: self.basket.card.clone(), cents: self.cents })?);
+        } else {
+            self.release(Reason::SoldOut, ctx)?;
+        }
+        self.publish(ctx)
+    }
+
+    #[result]
+    fn charged(&mut self, _: Charge, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
+        if self.status == Status::Paying && result.is_ok() {
+            ctx.cancel_alarm("deadline");
+            ctx.send::<Ledger>(Ledger::ID, self.cents)?;
+            self.status = Status::Paid;
+        } else {
+            self.payment.take_if(|_| result.is_err_and(|failure| !failure.may_have_taken_effect()));
+            self.release(Reason::Declined, ctx)?;
+            self.refund(ctx)?;
+        }
+        self.publish(ctx)
+    }
+
+    #[result]
+    fn refunded(&mut self, _: Refund, result: Result<(), Failure>, ctx: &mut Turn<Self>) -> Reply {
+        self.payment.take_if(|_| result.is_ok());
+        self.publish(ctx)
+    }
+
+    #[alarm]
+    fn deadline(&mut self, ctx: &mut Turn<Self>) -> Reply {
         self.release(Reason::Expired, ctx)?;
-        ctx.publish(self)?;
-        Ok(())
+        self.publish(ctx)
     }
 
-    fn query(&self, (): ()) -> Self::Reply {
+    #[query(untagged)]
+    fn show(&self) -> Reply {
         Ok(self.clone())
     }
 
@@ -112,11 +116,14 @@ impl Durable for Order {
         index.integer("cents", self.cents);
         index.text("item", &self.basket.item);
     }
-}
 
-impl Order {
     fn is_open(&self) -> bool {
         self.status == Status::Reserving || self.status != Status::Paid && self.payment.is_some()
+    }
+
+    fn publish(&self, ctx: &mut Turn<Self>) -> Reply {
+        ctx.publish(self)?;
+        Ok(self.clone())
     }
 
     fn release(&mut self, reason: Reason, ctx: &mut Turn<Self>) -> Result<(), DurableError> {

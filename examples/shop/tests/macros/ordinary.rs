@@ -1,0 +1,70 @@
+use futures_util::stream;
+use process_hub::Restart;
+use process_hub::prelude::*;
+
+use super::{TIMEOUT, json, start};
+
+struct Game {
+    score: u32,
+    spectators: Vec<Responder<u32>>,
+}
+
+#[process_hub::child(kind = "game", rename_all = "camelCase")]
+impl Game {
+    const RESTART: Restart = Restart::Transient;
+    type Event = u32;
+
+    async fn start(score: u32, bonus: u32) -> Result<Self, &'static str> {
+        Ok(Self { score: score.checked_add(bonus).ok_or("too many points")?, spectators: Vec::new() })
+    }
+
+    #[call]
+    fn add(&mut self, add: u32) -> u32 {
+        self.score += add;
+        self.spectators.drain(..).for_each(|spectator| spectator.send(self.score));
+        self.score
+    }
+
+    #[call]
+    async fn next_score(&mut self, spectator: Responder<u32>, ctx: &mut Context<Self>) {
+        self.spectators.push(spectator);
+        ctx.send_after(std::time::Duration::ZERO, GameMessage::Add(10));
+    }
+
+    #[call]
+    fn count_up(&self, ctx: &mut Context<Self>) -> Streamed<u32> {
+        ctx.stream(stream::iter([1, self.score]))
+    }
+}
+
+#[derive(Default)]
+struct Counter(u32);
+
+#[process_hub::child(kind = "counter", reply = u32)]
+impl Counter {
+    #[call(untagged)]
+    fn add(&mut self, amount: u32) -> u32 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+#[tokio::test]
+async fn a_child_replies_at_once_or_later_or_with_a_stream() {
+    let (_node, hub) = start(|hub| hub.child::<Game>().child::<Counter>().durable::<shop::kinds::Item>()).await;
+    let game = hub.get_or_start::<Game>("g", (1, 2)).await.unwrap().with_timeout(TIMEOUT);
+    assert_eq!((game.add(4).await.unwrap(), game.next_score().await.unwrap()), (7, 17));
+    let mut numbers = game.count_up().await.unwrap();
+    assert_eq!((numbers.next().await.unwrap().unwrap(), numbers.next().await.unwrap().unwrap()), (1, 17));
+    let refused = hub.get_or_start::<Game>("h", (u32::MAX, 1)).await.unwrap_err();
+    assert!(format!("{refused:?}").contains("too many points"), "{refused:?}");
+
+    let counter = hub.get_or_start::<Counter>("c", ()).await.unwrap().with_timeout(TIMEOUT);
+    assert_eq!((counter.add(2).await.unwrap(), counter.call(3).await.unwrap()), (2, 5));
+}
+
+#[test]
+fn options_and_constants_apply() {
+    assert_eq!(json(GameMessage::NextScore), r#""nextScore""#);
+    assert_eq!(Game::RESTART, Restart::Transient);
+}
