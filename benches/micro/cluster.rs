@@ -3,6 +3,8 @@
 
 #![expect(clippy::unwrap_used, reason = "a bench ends where what it needs is not there")]
 
+mod macros;
+
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
@@ -169,5 +171,5 @@ fn visible(c: &mut Criterion) {
     runtime.block_on(cluster.shutdown());
 }
 
-criterion_group!(benches, lookup, start, visible);
+criterion_group!(benches, lookup, start, visible, macros::calls);
 criterion_main!(benches);
