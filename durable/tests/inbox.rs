@@ -27,7 +27,7 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
     (store, target): (impl Fn() -> S, impl Fn() -> S),
     send: impl Fn(&str) -> Result<(), String>,
 ) {
-    let (node, hub) = start(store()).await;
+    let (node, _) = start(store()).await;
     until("the inbox is open", async || send("('shop', 'nobody', 'c', NULL, '1')").is_ok()).await;
     for (bad, words) in [
         ("('shpo', 'cart', 'c', NULL, '1')", "has no inbox"),

@@ -13,7 +13,6 @@ use axum::http::header::CONTENT_TYPE;
 use axum::response::{Html, Response};
 use axum::routing::get;
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::{Node, leave_on_signal};
 use serde::Deserialize;

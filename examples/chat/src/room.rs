@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
 use process_hub_durable::{Log, Rows};
 use serde::{Deserialize, Serialize};
 

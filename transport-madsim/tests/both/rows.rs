@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub::prelude::*;
-use process_hub_durable::prelude::*;
 use process_hub_durable::{Log, Map, Rows};
 use serde::{Deserialize, Serialize};
 

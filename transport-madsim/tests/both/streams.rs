@@ -7,7 +7,6 @@ use futures_util::{StreamExt, stream};
 use process_hub::layer::Layer;
 use process_hub::prelude::*;
 use process_hub::{Runtime, Subscription};
-use process_hub_durable::prelude::*;
 use serde::{Deserialize, Serialize};
 
 use crate::sim::{Cluster, Faults, Simulation};

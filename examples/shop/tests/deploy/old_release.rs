@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use axum::routing::put;
 use axum::{Json, Router};
 use futures_util::{StreamExt, stream};
-use process_hub_client::Client;
+use process_hub::client::Client;
 use serde_json::{Value, json};
 use shop::bank::Bank;
 use tokio::time::sleep;
