@@ -41,7 +41,8 @@ impl Archive {
     async fn read_inbox(&self, after: u64, limit: usize) -> Result<Vec<InboxMessage>, DurableError> {
         let rows = self.store.rows();
         let Some(inbox) = rows.as_deref().and_then(|rows| rows.inbox()) else { return Ok(Vec::new()) };
-        let read = InboxRead::List { after, kind: None, only_parked: false, limit, bytes: 4 << 20 };
+        let read =
+            InboxRead::List { after, kind: None, prefix: String::new(), only_parked: false, limit, bytes: 4 << 20 };
         Ok(self.ask(inbox.messages(&self.hub, &read)).await?)
     }
 

@@ -8,7 +8,7 @@ use process_hub::{ChildId, Hub};
 use super::{Archive, INBOX, Maintenance, invalid};
 use crate::driver::{Node, is_label_of, is_name, is_shard, is_store_label, one_each};
 use crate::error::{DurableError, ErrorKind};
-use crate::handle::{BATCH, DurableHub, require_own_store};
+use crate::handle::{BATCH, DurableHub, Erasure, require_own_store};
 use crate::index::Index;
 use crate::machine::{Control, Mark, space};
 use crate::record::Record;
@@ -35,9 +35,9 @@ impl Archive {
         Self { takes_any_kind: true, ..self }
     }
 
-    /// Removes the children of a kind that no node has, with their rows and unsent messages. Begin with `None`. After
-    /// some seconds the call returns the `after` of the next call, or `None` once all children are gone. A call that has
-    /// failed or was dropped can be repeated.
+    /// Removes the children of a kind that no node has, with their rows, their unsent messages and their messages in the
+    /// inbox. Begin with `None`. After some seconds the call returns the `after` of the next call, or `None` once all
+    /// children are gone. A call that has failed or was dropped can be repeated.
     ///
     /// # Errors
     /// When a node has the kind or may have it, the hub is in maintenance, a child changes meanwhile, or the store fails.
@@ -47,6 +47,10 @@ impl Archive {
         node.layer.hub().joined().await.map_err(|_| invalid("this node has left the hub: ask another node"))?;
         require_unused(node.layer.hub(), kind)?;
         require_known_kinds(node).await?;
+        if after.is_none() {
+            let all = Erasure { confirmed: true, ..Erasure::default() };
+            node.erase_inbox(kind, &all).await?;
+        }
         let (archive, mut after, is_late) = (self.clone().with_any_kind(), after.cloned(), self.timer());
         loop {
             let ListPage { ids, next } = archive.list(kind, after.as_ref(), BATCH).await?;

@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
+use super::prefixes::as_id;
 use super::requests::require_protocol_6;
+use crate::backup::INBOX;
 use crate::driver::{Node, is_name};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Page};
@@ -51,7 +53,7 @@ impl Erasure {
             Some(last) if last.is_alphanumeric() && !self.exact && !self.force => format!(
                 "the prefix `{prefix}` also covers ids such as `{prefix}2`: end it with the separator of your ids, or force it"
             ),
-            Some(_) => return Ok(()),
+            Some(_) => return as_id(prefix).map(drop),
         };
         Err(DurableError::new(ErrorKind::Invalid, problem))
     }
@@ -71,6 +73,9 @@ pub struct ErasurePage {
     pub parked: u64,
     /// Their pending activities and asks.
     pub pending: u64,
+    /// The waiting and parked messages in the inbox, also to ids without a record. The first page has them all.
+    #[serde(default)]
+    pub inbox: u64,
     /// The lowest and the highest of their ids.
     pub range: Option<(ChildId, ChildId)>,
     /// The children that could not be counted or erased, each with the reason.
@@ -85,6 +90,7 @@ impl ErasurePage {
         (self.live, self.deleted) = (self.live + later.live, self.deleted + later.deleted);
         (self.unsent, self.parked) = (self.unsent + later.unsent, self.parked + later.parked);
         (self.pending, self.next) = (self.pending + later.pending, later.next);
+        self.inbox += later.inbox;
         if let Some((first, last)) = later.range {
             self.range = Some((self.range.take().map_or(first, |(earlier, _)| earlier), last));
         }
@@ -108,11 +114,12 @@ impl ErasurePage {
 
 impl Durables {
     /// Counts or erases one page of the children of a kind. Erasing deletes a child, and also removes its unsent and
-    /// parked messages, its named keys and its stored replies. **A repeat of a `call_once` is then a new call.**
+    /// parked messages, its messages in the inbox, its named keys and its stored replies. **A repeat of a `call_once` is
+    /// then a new call.**
     ///
     /// Go through all pages of all kinds, and repeat that until no page finds a child: a message can revive a child, and
     /// its node needs time to remove its rows. `docs/durable-data.md` lists the parts that remain. A kind that this node
-    /// lacks can only be counted.
+    /// lacks can only be counted. The kind [`INBOX`] selects the inbox's messages for all such kinds, which can be erased.
     ///
     /// # Errors
     /// When the prefix is invalid, the store fails, the hub is in maintenance, or some nodes do not speak protocol 6. It
@@ -121,10 +128,20 @@ impl Durables {
         erasure.check()?;
         let node = self.open_node()?;
         require_own_store(node)?;
-        if erasure.confirmed || !is_name(kind) {
+        if kind != INBOX && (erasure.confirmed || !is_name(kind)) {
             node.kind(kind)?;
+        }
+        if erasure.confirmed {
             require_protocol_6(node)?;
             self.maintenance().map_or(Ok(()), |reason| Err(reason.error()))?;
+        }
+        let mut page = ErasurePage::default();
+        // Rule 113: the inbox comes first, so that the list has each child that a message has created meanwhile.
+        if erasure.after.is_none() && (kind == INBOX || node.kind(kind).is_ok()) {
+            page.inbox = node.erase_inbox(kind, erasure).await?;
+        }
+        if kind == INBOX {
+            return Ok(page);
         }
         let ListPage { mut ids, mut next } =
             node.ids_under(kind, &erasure.prefix, erasure.after.as_ref(), true).await?;
@@ -132,7 +149,6 @@ impl Durables {
             ids.retain(|id| id.as_str() == erasure.prefix);
             next = None;
         }
-        let mut page = ErasurePage::default();
         for ids in ids.chunks(BATCH) {
             let (bodies, mut visits) = (node.bodies(kind, ids).await?, Vec::new());
             for (id, body) in ids.iter().zip(bodies) {

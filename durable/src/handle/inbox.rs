@@ -1,6 +1,7 @@
 //! An operator's view of the inbox.
 
-use super::{Durables, require_own_store};
+use super::{Durables, Erasure, require_own_store};
+use crate::backup::INBOX;
 use crate::driver::Node;
 use crate::error::DurableError;
 use crate::store::inbox::{InboxBacklog, InboxChange, InboxMessage, InboxRead};
@@ -25,9 +26,7 @@ impl Durables {
         only_parked: bool,
         after: u64,
     ) -> Result<Vec<InboxMessage>, DurableError> {
-        let (node, kind) = (self.inbox_node()?, Some(kind.to_owned()));
-        let read = InboxRead::List { after, kind, only_parked, limit: 1_000, bytes: 1 << 20 };
-        Ok(node.ask_store(node.inbox()?.messages(node.layer.hub().id().as_str(), &read)).await?)
+        self.inbox_node()?.inbox_page(Some(kind), "", only_parked, after).await
     }
 
     /// Gives those of these messages that have failed new attempts, at once. Returns their number.
@@ -48,5 +47,40 @@ impl Durables {
 
     fn inbox_node(&self) -> Result<&Node, DurableError> {
         self.open_node().and_then(|node| require_own_store(node).map(|()| node))
+    }
+}
+
+impl Node {
+    async fn inbox_page(
+        &self,
+        kind: Option<&str>,
+        prefix: &str,
+        only_parked: bool,
+        after: u64,
+    ) -> Result<Vec<InboxMessage>, DurableError> {
+        let (kind, prefix) = (kind.map(str::to_owned), prefix.to_owned());
+        let read = InboxRead::List { after, kind, prefix, only_parked, limit: 1_000, bytes: 1 << 20 };
+        Ok(self.ask_store(self.inbox()?.messages(self.layer.hub().id().as_str(), &read)).await?)
+    }
+
+    /// Counts the waiting and parked messages to the children that an erasure selects, and drops them if it is confirmed.
+    /// The kind [`INBOX`] stands for all kinds that this node lacks.
+    pub(crate) async fn erase_inbox(&self, kind: &str, erasure: &Erasure) -> Result<u64, DurableError> {
+        if self.inbox().is_err() {
+            return Ok(0);
+        }
+        let (kind, mut after, mut count) = ((kind != INBOX).then_some(kind), 0, 0);
+        loop {
+            let mut page = self.inbox_page(kind, &erasure.prefix, false, after).await?;
+            let Some(last) = page.last() else { return Ok(count) };
+            after = last.number;
+            page.retain(|it| !erasure.exact || it.id == erasure.prefix);
+            page.retain(|it| kind.is_some() || self.kind(&it.kind).is_err());
+            let numbers: Vec<_> = page.iter().map(|it| it.number).collect();
+            count += numbers.len() as u64;
+            if erasure.confirmed && !numbers.is_empty() {
+                self.change_inbox(&InboxChange::Drop(numbers)).await?;
+            }
+        }
     }
 }

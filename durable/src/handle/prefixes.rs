@@ -11,6 +11,12 @@ use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore};
 /// How many ids one page has at most.
 const PAGE: usize = 1_024;
 
+/// The id that equals a prefix. `None` for an empty prefix.
+pub(super) fn as_id(prefix: &str) -> Result<Option<ChildId>, DurableError> {
+    let invalid = |error| DurableError::new(ErrorKind::Invalid, format!("the prefix is invalid, because {error}"));
+    (!prefix.is_empty()).then(|| ChildId::new(prefix)).transpose().map_err(invalid)
+}
+
 impl Node {
     /// The next ids of a kind that begin with `prefix`. The first may be the prefix itself, which need not have a record.
     pub(super) async fn ids_under(
@@ -20,9 +26,7 @@ impl Node {
         after: Option<&ChildId>,
         with_deleted: bool,
     ) -> Result<ListPage, DurableError> {
-        let invalid = |error| DurableError::new(ErrorKind::Invalid, format!("the prefix is invalid, because {error}"));
-        let exact = (!prefix.is_empty()).then(|| ChildId::new(prefix)).transpose().map_err(invalid)?;
-        let first = exact.filter(|exact| Some(exact) > after);
+        let first = as_id(prefix)?.filter(|exact| Some(exact) > after);
         let (space, after) = (space(self.layer.hub().id().as_str(), kind), first.as_ref().or(after).cloned());
         let listing = Listing { space, after, limit: PAGE, with_deleted };
         let ListPage { ids, next } = self.ask_store(self.state.store.list_page(&listing)).await?;

@@ -91,8 +91,8 @@ pub struct First {
 pub enum InboxRead {
     /// The first unparked messages of each of these children, which are given by kind and id.
     Next { children: Vec<(String, String)>, limit: usize, bytes: usize },
-    /// The messages above a number, in the order of their numbers.
-    List { after: u64, kind: Option<String>, only_parked: bool, limit: usize, bytes: usize },
+    /// The messages above a number, in the order of their numbers. Their ids begin with `prefix`.
+    List { after: u64, kind: Option<String>, prefix: String, only_parked: bool, limit: usize, bytes: usize },
 }
 
 #[derive(Clone, Debug)]
@@ -168,8 +168,9 @@ impl InboxTable {
                 };
                 children.iter().flat_map(next).collect()
             }
-            InboxRead::List { after, kind, only_parked, limit, bytes } => {
+            InboxRead::List { after, kind, prefix, only_parked, limit, bytes } => {
                 let later = self.of(hub).filter(|it| it.number > *after && (it.parked || !only_parked));
+                let later = later.filter(|it| it.id.starts_with(prefix.as_str()));
                 fill(later.filter(|it| kind.as_ref().is_none_or(|kind| it.kind == *kind)).cloned(), *limit, *bytes)
             }
         }

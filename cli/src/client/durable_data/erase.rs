@@ -3,6 +3,7 @@
 use std::thread;
 use std::time::Duration;
 
+use process_hub_durable::backup::INBOX;
 use process_hub_durable::{Erasure, ErasurePage};
 use serde_json::json;
 
@@ -33,6 +34,10 @@ struct Found {
 impl Found {
     fn children(&self) -> u64 {
         self.sum.live + self.sum.deleted
+    }
+
+    fn is_empty(&self) -> bool {
+        self.children() == 0 && self.sum.inbox == 0 && self.failed == 0
     }
 }
 
@@ -65,7 +70,12 @@ impl Eraser {
         }
     }
 
-    fn show(&self, kind: &str, ErasurePage { live, deleted, unsent, parked, pending, range, .. }: &ErasurePage) {
+    fn show(&self, kind: &str, ErasurePage { live, deleted, unsent, parked, pending, inbox, range, .. }: &ErasurePage) {
+        match self.is_json {
+            _ if *inbox == 0 => {}
+            true => line(json!({"kind": kind, "inbox": inbox})),
+            false => line(format_args!("{kind}: {inbox} messages in the inbox")),
+        }
         let Some((first, last)) = range else { return };
         match self.is_json {
             true => line(json!({
@@ -92,11 +102,14 @@ impl Eraser {
             if found.failed > 0 {
                 let failure = Failure::failed(format!("{} children could not be erased", found.failed));
                 return Err(failure.hint(format!("mend the causes, {again}")));
-            } else if found.children() == 0 {
+            } else if found.is_empty() {
                 return Ok(erased);
             } else if found.sum.live > 0 && number > REVIVALS {
                 let failure = Failure::failed(format!("{} children keep coming back", found.sum.live));
                 return Err(failure.hint(format!("stop the callers and the children that send to them, {again}")));
+            } else if found.sum.inbox > 0 && number > REVIVALS {
+                let failure = Failure::failed("messages to these children keep arriving in the inbox");
+                return Err(failure.hint(format!("stop the application that sends them, {again}")));
             } else if found.sum.unsent > 0 {
                 self.progress.report("waiting for the deliveries that were under way, which could revive a child");
                 thread::sleep(WAIT);
@@ -113,14 +126,15 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
     (erasure.exact, erasure.force) = (args.id.is_some(), args.force);
     let hub = at(&args.at)?;
-    let (own, all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
+    let (mut own, all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
+    own.push(INBOX.to_owned());
     let mut eraser = Eraser { hub, erasure, progress: Progress::new(), is_json: args.at.client.json };
     let (mut has_own, mut foreign) = (false, Vec::new());
     for kind in &all {
         let mut found = Found::default();
         eraser.pass(kind, "counting", &mut found)?;
         eraser.show(kind, &found.sum);
-        match found.children() > 0 || found.failed > 0 {
+        match !found.is_empty() {
             true if own.contains(kind) => has_own = true,
             true => foreign.push(kind.as_str()),
             false => {}

@@ -56,3 +56,26 @@ fn no_application_can_send_beside_protocol_5() {
     assert!(error.to_string().contains("no such table"), "{error}");
     says(&node, &["durable", "inbox"], "the inbox is empty");
 }
+
+#[test]
+fn an_erasure_drops_the_messages_to_its_children() {
+    let dir = tempfile::tempdir().unwrap();
+    let node = alone(dir.path());
+    let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
+    for (kind, id) in [("tally", "a"), ("tally", "a:1"), ("tally", "b"), ("unknown", "a:1"), ("unknown", "c")] {
+        // A tally cannot decode this message, so the message stays in the inbox.
+        database.execute("INSERT INTO process_hub_send VALUES ('demo', ?, ?, NULL, '1')", [kind, id]).unwrap();
+    }
+    let left = || {
+        let ids = "SELECT group_concat(id, ' ') FROM (SELECT id FROM process_hub_inbox ORDER BY number)";
+        database.query_row(ids, [], |row| row.get::<_, String>(0)).unwrap()
+    };
+    fails(&node, &["erase", "--prefix", "a:"], 2, "tally: 1 messages in the inbox");
+    assert_eq!(left(), "a a:1 b a:1 c");
+    says(&node, &["durable", "erase", "--id", "a", "--yes"], "0 erased");
+    assert_eq!(left(), "a:1 b a:1 c");
+    says(&node, &["durable", "erase", "--prefix", "a:", "--yes"], "~inbox: 1 messages in the inbox");
+    assert_eq!(left(), "b c");
+    says(&node, &["durable", "retire", "unknown", "--erase"], "are erased");
+    assert_eq!(left(), "b");
+}

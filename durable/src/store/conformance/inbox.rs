@@ -46,7 +46,8 @@ pub(super) async fn run<S: StateStore>(store: &S) -> Checked {
 
         let (after, children) = ([(kind.to_owned(), String::new())], vec![(kind.to_owned(), id.to_owned())]);
         equal("each child has a first", inbox.firsts(hub, &after, 2).await?, model.firsts(hub, &after, 2))?;
-        let list = InboxRead::List { after: 1, kind: None, only_parked: size == 1, limit: 4, bytes: 9 };
+        let prefix = ["", "", "a", "é", "_"][size - 1].to_owned();
+        let list = InboxRead::List { after: 1, kind: None, prefix, only_parked: size == 1, limit: 4, bytes: 9 };
         for read in [InboxRead::Next { children, limit: 2, bytes: 4 }, list] {
             equal("a page ends at its limits", inbox.messages(hub, &read).await?, model.messages(hub, &read))?;
         }

@@ -49,7 +49,8 @@ const NEXT: &str = "
 const LIST: &str = "
     SELECT number, kind, id, key, message, sent_ms, attempts, retry_ms, parked, error FROM (
         SELECT *, sum(octet_length(message)) OVER (ORDER BY number ROWS UNBOUNDED PRECEDING) AS upto FROM process_hub_inbox
-        WHERE hub = $1 AND number > $2 AND ($3 = '' OR kind = $3) AND (parked OR NOT $4) ORDER BY number LIMIT $5) m
+        WHERE hub = $1 AND number > $2 AND ($3 = '' OR kind = $3) AND (parked OR NOT $4) AND starts_with(id, $7)
+        ORDER BY number LIMIT $5) m
     WHERE upto <= $6 OR upto = octet_length(message)";
 
 const BACKLOG: &str = "
@@ -199,10 +200,10 @@ impl InboxStore for Postgres {
                     let (kinds, ids) = columns(children);
                     self.query("", (NEXT, &[&hub, &kinds, &ids, &signed(*limit), &signed(*bytes)])).await?
                 }
-                InboxRead::List { after, kind, only_parked, limit, bytes } => {
+                InboxRead::List { after, kind, prefix, only_parked, limit, bytes } => {
                     let (after, kind) = (signed(*after), kind.as_deref().unwrap_or_default());
-                    self.query("", (LIST, &[&hub, &after, &kind, only_parked, &signed(*limit), &signed(*bytes)]))
-                        .await?
+                    let (limit, bytes) = (signed(*limit), signed(*bytes));
+                    self.query("", (LIST, &[&hub, &after, &kind, only_parked, &limit, &bytes, prefix])).await?
                 }
             };
             let mut messages = rows.iter().map(|row| self.inbox_message(row)).collect::<Result<Vec<_>, _>>()?;

@@ -20,7 +20,8 @@ const NEXT: &str = "
     WHERE hub = ? AND kind = ? AND id = ? AND NOT parked ORDER BY number";
 const LIST: &str = "
     SELECT * FROM process_hub_inbox
-    WHERE hub = ?1 AND number > ?2 AND (?3 IS NULL OR kind = ?3) AND (parked OR NOT ?4) ORDER BY number";
+    WHERE hub = ?1 AND number > ?2 AND (?3 IS NULL OR kind = ?3) AND (parked OR NOT ?4)
+        AND substr(id, 1, length(?5)) = ?5 ORDER BY number";
 const BACKLOG: &str = "
     SELECT kind, sum(NOT parked), sum(parked), min(sent_ms) FILTER (WHERE NOT parked) FROM process_hub_inbox
     WHERE hub = ? GROUP BY kind ORDER BY kind";
@@ -157,8 +158,8 @@ impl InboxStore for Database {
                     Ok(messages)
                 }
                 InboxRead::List { .. } if !has_inbox(connection, &hub)? => Ok(Vec::new()),
-                InboxRead::List { after, kind, only_parked, limit, bytes } => {
-                    page(connection, LIST, params![hub, signed(after), kind, only_parked], (limit, bytes))
+                InboxRead::List { after, kind, prefix, only_parked, limit, bytes } => {
+                    page(connection, LIST, params![hub, signed(after), kind, only_parked, prefix], (limit, bytes))
                 }
             }
         }))
