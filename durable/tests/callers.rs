@@ -70,6 +70,17 @@ async fn a_handler_on_any_node_gets_the_principal_of_its_own_call() {
     assert_error(book(&hub, "b").on_behalf_of(&"x".repeat(1_025)), ErrorKind::Invalid, "up to 1024");
 }
 
+#[tokio::test]
+async fn a_principal_does_not_get_the_reply_under_the_key_of_another() {
+    let node = node("n1", None).await;
+    let hub = open(&node, Memory::default()).await;
+    hub.ready().await.unwrap();
+    let [ann, bob] = ["ann", "bob"].map(|name| book(&hub, "b").on_behalf_of(name).unwrap());
+    let first = ann.call_once("key", Visit::Sign).await.unwrap();
+    assert_error(bob.call_once("key", Visit::Sign).await, ErrorKind::KeyReused, "another principal");
+    assert_eq!(ann.call_once("key", Visit::Sign).await.unwrap(), first);
+}
+
 #[test]
 fn a_test_child_has_a_principal_once_the_test_sets_one() {
     let mut book = TestChild::<Guestbook>::new("b").with_resource(String::new());

@@ -207,7 +207,7 @@ impl Relaying {
     ) -> oneshot::Receiver<Answer> {
         let (state, (sender, answer)) = (&self.node.state, oneshot::channel());
         let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
-        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None }));
+        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
         let jobs = self.node.step(|machine| {
             machine.next_call += 1;
             let number = machine.next_call;

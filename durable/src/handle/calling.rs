@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub::core::hashing::stable_hash;
 use process_hub::{CallError, CallRefusal, Runtime};
 use smol_str::SmolStr;
 
@@ -114,7 +115,8 @@ impl Node {
         let origin = if let Ask::Call { name: Some(_), request, .. } = ask {
             let form =
                 self.state.fingerprints[address.kind].get_or_init(|| self.state.kinds[address.kind].fingerprint());
-            Some(Box::new(Origin { form: *form, request }))
+            let principal = principal.as_ref().map(|name| stable_hash(name.as_bytes()));
+            Some(Box::new(Origin { form: *form, request, principal }))
         } else {
             None
         };

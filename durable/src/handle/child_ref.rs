@@ -59,7 +59,8 @@ impl<D: Durable> DurableRef<D> {
     }
 
     /// Names the user for whom this handle calls, whom the handler gets from [`Turn::principal`](crate::Turn::principal).
-    /// The gateway does so with its token's principal. Unlike there, all principals share the child's idempotency keys.
+    /// The gateway does so with its token's principal. Unlike there, all principals share the child's idempotency keys:
+    /// a call under a key that another principal has used fails with [`ErrorKind::KeyReused`], and has no effect.
     ///
     /// # Errors
     /// When the principal has more than 1,024 bytes.

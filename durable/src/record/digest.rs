@@ -19,6 +19,9 @@ pub(crate) struct Origin {
     /// The digest of the outside request from which the caller has built the message.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) request: Option<u64>,
+    /// The hash of the call's principal.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) principal: Option<u64>,
 }
 
 /// The digest and the origin of a keyed message.

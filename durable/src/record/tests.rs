@@ -110,7 +110,7 @@ fn pending_requests_keep_their_bytes() {
 fn origins_keep_their_bytes() {
     let mut record = extended();
     for (key, request) in [("typed", None), ("posted", Some(5))] {
-        let identity = Some((77, Some(Origin { form: 4, request })));
+        let identity = Some((77, Some(Origin { form: 4, request, principal: None })));
         record.keys.insert(&CallKey::Named(key.into()), Outcome::Reply("ok".into()), identity, 8_500);
     }
     assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-origin.bin"), record);
@@ -138,12 +138,13 @@ fn an_import_for_protocol_5_drops_origins_and_layouts() {
     };
     let (mark, sizes) = (crate::machine::Mark::Rows, crate::simulation::Sizes::REAL);
     let terms = import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, sizes, broken_rule: 0 };
-    assert_eq!(terms.fit(with(Some(Origin { form: 4, request: None }))), Ok(with(None)));
+    assert_eq!(terms.fit(with(Some(Origin { form: 4, request: None, principal: None }))), Ok(with(None)));
 }
 
 #[test]
 fn a_record_that_is_full_of_the_smallest_keys_can_be_read() {
-    let (mut record, origin) = (Record::default(), Origin { form: u64::MAX, request: Some(u64::MAX) });
+    let (mut record, origin) =
+        (Record::default(), Origin { form: u64::MAX, request: Some(u64::MAX), principal: Some(u64::MAX) });
     let (name, identity) = (|number: usize| CallKey::Named(format!("{number:04x}").into()), (u64::MAX, Some(origin)));
     for number in 0..2 * MAX_RECORD / (ENTRY + 4) {
         record.keys.insert(&name(number), Outcome::Reply("".into()), Some(identity), u64::MAX);
@@ -169,7 +170,7 @@ fn an_attempt_of_an_undeclared_activity_runs_until_its_deadline() {
 
 #[test]
 fn calls_are_compared_by_their_requests_and_else_within_one_type() {
-    let origin = |form, request| Some(Origin { form, request });
+    let origin = |form, request| Some(Origin { form, request, principal: None });
     for (first, repeat, differs) in [
         (None, origin(2, None), true),
         (origin(1, None), origin(1, None), true),

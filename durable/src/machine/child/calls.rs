@@ -58,6 +58,12 @@ impl Child {
 
     /// Answers a call whose key has an outcome.
     pub(super) fn repeat(&mut self, call: Call, outcome: Outcome, first: Option<Identity>, step: &mut Step<'_>) {
+        let (owner, caller) = (first.and_then(|it| it.1?.principal), call.origin.as_ref().and_then(|it| it.principal));
+        if owner.zip(caller).is_some_and(|(owner, caller)| owner != caller) {
+            let text = "its key was used for another principal: give each principal keys of its own";
+            let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };
+            return self.hold(call, answer, Needs::Write, step);
+        }
         if let Some(CallKey::Named(name)) = call.op.key()
             && first
                 .is_some_and(|first| is_another_call(first, (digest(&call.message()), call.origin.as_deref().copied())))
