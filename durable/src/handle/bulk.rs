@@ -33,6 +33,10 @@ fn failure(error: &impl ToString) -> Field {
     ("error", error.to_string().into())
 }
 
+fn skipped() -> Field {
+    ("skipped", "it is deleted".into())
+}
+
 fn decoded(name: &'static str, bytes: &[u8]) -> Field {
     match layer::decode::<Value>(bytes) {
         Ok(value) => (name, value),
@@ -179,9 +183,7 @@ impl Durables {
             for (id, body) in ids.iter().zip(bodies) {
                 let field = match body {
                     None => Some(failure(&format!("{kind} `{id}` has no record: correct the id"))),
-                    Some(body) if read_head(&body).is_ok_and(|head| head.state.is_none()) => {
-                        Some(("skipped", "it is deleted".into()))
-                    }
+                    Some(body) if read_head(&body).is_ok_and(|head| head.state.is_none()) => Some(skipped()),
                     Some(_) => None,
                 };
                 if field.is_none() {
@@ -190,7 +192,9 @@ impl Durables {
                         None => Ask::DeleteOnce(key),
                     };
                     let address = Address::new(number, id.clone());
-                    requests.push(async move { node.request_with(&address, ask, timeout, Extras::BRIEF).await });
+                    // Rule 114: the child may be deleted or erased between the read and the call.
+                    let extras = Extras { must_exist: message.is_some(), ..Extras::BRIEF };
+                    requests.push(async move { node.request_with(&address, ask, timeout, extras).await });
                 }
                 fields.push(field);
             }
@@ -200,6 +204,7 @@ impl Durables {
             Ok(_) if message.is_none() => ("deleted", Value::Bool(true)),
             // The call has taken effect, so a reply without a JSON form is no failure.
             Ok(reply) => ("reply", typed.reply_as_json(&reply).unwrap_or_default()),
+            Err(error) if error.kind() == ErrorKind::NotFound => skipped(),
             Err(error) => failure(&error),
         };
         let fields = fields.into_iter().filter_map(|field| field.or_else(|| results.next().map(outcome)));
