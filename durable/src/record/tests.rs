@@ -117,6 +117,13 @@ fn origins_keep_their_bytes() {
 }
 
 #[test]
+fn principals_keep_their_bytes() {
+    let (mut record, origin) = (extended(), Origin { form: 4, request: None, principal: Some(6) });
+    record.keys.insert(&CallKey::Named("own".into()), Outcome::Reply("ok".into()), Some((77, Some(origin))), 8_500);
+    assert_fixture(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/data/record-3-principal.bin"), record);
+}
+
+#[test]
 fn layouts_keep_their_bytes() {
     let mut record = extended();
     record.apply(
