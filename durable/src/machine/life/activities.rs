@@ -54,7 +54,8 @@ impl World {
         self.ledger.attempt_began(&launch, self.clock(boot).wall_ms + millis(timeout));
 
         let record = self.setting.config.sizes.record;
-        let output = stamped(launch.number, self.pick(&[0, 0, 0, record / 6, record / 6, record / 3 * 2]));
+        let least = self.scripts[super::callbacks::stamp(&launch.activity) as usize].reply_bytes;
+        let output = stamped(launch.number, self.pick(&[0, 0, 0, record / 6, record / 6, record / 3 * 2]).max(least));
         let (has_effect, result) = match if self.setting.is_mended { 0 } else { self.draw(0..=9) } {
             0..=3 => (true, Ok(output)),
             4..=6 => (self.chance(70), Err(ActivityError::unknown(launch.attempt))),

@@ -35,7 +35,10 @@ impl World {
                 state_bytes: world.pick(&[0, 0, 0, record / 2, record / 4 * 3]),
                 sends: (0..world.pick(&[0, 1, 2, 3, 8])).map(|_| (world.any_child(), handler.clone())).collect(),
                 asks: has_requests,
-                runs: vec![Script { panics: 2, ..Script::default() }; usize::from(has_requests)],
+                runs: vec![
+                    Script { panics: 2, reply_bytes: record / 3 * 2, ..Script::default() };
+                    usize::from(has_requests)
+                ],
                 ..Script::default()
             };
             world.run_script(&hot, None, script);
