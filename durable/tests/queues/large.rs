@@ -156,6 +156,14 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
         join_all((first..senders.min(first + 200)).map(|it| send(format!("s{it}"), "hanging0", Task::Count))).await;
     }
 
+    let queued = async |id: &str| hub.durables().info("worker", id).await.unwrap().map(|it| (it.unsent, it.parked));
+    let waiting = async || {
+        let ids: Vec<_> = (0..100).map(|it| format!("s{}", it * senders / 100)).collect();
+        join_all(ids.iter().map(|id| queued(id))).await.into_iter().filter(|it| *it == Some((1, 0))).count()
+    };
+    // Some messages pass later, each time that the receiver's turn has timed out.
+    assert_eq!(waiting().await, 100);
+
     // At full size, the span covers the end of the first deliveries, the receivers' timeouts and three waves of retries.
     let span = Duration::from_millis(size() * 2 / 5);
     let message = longest(span, async |round| {
@@ -183,12 +191,9 @@ pub(crate) async fn strangers_do_not_wait(store: impl StateStore) {
     println!("a message {message:.1?}, another kind's call {call:.1?}, its alarm with a message {alarm:.1?}");
     println!("an alarm of the senders' own kind {own_alarm:.1?}");
 
-    let queued = async |id: &str| hub.durables().info("worker", id).await.unwrap().map(|it| (it.unsent, it.parked));
     wait(async || queued("w").await.is_some_and(|(unsent, _)| unsent as u64 <= receivers)).await;
     assert_eq!(queued("w").await, Some((receivers as usize, 0)));
-    for number in (0..senders).step_by(97) {
-        assert_eq!(queued(&format!("s{number}")).await, Some((1, 0)), "s{number} does not wait");
-    }
+    println!("{} % of the senders still wait", waiting().await);
     let has_limits = std::env::var("TIME_LIMITS").is_ok_and(|value| value == "1");
     assert!(!has_limits || message.max(call).max(alarm) < Duration::from_secs(2));
 }
