@@ -28,7 +28,7 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
     send: impl Fn(&str) -> Result<(), String>,
 ) {
     let (node, _) = start(store()).await;
-    until("the inbox is open", async || send("('shop', 'nobody', 'c', NULL, '1')").is_ok()).await;
+    until("the inbox is open", async || send("('shop', 'unknown', 'c', NULL, '1')").is_ok()).await;
     for (bad, words) in [
         ("('shpo', 'cart', 'c', NULL, '1')", "has no inbox"),
         ("('shop', 'ca/rt', 'c', NULL, '1')", "the kind is invalid"),
@@ -60,7 +60,7 @@ pub(crate) async fn arrives_parks_and_moves<S: StateStore>(
     assert_eq!(durables.drop_inbox_messages(&[reused.number, 1]).await, Ok(1));
     let backlog = durables.inbox_backlog().await.unwrap();
     let counts: Vec<_> = backlog.iter().map(|it| (it.kind.as_str(), it.waiting, it.parked)).collect();
-    assert_eq!(counts, [("cart", 2, 1), ("nobody", 1, 0)]);
+    assert_eq!(counts, [("cart", 2, 1), ("unknown", 1, 0)]);
 
     let pause = durables.begin_maintenance(Maintenance::Moved).await.unwrap();
     send(&arguments(&item("c", "figs"))).unwrap();
