@@ -79,6 +79,25 @@ async fn calls_go_on_while_a_node_joins_and_another_leaves() {
     }
 }
 
+/// The core recognises shards by their ids and their label. The ring alone would give the second node 20.
+#[tokio::test]
+async fn a_node_gets_at_most_a_quarter_more_shards_than_its_share() {
+    let dir = tempdir().unwrap();
+    let (first, heavy) = start(file(&dir)).await;
+    heavy.operator().set_weight(20).await.unwrap();
+    let second = node("n2", Some(&first)).await;
+    let hub = shop(&second, file(&dir)).durable::<Cart>().start().await.unwrap();
+    until("the second node owns 15 shards", async || {
+        let mut owned = 0;
+        for number in 0..256 {
+            let why = hub.operator().explain(&ChildId::new(format!("cart.shard.{number}")).unwrap()).await;
+            owned += usize::from(why.is_ok_and(|why| why.owners.contains(&second.member().node)));
+        }
+        owned == 15
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_failed_call_changes_nothing_and_fails_again_under_its_key() {
     let dir = tempdir().unwrap();

@@ -3,12 +3,14 @@
 mod balancer;
 mod moved;
 mod ring;
+mod spread;
 mod subject;
 
 pub(crate) use balancer::Balancer;
 pub use balancer::Score;
 pub use moved::{MovedRange, moved, moved_owners};
 pub use ring::{MAX_WEIGHT, Owners, Ring};
+pub use spread::Spread;
 pub(crate) use subject::Subject;
 
 /// The hash that decides placement. It is the same on every platform and in every version, which the tests check

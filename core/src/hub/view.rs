@@ -44,7 +44,7 @@ impl Hub {
         // children.
         unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
-        self.view.replace(&self.peers, members, self.placement.pause(), step.now + self.barrier());
+        self.view.replace(&self.peers, self.max_protocol(), members, self.placement.pause(), step.now + self.barrier());
         if site!(self).acts_alone() {
             // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));

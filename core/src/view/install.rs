@@ -38,11 +38,19 @@ impl View {
     }
 
     /// Installs the next view, under the epoch that the peers have marked for it or under a new one.
-    pub(crate) fn replace(&mut self, peers: &Peers, members: Members, pause: &Option<Pause>, deadline: Time) {
+    pub(crate) fn replace(
+        &mut self,
+        peers: &Peers,
+        max_protocol: u16,
+        members: Members,
+        pause: &Option<Pause>,
+        deadline: Time,
+    ) {
         let is_new = |node: &NodeId| !self.members().contains_key(node);
         let acted = |node: &NodeId| peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.pause.clone_from(pause);
+        self.shards.note_protocols(&self.me, max_protocol, peers);
         let before = self.epoch;
         self.install(members, deadline);
         self.meet(self.marked(peers));

@@ -3,6 +3,7 @@
 
 mod barrier;
 mod install;
+mod shards;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,6 +14,7 @@ use smallvec::SmallVec;
 
 use self::barrier::Barrier;
 pub(crate) use self::install::seats;
+use self::shards::Shards;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
@@ -94,6 +96,7 @@ pub(crate) struct View {
     epoch: u64,
     /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
+    shards: Shards,
     /// This node's index among the ring's nodes, if it can own children.
     mine: Option<usize>,
     complete: bool,
@@ -138,6 +141,7 @@ impl View {
             epoch: 0,
             since: Vec::new(),
             ring,
+            shards: Shards::default(),
             mine: None,
             complete: false,
             continuous: false,
@@ -298,6 +302,7 @@ impl View {
         if matches!(self.distribution, Distribution::Custom(_)) {
             self.candidates = members.iter().filter(|(_, seat)| seat.owns()).map(candidate).collect();
         }
+        self.shards.spread(&self.ring, &members);
         self.hash = hash_of(&members, self.pause.as_ref());
         self.epoch = (self.epoch + 1).min(LAST_EPOCH);
         self.members = members;
@@ -430,7 +435,9 @@ impl View {
     fn on_ring(&self, subject: &Subject<'_>, copies: usize) -> Owners<'_> {
         let Some(requires) = subject.requires() else { return self.ring.owners(subject.hash, copies).collect() };
         let has = |node: &&NodeId| self.members.get(*node).is_some_and(|seat| seat.attributes.labels.cover(requires));
-        self.ring.owners(subject.hash, usize::MAX).filter(has).take(copies).collect()
+        let first = self.shards.diverted_to(subject);
+        let others = self.ring.owners(subject.hash, usize::MAX).filter(has).filter(|node| Some(*node) != first);
+        first.into_iter().chain(others).take(copies).collect()
     }
 
     /// The first of a child's owners, if any member can own it.

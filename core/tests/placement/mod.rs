@@ -10,4 +10,5 @@ mod pins;
 mod races;
 mod ring;
 mod roles;
+mod shards;
 mod unreadable;

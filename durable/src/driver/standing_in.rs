@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub::core::Time;
+use process_hub::core::hashing::Spread;
 use process_hub::core::spec::Labels;
 use process_hub::core::steering::NodeSteering;
 use process_hub::{ChildId, NodeId, Partition, Runtime};
@@ -88,7 +89,7 @@ impl Node {
         let Some(identity) = identity else { return now + REVIEW_EVERY };
         let me = (is_fit && hub.is_alive()).then(|| Server::StandIn(hub.member().node.clone()));
         for (kind, name) in self.state.names.iter().enumerate() {
-            let (roster, label) = (rosters.entry(kind).or_default(), label(identity, name));
+            let (roster, label) = (rosters.entry(kind).or_insert_with(|| Roster::new(name)), label(identity, name));
             let (view, has_ceded) = (self.view(&label), self.has_ceded(kind));
             for range in Range::all(config.sizes.shards_together) {
                 let Ok(shard) = range.id(name) else { continue };
@@ -115,11 +116,13 @@ impl Node {
         let (hub, owning, needed) = (self.layer.hub(), self.layer.owning_nodes(), self.terms().mark.protocol());
         let (steering, protocols) = (hub.operator().steering(), hub.operator().protocols());
         let speaks = |node: &NodeId, version| protocols.get(node).copied().unwrap_or(0) >= version;
+        let is_spread = steering.nodes.keys().all(|node| speaks(node, Spread::SINCE));
         let seat = |(node, NodeSteering { weight, labels, cordoned, .. }): (&NodeId, &NodeSteering)| {
-            let is_able =
-                owning.contains(node) && has(labels, label) && !cordoned && !sabotaged!(self.state.config, NoStandIn);
+            let can_host = owning.contains(node) && has(labels, label);
+            let is_able = can_host && !cordoned && !sabotaged!(self.state.config, NoStandIn);
             let seat = Seat {
                 weight: if is_able { *weight } else { 0 },
+                share: if can_host && is_spread { *weight } else { 0 },
                 is_upgraded: speaks(node, SINCE) && speaks(&hub.member().node, SINCE),
                 is_failing: has(labels, FAILING) || !speaks(node, needed) && speaks(&hub.member().node, needed),
             };

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use process_hub::core::Time;
-use process_hub::core::hashing::{Ring, stable_hash};
+use process_hub::core::hashing::{Ring, Spread, stable_hash};
 use process_hub::{ChildId, NodeId};
 
 /// How long a shard may run nowhere before it gets a stand-in. An ordinary start or move is quicker.
@@ -18,6 +18,8 @@ const VACANCY: Duration = Duration::from_millis(200);
 pub(crate) struct Seat {
     /// Its weight if it may stand in, or else 0.
     pub(crate) weight: u32,
+    /// Its weight in the hub's [`Spread`] of the shards, which counts cordoned nodes too. 0 if there is no spread.
+    pub(crate) share: u32,
     /// Whether it takes this node's calls to its services.
     pub(crate) is_upgraded: bool,
     /// Whether its store fails, or has records that are too new for it.
@@ -71,13 +73,21 @@ impl Server {
 
 #[derive(Debug, Default)]
 pub(crate) struct Roster {
+    kind: &'static str,
     /// The shards without a host, and when each needs a stand-in.
     vacancies: BTreeMap<ChildId, Time>,
-    /// The possible stand-ins when the last one was chosen, and their ring, which is costly to build.
-    ring: (Vec<(NodeId, u32)>, Ring),
+    /// Each member's weight and share when the last stand-in was chosen. `ring` and `spread` follow from these, and are
+    /// costly to build.
+    weights: Vec<(NodeId, u32, u32)>,
+    ring: Ring,
+    spread: Spread,
 }
 
 impl Roster {
+    pub(crate) fn new(kind: &'static str) -> Self {
+        Self { kind, ..Self::default() }
+    }
+
     pub(crate) fn choose(
         &mut self,
         now: Time,
@@ -117,12 +127,18 @@ impl Roster {
     /// The best stand-in. Consistent hashing would give the shard to the same node, so its children stay awake and its
     /// subscribers miss nothing when the shard arrives.
     fn best(&mut self, view: &View, shard: &ChildId) -> Option<NodeId> {
-        let able = view.seats.iter().filter(|(_, seat)| seat.is_upgraded && seat.weight > 0);
-        let nodes: Vec<_> = able.map(|(node, seat)| (node.clone(), seat.weight)).collect();
-        if nodes != self.ring.0 {
-            self.ring = (nodes.clone(), Ring::new(nodes));
+        let upgraded = view.seats.iter().filter(|(_, seat)| seat.is_upgraded);
+        let weights: Vec<_> = upgraded.map(|(node, seat)| (node.clone(), seat.weight, seat.share)).collect();
+        if weights != self.weights {
+            self.ring = Ring::new(weights.iter().map(|(node, weight, share)| (node.clone(), *weight.max(share))));
+            self.spread = Spread::new(&self.ring, self.kind, |node| view.seats[node].share > 0);
+            self.weights = weights;
         }
-        let ranked = || self.ring.1.owners(stable_hash(shard.as_str().as_bytes()), view.seats.len());
+        let hash = stable_hash(shard.as_str().as_bytes());
+        let ranked = || {
+            let nodes = self.spread.diverted_to(hash).into_iter().chain(self.ring.owners(hash, view.seats.len()));
+            nodes.filter(|node| view.seats[*node].weight > 0)
+        };
         ranked().find(|node| !view.seats[*node].is_failing).or_else(|| ranked().next()).cloned()
     }
 }

@@ -8,7 +8,8 @@ fn node(name: &str) -> NodeId {
 fn view(members: &str, is_locked: bool) -> View {
     let seat = |word: &str| {
         let weight = u32::from(!word.contains(":barred"));
-        (node(&word[..1]), Seat { weight, is_upgraded: !word.contains(":old"), is_failing: word.contains(":failing") })
+        let (is_upgraded, is_failing) = (!word.contains(":old"), word.contains(":failing"));
+        (node(&word[..1]), Seat { weight, share: 0, is_upgraded, is_failing })
     };
     View { seats: members.split(' ').map(seat).collect(), is_locked }
 }
@@ -46,6 +47,23 @@ fn a_stand_in_serves_only_while_the_host_cannot() {
                 "{view:?} {placed:?}"
             );
         }
+    }
+}
+
+/// The ring gives shard 233 to n7, which is full. So the spread gives it to n6.
+#[test]
+fn a_stand_in_is_the_node_on_which_the_shard_will_start() {
+    let mut roster = Roster::new("cart");
+    for (share, cordoned, failing, expected) in
+        [(1, "", "", "n6"), (0, "", "", "n7"), (1, "n7", "", "n6"), (1, "n6", "", "n7"), (1, "", "n6", "n7")]
+    {
+        let seat = |name: String| {
+            let weight = u32::from(name != cordoned);
+            (node(&name), Seat { weight, share, is_upgraded: true, is_failing: name == failing })
+        };
+        let view = View { seats: (1..=8).map(|at| seat(format!("n{at}"))).collect(), is_locked: false };
+        let server = lasting_choice(&mut roster, &view, "cart.shard.233", &Placed::Nowhere);
+        assert_eq!(server, Server::StandIn(node(expected)), "{view:?}");
     }
 }
 

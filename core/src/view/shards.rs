@@ -1,0 +1,54 @@
+//! The owners of shards, which host durable children (rule H6 in `docs/placement.md`). The shards of a kind require one
+//! label, `store:IDENTITY:KIND`, which the members that can host them have.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+
+use smol_str::SmolStr;
+
+use super::Members;
+use crate::hashing::{Ring, Spread, Subject};
+use crate::id::NodeId;
+use crate::peers::Peers;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(super) struct Shards {
+    /// The nodes whose protocol has no [`Spread`].
+    older: BTreeSet<NodeId>,
+    /// The spread of each kind, by its label. Empty while an older node is a member.
+    spreads: BTreeMap<SmolStr, Spread>,
+}
+
+impl Shards {
+    /// Records the nodes that speak an older protocol. An incarnation never changes its protocol, and is a member only
+    /// after its hello has named that protocol. So nodes with equal views find the same older members.
+    pub(super) fn note_protocols(&mut self, me: &NodeId, max_protocol: u16, peers: &Peers) {
+        let protocols = peers.values().map(|peer| (&peer.member.node, peer.protocol())).chain([(me, max_protocol)]);
+        self.older =
+            protocols.filter(|(_, protocol)| *protocol < Spread::SINCE).map(|(node, _)| node.clone()).collect();
+    }
+
+    /// Spreads each kind over the members with its label. Cordoned members count, so that a cordon moves no shard.
+    pub(super) fn spread(&mut self, ring: &Ring, members: &Members) {
+        self.spreads.clear();
+        if self.older.iter().any(|node| members.contains_key(node)) {
+            return;
+        }
+        let mut hosts: BTreeMap<(&SmolStr, &str), BTreeSet<&NodeId>> = BTreeMap::new();
+        for (node, seat) in members {
+            for label in seat.attributes.labels.iter() {
+                if let Some((_, kind)) = label.strip_prefix("store:").and_then(|rest| rest.split_once(':')) {
+                    hosts.entry((label, kind)).or_default().insert(node);
+                }
+            }
+        }
+        for ((label, kind), hosts) in hosts {
+            self.spreads.insert(label.clone(), Spread::new(ring, kind, |node| hosts.contains(node)));
+        }
+    }
+
+    /// The first owner of a shard that is diverted from the ring's owner. `None` for any other child.
+    pub(super) fn diverted_to(&self, subject: &Subject<'_>) -> Option<&NodeId> {
+        let label = subject.requires().filter(|labels| labels.len() == 1)?.iter().next()?;
+        self.spreads.get(label)?.diverted_to(subject.hash)
+    }
+}
