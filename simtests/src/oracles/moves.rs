@@ -4,14 +4,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{Effect, Input, Request};
 use process_hub_core::id::{ChildId, NodeId};
-use process_hub_core::steering::Steer;
+use process_hub_core::spec::Labels;
+use process_hub_core::steering::{NodeSteering, Steer};
 
 use super::ledger::version;
 use super::seen::{Oracle, Seen, Verdict, kind};
 use super::truth::Truth;
 
 /// S20: under consistent hashing, built-in or custom, a child's owners (the nodes that should run it) depend only on
-/// its id and the set of members. Children that an operator has pinned to a node are exempt.
+/// its id and the set of members. Children that an operator has pinned to a node are exempt. The shards of a durable
+/// kind must instead be spread evenly.
 #[derive(Debug, Default)]
 pub(super) struct PureOwner {
     /// The children that are exempt from the check: those that an operator has moved, those that some node cannot
@@ -21,6 +23,8 @@ pub(super) struct PureOwner {
     /// Whether all children are exempt from the check, because placement was influenced by a load balancer, a caller's
     /// choice of nodes, a cordon, a drain or a changed weight.
     all_given: bool,
+    /// Whether a child may be pinned to a node, which overrides the spread of shards.
+    has_pins: bool,
     owners: BTreeMap<(Vec<NodeId>, ChildId), Vec<NodeId>>,
     /// The generation of the settings under which `owners` was recorded.
     settings: u32,
@@ -32,14 +36,15 @@ impl PureOwner {
             Seen::Input { input: Input::Request { request, .. }, .. } => match request {
                 Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
                     self.given.insert(id.clone());
+                    self.has_pins = true;
                 }
                 // 1 is the default weight, so setting it changes nothing.
                 Request::Steer { act: Steer::Weight(1), .. } => {}
-                Request::Steer { act: Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_), .. } => {
-                    self.all_given = true
-                }
+                Request::Steer { act: Steer::Cordon, .. } => (self.all_given, self.has_pins) = (true, true),
+                Request::Steer { act: Steer::Drain { .. } | Steer::Weight(_), .. } => self.all_given = true,
                 Request::Start { children, options, .. } => {
                     self.all_given |= options.child_mapping.is_some();
+                    self.has_pins |= options.child_mapping.is_some();
                     // Exempt the children that require labels: operators may change the nodes' labels, and with them
                     // these children's owners.
                     let asks = children.iter().filter(|spec| !spec.requires.is_empty());
@@ -47,8 +52,29 @@ impl PureOwner {
                 }
                 _ => {}
             },
-            Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => self.all_given = true,
+            Seen::Effect { effect: Effect::SampleLoad { .. }, .. } => (self.all_given, self.has_pins) = (true, true),
             _ => {}
+        }
+    }
+
+    /// Checks that no node runs more of a kind's 256 shards than 1.25 times its share, or than its share rounded up.
+    fn judge_shards(&self, truth: &Truth, verdict: &mut Verdict<'_>) {
+        let Some((host, census)) = truth.census.first_key_value() else { return };
+        let is_by_hash = !(truth.bounds.guided || truth.bounds.by_recipe || self.has_pins || census.steering.paused);
+        if !is_by_hash || truth.older_release || census.copies != 1 {
+            return;
+        }
+        let mut counts: BTreeMap<(&Labels, &NodeId), u32> = BTreeMap::new();
+        for (id, row, _) in census.rows.iter().filter(|(id, ..)| id.as_str().contains(".shard.")) {
+            let (Some(spec), Some(place)) = (&row.spec, row.placements.first()) else { continue };
+            let (nodes, node) = (&census.steering.nodes, &place.pid.node);
+            let weight =
+                |it: &NodeSteering| if it.labels.cover(&spec.requires) && !it.draining { it.weight } else { 0 };
+            let (own, total) = (nodes.get(node).map_or(0, weight), nodes.values().map(weight).sum::<u32>());
+            let count = counts.entry((&spec.requires, node)).or_default();
+            *count += 1;
+            let fits = total == 0 || *count * total <= 320 * own || (*count - 1) * total < 256 * own;
+            verdict.check(fits, *host, id, || format!("{node} runs {count} shards, with weight {own} of {total}"));
         }
     }
 }
@@ -133,12 +159,18 @@ impl Oracle for PureOwner {
     }
 
     fn wants(&self) -> u32 {
-        kind::ROW | kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EVENT | kind::CHILD_EFFECT
+        kind::ROW | kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EVENT | kind::CHILD_EFFECT | kind::PHASE
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
+        if matches!(seen, Seen::Converged) {
+            return self.judge_shards(truth, verdict);
+        }
         self.note(seen);
-        self.given.extend(self.unfit.see(seen, truth));
+        if let Some(unfit) = self.unfit.see(seen, truth) {
+            self.given.insert(unfit);
+            self.has_pins = true;
+        }
         if self.settings != truth.settings {
             self.owners.clear();
             self.settings = truth.settings;

@@ -3,5 +3,6 @@
 mod operators;
 mod policies;
 mod replicas;
+mod shards;
 mod starts;
 mod steering;

@@ -3,7 +3,8 @@
 use process_hub_core::ExitReason;
 use process_hub_core::config::limits;
 use process_hub_core::driver::Effect;
-use process_hub_core::spec::Restart;
+use process_hub_core::spec::{Labels, Restart};
+use process_hub_core::steering::NodeSteering;
 
 use super::*;
 use crate::oracles::seen::StepSize;
@@ -32,6 +33,24 @@ fn s20_undeclared_child_has_custom_owner() {
     bench.assert_quiet();
     bench.show(1, Some(&ending), 2);
     bench.assert_fired("S20");
+}
+
+/// Each of two nodes has a share of 128 shards.
+#[test]
+fn s20_a_node_runs_too_many_shards() {
+    for (shards, fires) in [(160, false), (161, true)] {
+        let (mut bench, mut census) = (Bench::settled(2), census(&[], 0, &[]));
+        for host in 0..2 {
+            let node = NodeSteering { weight: 1, labels: Labels::new(), cordoned: false, draining: false };
+            census.steering.nodes.insert(name(host), node);
+        }
+        for number in 0..shards {
+            let id = ChildId::new(format!("counter.shard.{number}")).expect("a name");
+            census.rows.push((id, row(10, &[pid(0, number)]), vec![name(0)]));
+        }
+        bench.converged(&[census.clone(), census]);
+        assert_eq!(bench.fired().contains(&"S20"), fires, "{shards}");
+    }
 }
 
 #[test]
