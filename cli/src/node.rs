@@ -93,7 +93,7 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
     let node = start(args, membership).await?;
     let mut first = None;
     for hub in hubs {
-        let hub = programs.register(kinds::register(node.hub(hub)));
+        let hub = programs.register(kinds::register(node.hub(hub).startup_nodes(args.startup_nodes)));
         let hub = store::register(hub, store, args).start().await.map_err(Failure::failed)?;
         programs.offer(&hub).await?;
         first.get_or_insert(hub);

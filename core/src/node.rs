@@ -376,7 +376,7 @@ impl Node {
             .collect();
         // On a first start no peer knows this node, so it need not wait to be found.
         let waits = self.seeks || (self.waits && !config.first_start);
-        let alone = others.is_empty() && !waits;
+        let alone = others.is_empty() && !waits && options.startup_nodes <= 1;
         let mut hub = Hub::create(config, me, self.attributes.clone(), alone, disk, self.now)?;
         options.max_protocol = options.max_protocol.min(self.max_protocol);
         hub.set_options(options);

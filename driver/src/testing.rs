@@ -84,6 +84,7 @@ impl Alone {
             on_blocked: Default::default(),
             takeover_delays: Default::default(),
             health: Default::default(),
+            startup_nodes: 1,
             resources: Default::default(),
             obstacles: Default::default(),
             extensions: Vec::new(),

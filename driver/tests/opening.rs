@@ -26,6 +26,20 @@ async fn static_children_wait_for_min_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_new_hub_waits_for_its_startup_nodes() {
+    let network = Network::default();
+    let builder = node(&network, "n1", &[]).await.hub(config()).child::<Counter>();
+    let specs = [ChildSpec::of::<Counter>("a", 0).unwrap()];
+    let first = builder.static_children(specs).startup_nodes(2).start().await.unwrap();
+    tokio::time::sleep(Duration::from_secs(30)).await;
+    assert_eq!((first.is_locked(), first.children().count()), (true, 0));
+    assert_eq!(first.operator().lock_cause().map(|lock| lock.code()), Some("startup_nodes"));
+    hub(&node(&network, "n2", &["n1"]).await).await;
+    until("the child runs", || first.children().copies_by_node().values().sum::<usize>() == 1).await;
+    assert!(!first.is_locked());
+}
+
+#[tokio::test(start_paused = true)]
 async fn unsafe_dynamic_quorums_log_a_warning() {
     log::listen();
     for (partition, warnings) in [("dynamic:50", 1), ("dynamic:51", 0)] {

@@ -44,6 +44,9 @@ pub(crate) struct NodeArgs {
     /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
     #[arg(long, value_name = "VERSION", default_value_t = process_hub_core::wire::PROTOCOL, help_heading = "Cluster")]
     pub(crate) max_protocol: u16,
+    /// Keep a new hub locked until this many nodes are up. A node that finds a running member joins at once
+    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_024), help_heading = "Cluster")]
+    pub(crate) startup_nodes: u32,
     /// Has no effect: a node that has left in order stops counting without it
     #[allow(dead_code, reason = "old command lines have the flag")]
     #[arg(long, hide = true)]

@@ -133,6 +133,20 @@ fn quorum_lost_before_first_lease_locks() {
 }
 
 #[test]
+fn startup_nodes_lock_a_new_hub() {
+    let n1 = Node::start("n1", &["--startup-nodes", "2"]);
+    eventually_says(&n1, &["hubs"], "locked because it needs 2 nodes to begin (`startup_nodes`) and reaches 1");
+    let findings = client(&n1, &["doctor"]).1;
+    assert!(findings.contains("error locked") && findings.contains("a lower `startup_nodes`"), "{findings}");
+    let n2 = Node::start("n2", &["--startup-nodes", "2", "--join", &n1.listen]);
+    meet(&[&n1, &n2]);
+    [&n1, &n2].into_iter().for_each(serves);
+    n2.kill();
+    sees(&n1, &["n1"]);
+    start_counters(&n1, "c", 10);
+}
+
+#[test]
 fn startup_confirm_locks_until_first_quorum() {
     let told = [&told("static:2:startup-confirm")[..], &["--set", "first_start=true"]].concat();
     let n1 = Node::start("n1", &told);

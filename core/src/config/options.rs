@@ -7,7 +7,7 @@ use serde::de::Error;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use smol_str::{SmolStr, ToSmolStr, format_smolstr};
 
-use super::ConfigError;
+use super::{ConfigError, limits};
 use crate::id::Kind;
 use crate::wire::{PROTOCOL, bounded, versions_up_to};
 
@@ -25,11 +25,14 @@ pub struct HubOptions {
     /// ends normally, or stays up for a minute, resets the count. 0 acts as 1. Default: none, so a child is restarted
     /// where it failed.
     pub move_after_failures: BTreeMap<Kind, u32>,
+    /// A new hub stays locked until this many nodes are up, including this one. A node that finds a running member
+    /// joins at once, and later losses lock nothing. At most [`limits::MEMBERS`]; 0 acts as 1, which is the default.
+    pub startup_nodes: u32,
 }
 
 impl Default for HubOptions {
     fn default() -> Self {
-        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new() }
+        Self { max_protocol: PROTOCOL, move_after_failures: BTreeMap::new(), startup_nodes: 1 }
     }
 }
 
@@ -37,6 +40,10 @@ impl HubOptions {
     /// # Errors
     /// Names the first field that is out of its range.
     pub fn check(&self) -> Result<(), ConfigError> {
+        if self.startup_nodes as usize > limits::MEMBERS {
+            let problem = format_smolstr!("a hub has at most {} nodes: give a lower number", limits::MEMBERS);
+            return Err(ConfigError::new("startup_nodes", self.startup_nodes, &problem));
+        }
         versions_up_to(self.max_protocol).map(drop)
     }
 
@@ -45,13 +52,15 @@ impl HubOptions {
     fn fields(&self) -> Vec<(&'static str, SmolStr)> {
         let moves = self.move_after_failures.iter();
         let moves = moves.map(|(kind, failures)| ("move_after_failures", format_smolstr!("{failures} {kind}")));
-        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).collect()
+        let startup = (self.startup_nodes != 1).then(|| ("startup_nodes", self.startup_nodes.to_smolstr()));
+        [("max_protocol", self.max_protocol.to_smolstr())].into_iter().chain(moves).chain(startup).collect()
     }
 
     /// Sets one option from text. Returns `None` if the name is unknown or the value does not parse.
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
         match name {
             "max_protocol" => self.max_protocol = value.parse().ok()?,
+            "startup_nodes" => self.startup_nodes = value.parse().ok()?,
             "move_after_failures" => {
                 let (failures, kind) = value.split_once(' ')?;
                 self.move_after_failures.insert(Kind::new(kind).ok()?, failures.parse().ok()?);

@@ -499,6 +499,9 @@ impl Hub {
     /// Sets the options of a new hub, for tests that drive it without a node.
     #[doc(hidden)]
     pub fn set_options(&mut self, options: HubOptions) {
+        if self.phase == Phase::Joining {
+            self.quorum.require_startup(options.startup_nodes);
+        }
         self.options = options;
     }
 }

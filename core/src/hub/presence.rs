@@ -23,6 +23,9 @@ const MANY: usize = 20_000;
 impl Hub {
     /// Ends the joining phase, if this node may become ready.
     pub(super) fn join(&mut self, step: &mut Step<'_>) {
+        if self.phase == Phase::Joining && self.quorum.end_startup(&self.peers) {
+            self.review(step);
+        }
         if self.phase != Phase::Joining
             || self.sync.is_restoring()
             || !self.presence.try_join(step.now, &self.config, topology!(self), &self.quorum, &mut self.outbox)

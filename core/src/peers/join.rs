@@ -58,7 +58,8 @@ impl Presence {
         // continues, because more nodes may be back soon with their children.
         self.grace = self.grace.filter(|until| *until > now && !knowing);
         let alone = waited && accepted().count() == 0;
-        if (informed || alone) && (self.grace.is_none() || !is_outnumbered && self.are_all_back(topology)) {
+        let may_begin = (informed || alone) && !quorum.awaits_startup();
+        if may_begin && (self.grace.is_none() || !is_outnumbered && self.are_all_back(topology)) {
             (self.searches_until, self.grace, self.founds) = (None, None, !knowing);
             self.ready_op = outbox.probe(Phase::Ready);
             return true;

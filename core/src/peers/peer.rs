@@ -131,7 +131,7 @@ impl Peer {
 
     /// Whether the peer has the hub's list of children (the declared set): it is ready, or was ready before it began to
     /// leave.
-    pub(super) fn has_declared_set(&self) -> bool {
+    pub(crate) fn has_declared_set(&self) -> bool {
         self.phase() == Some(Phase::Ready) || (self.phase() == Some(Phase::Leaving) && self.attributes.seniority > 0)
     }
 

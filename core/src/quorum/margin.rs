@@ -76,10 +76,18 @@ pub enum Lock {
     Restarting(Margin),
     /// The hub's custom partition strategy does not let these nodes serve.
     CustomRule,
+    /// The hub is new, and has fewer nodes than its [`startup_nodes`](crate::config::HubOptions::startup_nodes).
+    #[non_exhaustive]
+    Startup {
+        /// How many nodes the hub needs to begin.
+        needed: u32,
+        /// How many are up, including this one.
+        up: u32,
+    },
 }
 
 impl Lock {
-    /// The cause as one word: `too_few_nodes`, `no_lease`, `restarting` or `custom_rule`.
+    /// The cause as one word: `too_few_nodes`, `no_lease`, `restarting`, `custom_rule` or `startup_nodes`.
     #[must_use]
     pub const fn code(&self) -> &'static str {
         match self {
@@ -87,6 +95,7 @@ impl Lock {
             Self::NoLease(_) => "no_lease",
             Self::Restarting(_) => "restarting",
             Self::CustomRule => "custom_rule",
+            Self::Startup { .. } => "startup_nodes",
         }
     }
 
@@ -115,6 +124,9 @@ impl Lock {
                 missing(margin)
             ),
             Self::CustomRule => "start or reconnect the nodes that the strategy needs".into(),
+            Self::Startup { .. } => {
+                "start or reconnect the other nodes, or restart this node with a lower `startup_nodes`".into()
+            }
         }
     }
 }
@@ -143,6 +155,9 @@ impl fmt::Display for Lock {
                 margin
             }
             Self::CustomRule => return f.write_str("its custom partition strategy does not let these nodes serve"),
+            Self::Startup { needed, up } => {
+                return write!(f, "it needs {needed} nodes to begin (`startup_nodes`) and reaches {up}");
+            }
         };
         if margin.absent.is_empty() { Ok(()) } else { write!(f, " (absent: {})", list(&margin.absent)) }
     }
@@ -204,6 +219,9 @@ impl Quorum {
     pub(crate) fn lock_cause(&self, topology: &Topology<'_>) -> Option<Lock> {
         if !self.locked {
             return None;
+        }
+        if let Some(lock) = self.startup_lock(topology.peers) {
+            return Some(lock);
         }
         let Some(mut margin) = self.margin(topology) else { return Some(Lock::CustomRule) };
         let has_enough = self.needed().is_some_and(|needed| self.connected >= needed);

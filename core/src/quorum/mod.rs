@@ -13,6 +13,7 @@ mod promises;
 mod rounds;
 mod serve;
 mod shrink;
+mod startup;
 mod switch;
 #[cfg(test)]
 mod tests;
@@ -52,6 +53,8 @@ pub(crate) struct Quorum {
     custom: Verdict,
     /// The hub is locked: no child may run on this node.
     locked: bool,
+    /// How many nodes a new hub needs, until they have been up.
+    startup_nodes: Option<u32>,
     token: u64,
     /// This incarnation has held a quorum at some time.
     seen: bool,
@@ -111,6 +114,7 @@ impl Quorum {
             counted_at: (0, None),
             custom: Verdict::Held,
             locked: confirmed,
+            startup_nodes: None,
             seen: false,
             met: false,
             standing: if waits { Standing::Waiting } else { Standing::Counted },
@@ -217,6 +221,9 @@ impl Quorum {
 
     /// Whether this node may serve.
     fn may_serve(&self, now: Time) -> bool {
+        if self.awaits_startup() {
+            return false;
+        }
         let enough = self.needed().is_some_and(|needed| self.connected >= needed);
         // A node that had enough members and lost them is no longer starting up, even without a first lease.
         let begins = !self.seen && (enough || !self.met);

@@ -93,7 +93,8 @@ impl Quorum {
         if !takes_part {
             // The node runs nothing, and an earlier incarnation may have granted leases. Treat it as newly started
             // under this rule.
-            (self.standing, self.waits_until, self.locked) = (fresh.standing, fresh.waits_until, fresh.locked);
+            (self.standing, self.waits_until) = (fresh.standing, fresh.waits_until);
+            self.locked = fresh.locked || self.awaits_startup();
             (self.seen, self.met) = (false, false);
         }
         if self.needed().is_none() {

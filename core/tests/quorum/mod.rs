@@ -5,6 +5,7 @@ mod cuts;
 mod disks;
 mod reset;
 mod shrinking;
+mod startup;
 
 use process_hub_core::hook::HookKind;
 use process_hub_core::internals::HubInput;

@@ -466,6 +466,7 @@ impl Driver {
         }
         let mut options = self.hub_options.clone();
         options.move_after_failures = hub.shared().health.limits();
+        options.startup_nodes = hub.shared().startup_nodes;
         let request = Request::OpenHub(hub.config().clone().into(), options);
         // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
         // addresses to join would wrongly appear ready.

@@ -45,6 +45,7 @@ pub struct HubBuilder {
     resources: Resources,
     needs: Vec<(&'static str, Needs)>,
     min_nodes: usize,
+    startup_nodes: u32,
     direct: bool,
     on_blocked: OnBlocked,
     takeover_delays: BTreeMap<&'static str, Duration>,
@@ -66,6 +67,7 @@ impl HubBuilder {
             resources: Resources::default(),
             needs: Vec::new(),
             min_nodes: 1,
+            startup_nodes: 1,
             direct: true,
             on_blocked: OnBlocked::default(),
             takeover_delays: BTreeMap::new(),
@@ -174,6 +176,13 @@ impl HubBuilder {
         self
     }
 
+    /// Keeps a new hub locked until this many nodes are up: it starts no child, and is not ready. A node that finds a
+    /// running member joins at once, and later losses lock nothing. Give every node the number. Default 1.
+    pub fn startup_nodes(mut self, nodes: u32) -> Self {
+        self.startup_nodes = nodes;
+        self
+    }
+
     /// Adds the [`Extension`] of the type `E` unless the hub has it already, and configures it.
     pub fn extension<E: Extension + Default>(mut self, configure: impl FnOnce(&mut E)) -> Self {
         self.extensions.configure(configure);
@@ -229,6 +238,7 @@ impl HubBuilder {
             on_blocked: self.on_blocked,
             takeover_delays: self.takeover_delays,
             health: self.health,
+            startup_nodes: self.startup_nodes,
             config,
             node,
             kinds,

@@ -55,6 +55,7 @@ pub(crate) struct HubShared {
     /// For each kind of child, how long a takeover waits for a lost node to return.
     pub(crate) takeover_delays: BTreeMap<&'static str, Duration>,
     pub(crate) health: crate::health_rules::HealthRules,
+    pub(crate) startup_nodes: u32,
     pub(crate) events: broadcast::Sender<HubEvent>,
     pub(crate) hooks: Hooks,
     pub(crate) distributor: Option<Arc<dyn AnyDistributor>>,
