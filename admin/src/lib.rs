@@ -21,6 +21,7 @@ mod backup;
 mod body;
 mod checkup;
 mod connections;
+mod data;
 mod departure;
 mod durable;
 mod encode;
@@ -32,6 +33,7 @@ pub mod gateway;
 mod guard;
 mod health;
 mod idempotency;
+mod inbox;
 mod large;
 #[cfg(feature = "signals")]
 mod leaving;

@@ -3,8 +3,10 @@
 mod client;
 pub(crate) mod config;
 mod durable;
+mod durable_data;
 pub(crate) mod duration;
 mod groups;
+mod inbox;
 #[cfg(test)]
 mod manual;
 mod node;
@@ -29,6 +31,8 @@ pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableSearch, MessageChoice, NewStore,
     RequestChoice,
 };
+pub(crate) use durable_data::{DurableEach, DurableErase};
+pub(crate) use inbox::DurableInbox;
 pub(crate) use node::{LogFormat, NodeArgs};
 pub(crate) use run::RunArgs;
 

@@ -5,10 +5,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use process_hub::{ChildId, Hub};
 
-use super::{Archive, Maintenance, invalid};
+use super::{Archive, INBOX, Maintenance, invalid};
 use crate::driver::{Node, is_label_of, is_name, is_shard, is_store_label, one_each};
 use crate::error::{DurableError, ErrorKind};
-use crate::handle::{BATCH, DurableHub, require_own_store};
+use crate::handle::{BATCH, DurableHub, Erasure, require_own_store};
 use crate::index::Index;
 use crate::machine::{Control, Mark, space};
 use crate::record::Record;
@@ -20,7 +20,7 @@ const PURGED_ROWS: usize = 1_024;
 
 impl Archive {
     /// The kinds that may have children, sorted: those in the store, whether or not a node has them, and those of all
-    /// nodes.
+    /// nodes. The last is [`INBOX`], if the inbox has messages.
     ///
     /// # Errors
     /// When the store fails.
@@ -35,9 +35,9 @@ impl Archive {
         Self { takes_any_kind: true, ..self }
     }
 
-    /// Removes the children of a kind that no node has, with their rows and unsent messages. Begin with `None`. After
-    /// some seconds the call returns the `after` of the next call, or `None` once all children are gone. A call that has
-    /// failed or was dropped can be repeated.
+    /// Removes the children of a kind that no node has, with their rows, their unsent messages and their messages in the
+    /// inbox. Begin with `None`. After some seconds the call returns the `after` of the next call, or `None` once all
+    /// children are gone. A call that has failed or was dropped can be repeated.
     ///
     /// # Errors
     /// When a node has the kind or may have it, the hub is in maintenance, a child changes meanwhile, or the store fails.
@@ -47,6 +47,10 @@ impl Archive {
         node.layer.hub().joined().await.map_err(|_| invalid("this node has left the hub: ask another node"))?;
         require_unused(node.layer.hub(), kind)?;
         require_known_kinds(node).await?;
+        if after.is_none() {
+            let all = Erasure { confirmed: true, ..Erasure::default() };
+            node.erase_inbox(kind, &all).await?;
+        }
         let (archive, mut after, is_late) = (self.clone().with_any_kind(), after.cloned(), self.timer());
         loop {
             let ListPage { ids, next } = archive.list(kind, after.as_ref(), BATCH).await?;
@@ -74,11 +78,16 @@ impl Archive {
         let mut kinds: BTreeSet<_> = stored.filter(|kind| is_name(kind)).map(str::to_owned).collect();
         kinds.extend(control.kinds.iter().cloned());
         kinds.extend(self.node().map(declared_kinds).unwrap_or_default());
+        if self.has_messages().await? {
+            kinds.insert(INBOX.to_owned());
+        }
         Ok(kinds.into_iter().collect())
     }
 
     pub(super) async fn require_kind(&self, kind: &str) -> Result<(), DurableError> {
-        let Some(Err(unknown)) = self.node().map(|node| node.kind(kind)) else { return Ok(()) };
+        let Some(Err(unknown)) = self.node().map(|node| node.kind(kind)).filter(|_| kind != INBOX) else {
+            return Ok(());
+        };
         let is_known = self.takes_any_kind && is_name(kind) || self.kinds().await?.iter().any(|known| known == kind);
         if is_known { Ok(()) } else { Err(unknown) }
     }
@@ -119,7 +128,7 @@ impl Archive {
                 let head = Write { key: self.key(kind, &id), expected: page.version, version: node.new_version(), row };
                 ids.extend(head.row.is_some().then_some(id));
                 let removals = page.entries.into_iter().map(|entry| entry.key).collect();
-                writes.push(RowWrite { head, puts: Vec::new(), removals, index: index.clone() });
+                writes.push(RowWrite { removals, index: index.clone(), ..head.into() });
             }
             for written in node.write(writes).await {
                 match written {

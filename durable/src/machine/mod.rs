@@ -9,6 +9,7 @@
 //! | `permits` | which activities may run now |
 //! | `throttle` | when the rate of an activity allows its next attempt |
 //! | `scanner` | when to look for due records |
+//! | `relay` | which messages of the inbox go to their children, and when to poll |
 //! | `control` | when to write the hub's control record, and which settings follow from it |
 //! | `health` | whether the node offers to host shards |
 //! | `contact` | whether the node has lost its store |
@@ -33,6 +34,7 @@ mod host;
 mod life;
 mod paging;
 mod permits;
+pub(crate) mod relay;
 pub(crate) mod roster;
 mod scanner;
 #[cfg(test)]
@@ -108,12 +110,14 @@ pub(crate) struct Job {
     pub(crate) work: Work,
     /// The attempt that asks for the work; `None` for scheduled work.
     pub(crate) call: Option<CallId>,
+    /// The user on whose behalf that call is made.
+    pub(crate) principal: Option<SmolStr>,
 }
 
 impl Job {
     pub(crate) fn new(record: &Record, work: Work) -> Self {
         let (state, published, logs) = (record.state.clone(), record.position().number, record.rows.logs.clone());
-        Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None }
+        Self { state, published, logs, layouts: record.rows.layouts.clone(), work, call: None, principal: None }
     }
 }
 

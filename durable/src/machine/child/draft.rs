@@ -9,6 +9,7 @@ use process_hub::core::Time;
 use process_hub::layer::Position;
 use smol_str::SmolStr;
 
+use super::inbox::Taken;
 use super::layers::Layers;
 use super::spilling::Window;
 use super::{Call, Step};
@@ -30,6 +31,7 @@ pub(super) struct Draft {
     pub(super) record: Record,
     pub(super) layers: Layers,
     pub(super) window: Window,
+    pub(super) taken: Taken,
     /// The length of the queues after the last turn, and the end of the pause if that turn has lengthened full queues.
     queued: u64,
     pub(super) rests_until: Option<Time>,
@@ -125,6 +127,7 @@ impl Draft {
             record,
             layers: Layers::default(),
             window: Window::default(),
+            taken: Taken::default(),
             rests_until: None,
             changes: 0,
             settled_at: 0,
@@ -321,9 +324,10 @@ impl Draft {
             self.record.state = Some(state);
         }
         let next = self.record.outbox.next;
+        let erases = deletes && turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
         self.changes += 1;
         turn.orders.into_iter().for_each(|order| self.apply_order(order, step));
-        if deletes && !step.kind().keep_events.is_zero() && step.shared.settings.mark >= Mark::Six {
+        if (erases || deletes && !step.kind().keep_events.is_zero()) && step.shared.settings.mark >= Mark::Six {
             let last = self.record.position();
             self.record.rows.end_events(last, step.now.wall_ms);
         }
@@ -394,6 +398,7 @@ impl Draft {
                 let failed = self.record.outbox.messages.values_mut().filter(|sent| sent.retry.attempts > 0);
                 failed.for_each(|sent| sent.retry.at_ms = step.now.wall_ms + 5_000);
             }
+            Order::EraseKeys(names) => self.erase_key_rows(names, step),
             Order::Dismiss { .. } => self.settled_at = self.changes,
             Order::Delete => rows_before.into_iter().for_each(|rows| self.record.rows = rows),
             Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) | Order::Index(_) => {}

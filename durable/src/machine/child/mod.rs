@@ -6,6 +6,7 @@
 //! | `queue` | admits calls, expires them, and releases their answers |
 //! | `calls` | runs calls and queries |
 //! | `receiving` | applies the messages of other children |
+//! | `inbox` | takes the messages of applications |
 //! | `sending` | delivers and parks the child's own messages |
 //! | `slots` | which deliveries may begin |
 //! | `asking` | takes the replies to its asks |
@@ -20,6 +21,7 @@
 //! | `storing` | loads, checks and writes the record |
 //! | `reading` | reads rows |
 //! | `cleaning` | removes the rows that are no longer needed |
+//! | `erasing` | erases messages, keys and replies for an operator |
 //! | `audit` | checks the rules at each step, in tests and simulations |
 
 mod activities;
@@ -28,6 +30,8 @@ mod audit;
 mod calls;
 mod cleaning;
 mod draft;
+mod erasing;
+mod inbox;
 mod layers;
 mod notices;
 mod queue;
@@ -124,6 +128,8 @@ pub(super) struct Child {
     /// The child's places in the host's queues.
     pub(super) ticks_at: Option<Time>,
     pub(super) sleeps_at: Option<Time>,
+    /// Whether a brief request has woken the child, and no other sort has followed.
+    pub(super) is_brief: bool,
 }
 
 /// The callback that is currently running.

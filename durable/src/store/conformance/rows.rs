@@ -155,7 +155,7 @@ impl Space {
     fn put(&self, on: Option<&RowWrite>, name: &str, removals: &[&'static str]) -> RowWrite {
         let head = self.write("c", on.map(|write| &write.head), row(name.to_owned(), None));
         let removals = removals.iter().copied().map(Bytes::from).collect();
-        RowWrite { head, puts: vec![entry(name.to_owned(), name.to_owned())], removals, index: None }
+        RowWrite { puts: vec![entry(name.to_owned(), name.to_owned())], removals, ..head.into() }
     }
 
     async fn repeats(&self, store: &impl StateStore, rows: &dyn RowStore) -> Checked {
@@ -214,6 +214,7 @@ impl Space {
         for round in 0..30 {
             let write = |racer| RowWrite {
                 index: None,
+                taken: Vec::new(),
                 head: self.write("c", head.as_ref(), row("", None).filter(|_| round % 5 != 4)),
                 puts: vec![entry(format!("{round} {racer}"), "")],
                 removals: removals.clone(),
