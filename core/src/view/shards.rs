@@ -18,6 +18,13 @@ pub(super) struct Shards {
     spreads: BTreeMap<SmolStr, Spread>,
 }
 
+/// The kind in a label of shards. A store's identity has 16 hexadecimal digits, so an application's own label, such as
+/// `store:berlin:orders`, names no kind.
+fn kind_of(label: &str) -> Option<&str> {
+    let (identity, kind) = label.strip_prefix("store:")?.split_once(':')?;
+    (identity.len() == 16 && identity.bytes().all(|digit| digit.is_ascii_hexdigit())).then_some(kind)
+}
+
 impl Shards {
     /// Records the nodes that speak an older protocol. An incarnation never changes its protocol, and is a member only
     /// after its hello has named that protocol. So nodes with equal views find the same older members.
@@ -36,7 +43,7 @@ impl Shards {
         let mut hosts: BTreeMap<(&SmolStr, &str), BTreeSet<&NodeId>> = BTreeMap::new();
         for (node, seat) in members {
             for label in seat.attributes.labels.iter() {
-                if let Some((_, kind)) = label.strip_prefix("store:").and_then(|rest| rest.split_once(':')) {
+                if let Some(kind) = kind_of(label) {
                     hosts.entry((label, kind)).or_default().insert(node);
                 }
             }

@@ -11,7 +11,7 @@ use process_hub_core::steering::{Change, Steer};
 use crate::world::build::steer;
 use crate::world::{World, id, node, spec};
 
-const LABEL: &str = "store:7:cart";
+const LABEL: &str = "store:00000000000000a7:cart";
 const NODES: [&str; 8] = ["n1", "n2", "n3", "n4", "n5", "n6", "n7", "n8"];
 
 fn shards() -> impl Iterator<Item = String> {
@@ -100,13 +100,13 @@ fn more_nodes_than_shards_get_at_most_one_each() {
 }
 
 /// Eight nodes with the shards. The ring alone gives n7 44 of them, and its capacity is 40.
-fn hosting() -> World {
+fn hosting(label: &str) -> World {
     let mut world = World::new(&NODES);
     for name in NODES {
-        world.request(name, steer(Steer::Offer { labels: [LABEL].into_iter().collect(), on: true }));
+        world.request(name, steer(Steer::Offer { labels: [label].into_iter().collect(), on: true }));
     }
     world.run_for(1_000);
-    world.start("n1", shards().map(|shard| spec(shard).requires([LABEL])).collect(), StartOptions::default()).unwrap();
+    world.start("n1", shards().map(|shard| spec(shard).requires([label])).collect(), StartOptions::default()).unwrap();
     world
 }
 
@@ -122,7 +122,7 @@ fn rest(world: &mut World) -> (usize, usize) {
 
 #[test]
 fn shards_follow_the_ring_while_an_older_node_is_a_member() {
-    let mut world = hosting();
+    let mut world = hosting(LABEL);
     assert_eq!(rest(&mut world), (40, 256));
     world.max_protocol = 5;
     world.join("old", 1, false);
@@ -133,8 +133,13 @@ fn shards_follow_the_ring_while_an_older_node_is_a_member() {
 }
 
 #[test]
+fn children_with_a_similar_label_follow_the_ring() {
+    assert_eq!(rest(&mut hosting("store:berlin:cart")), (44, 256));
+}
+
+#[test]
 fn a_cordon_moves_no_shard() {
-    let mut world = hosting();
+    let mut world = hosting(LABEL);
     for name in ["n6", "n7"] {
         world.request(name, steer(Steer::Cordon));
         assert_eq!(rest(&mut world), (40, 256));
@@ -143,7 +148,7 @@ fn a_cordon_moves_no_shard() {
 
 #[test]
 fn a_pin_overrides_the_spread() {
-    let mut world = hosting();
+    let mut world = hosting(LABEL);
     let act = Steer::Migrate { id: id("cart.shard.233"), to: node("n7"), timeout: Duration::from_secs(5) };
     world.request("n1", steer(act));
     assert_eq!(rest(&mut world), (41, 257));

@@ -6,7 +6,7 @@ use process_hub_core::request::StartOptions;
 use process_hub_core::steering::Steer;
 use process_hub_simtests::scenario::Cluster;
 
-const LABEL: &str = "store:7:cart";
+const LABEL: &str = "store:00000000000000a7:cart";
 
 fn host_shards(c: &mut Cluster, node: &str) {
     c.steer(node, Steer::Labels([LABEL].into_iter().collect())).expect("it may have labels");
