@@ -118,7 +118,7 @@ pub(crate) const EXPECTED_OF_STRATEGIES: [&str; 17] = [
 ];
 
 /// Expected faults that occur in only one of several hundred seeds. They are required only in long sweeps.
-pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 34] = [
+pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 35] = [
     "child_defers_move",
     "lag",
     "state_write_stalled",
@@ -153,6 +153,7 @@ pub(crate) const EXPECTED_IN_LONG_SWEEPS: [&str; 34] = [
     "take_refused",
     "trial_refused_newcomer",
     "trial_setting",
+    "trial_shards",
 ];
 
 /// Returns the counter names of the drills that a sweep must run. Some drills fit only one seed in two hundred.

@@ -38,6 +38,7 @@ mod trial;
 mod trial_getters;
 mod trial_relays;
 mod trial_settings;
+mod trial_shards;
 mod trial_steering;
 
 pub use nearest_pass::beside;

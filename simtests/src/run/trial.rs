@@ -25,6 +25,8 @@ const OPERATION: u64 = u64::MAX / 2;
 const REFUSED: u32 = 300_000;
 /// One seed in this many has a trial, because a trial takes a third as long as a run.
 const SAMPLE: u64 = 4;
+/// One further seed in this many has the trial with shards.
+const SHARDS_SAMPLE: u64 = 4 * SAMPLE;
 /// How long the last node without a disk dials absent nodes that do not answer, before it leaves.
 const HEIR_SEARCH: u64 = 3 * SECOND;
 /// The timeout of a trial's requests, and the deadline of its leaves.
@@ -41,10 +43,12 @@ impl Run {
         }
         let is_balanced = matches!(self.world.hub_in_effect().distribution, Distribution::CentralizedLoadBalancer(_));
         let drawn = self.setup.seed.is_multiple_of(if is_balanced { SAMPLE / 2 } else { SAMPLE });
+        let is_by_ring = self.world.hub_in_effect().distribution == Distribution::ConsistentHashing;
+        let has_shards = is_by_ring && self.setup.seed % SHARDS_SAMPLE == SHARDS_SAMPLE - 1;
         // Under a quorum, run a trial only if all nodes are present: after losing nodes for good, the quorum may not
         // survive another loss.
         let spare = self.bounds().lease == 0 || (0..self.setup.nodes).all(|host| core.contains(&host));
-        if !drawn || !spare || core.len() < 2 || self.is_over() {
+        if !(drawn || has_shards) || !spare || core.len() < 2 || self.is_over() {
             return;
         }
         if self.world.steered {
@@ -55,6 +59,9 @@ impl Run {
         self.wait_until_idle(core);
         let mut random = Random::new(self.setup.seed, Stream::Trial);
         self.world.tell(&Seen::Healed { core });
+        if has_shards {
+            return self.spread_shards(core, &mut random);
+        }
         self.ask(core, &mut random);
         self.move_some(core, &mut random);
         if random.chance(250_000) {

@@ -1,0 +1,101 @@
+//! A trial with the shards of a durable kind. It starts only shards that the spread diverts from the ring's owner, since
+//! the others are placed like any child with a label.
+
+use process_hub_core::Hub;
+use process_hub_core::driver::{Reply, Request};
+use process_hub_core::hashing::{Ring, Spread, stable_hash};
+use process_hub_core::id::{ChildId, NodeId};
+use process_hub_core::request::{StartOutcome, Status};
+use process_hub_core::spec::Labels;
+use process_hub_core::steering::Steer;
+
+use super::Run;
+use super::join::NEW_CHILD;
+use super::trial::TRIAL_TIMEOUT;
+use crate::base::names::node_name;
+use crate::base::random::Random;
+use crate::base::{HostId, SECOND};
+use crate::oracles::seen::Seen;
+
+/// The weight of one node. The others then have small shares, which the ring often exceeds.
+const HEAVY: u32 = 8;
+/// How many kinds a trial searches for one with diverted shards.
+const KINDS: usize = 64;
+/// The most shards that a trial starts.
+const STARTED: usize = 4;
+
+/// The label of a kind with diverted shards, and some of these shards with their owners.
+fn diverted_shards(hub: &Hub, core: &[HostId]) -> Option<(Labels, Vec<(ChildId, NodeId)>)> {
+    let is_host = |name: &NodeId| core.iter().any(|host| node_name(*host) == *name);
+    let hosts = hub.steering().nodes.into_iter().filter(|(name, node)| is_host(name) && !node.draining);
+    let ring = Ring::new(hosts.map(|(name, node)| (name, node.weight)));
+    (0..KINDS).find_map(|number| {
+        let kind = format!("kind{number}");
+        let spread = Spread::new(&ring, &kind, |_| true);
+        let diverted = (0..256).filter_map(|number| {
+            let id = ChildId::new(format!("{kind}.shard.{number}")).ok()?;
+            let owner = spread.diverted_to(stable_hash(id.as_str().as_bytes()))?.clone();
+            Some((id, owner))
+        });
+        let shards: Vec<(ChildId, NodeId)> = diverted.take(STARTED).collect();
+        let label = format!("store:00000000000000a7:{kind}");
+        let labels: Labels = [label.as_str()].into_iter().collect();
+        (!shards.is_empty()).then_some((labels, shards))
+    })
+}
+
+impl Run {
+    /// Starts diverted shards. Then a node crashes and returns, which changes the spread twice.
+    pub(super) fn spread_shards(&mut self, core: &[HostId], random: &mut Random) {
+        let (Some(heavy), Some(by), Some(victim)) = (random.pick(core), random.pick(core), random.pick(core)) else {
+            return;
+        };
+        self.world.steer(heavy, Steer::Weight(HEAVY));
+        self.agree(core);
+        let hub = self.world.hub(by).filter(|hub| hub.protocol() >= Spread::SINCE && !self.is_over());
+        let Some((labels, shards)) = hub.and_then(|hub| diverted_shards(hub, core)) else { return };
+        self.world.count("trial_shards");
+        self.offer_shards(core, &labels);
+        for (id, owner) in &shards {
+            self.start_shard(core, by, id, &labels);
+            self.expect_within(by, "a shard", self.bounds().answers, |run| {
+                let found = run.world.hub(by).and_then(|hub| hub.owner(id));
+                (found != Some(owner)).then(|| format!("{id} belongs to {found:?} instead of {owner}"))
+            });
+        }
+        if self.is_over() {
+            return;
+        }
+        self.world.crash(victim, random.coin());
+        self.run_until(self.world.now + random.log_between(1, 20 * SECOND));
+        self.world.boot(victim, false);
+        self.agree(core);
+        self.offer_shards(core, &labels);
+    }
+
+    fn offer_shards(&mut self, core: &[HostId], labels: &Labels) {
+        if !self.is_over() {
+            self.world.tell(&Seen::Healed { core });
+            core.iter().for_each(|host| self.world.steer(*host, Steer::Labels(labels.clone())));
+            self.agree(core);
+        }
+    }
+
+    fn start_shard(&mut self, core: &[HostId], by: HostId, id: &ChildId, labels: &Labels) {
+        if self.is_over() {
+            return;
+        }
+        self.world.tell(&Seen::Healed { core });
+        self.asked += 1;
+        let mut start = self.start_of(NEW_CHILD + self.asked, by, core, TRIAL_TIMEOUT);
+        if let Request::Start { children, .. } = &mut start {
+            (children[0].id, children[0].requires) = (id.clone(), labels.clone());
+        }
+        self.answered(
+            by,
+            "the start of a shard",
+            start,
+            |reply| matches!(reply, Reply::Start(Ok(StartOutcome::Done(result))) if result.status == Status::Ok),
+        );
+    }
+}
