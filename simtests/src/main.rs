@@ -9,7 +9,9 @@ use std::process::{self, ExitCode};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
+use process_hub_core::config::Partition;
 use process_hub_simtests::decisions::Decisions;
+use process_hub_simtests::scenario::traffic_table;
 use process_hub_simtests::{
     Branch, Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
     replay_with_history, run, run_with_history, short_chains, shrink, story, sweep,
@@ -105,6 +107,15 @@ enum Command {
         /// Compares it with this file instead of printing it.
         #[arg(long, value_name = "FILE")]
         check: Option<PathBuf>,
+    },
+    /// Counts the messages of a cold start, a join, a crash and a leave by their sort, as Markdown.
+    Traffic {
+        /// How many nodes.
+        #[arg(long, default_value_t = 32, value_parser = clap::value_parser!(u16).range(5..=128))]
+        nodes: u16,
+        /// The partition strategy, such as `majority:32`.
+        #[arg(long, default_value = "divergence")]
+        partition: Partition,
     },
     /// Writes the trace hashes of some seeds of each profile.
     Golden {
@@ -259,6 +270,9 @@ fn main() -> ExitCode {
         Command::PartitionTable { check } => {
             return known("partition-table", &process_hub_simtests::partition_table(), check.as_deref());
         }
+        Command::Traffic { nodes, partition } => {
+            return known("traffic", &traffic_table(usize::from(*nodes), partition), None);
+        }
         Command::Golden { check } => {
             let traces = process_hub_simtests::golden_traces(process_hub_simtests::GOLDEN_SEEDS);
             return known("golden", &traces, check.as_deref());
@@ -293,6 +307,7 @@ fn main() -> ExitCode {
             };
         }
         Command::PartitionTable { .. }
+        | Command::Traffic { .. }
         | Command::Chains { .. }
         | Command::Golden { .. }
         | Command::Replay { .. }

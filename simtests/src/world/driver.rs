@@ -9,6 +9,7 @@ use super::World;
 use super::host::{Arrival, Running};
 use super::moment::Moment;
 use super::net::{Frame, Letter};
+use super::traffic::Sort;
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::oracles::seen::Seen;
@@ -106,6 +107,9 @@ impl World {
         });
         let Some((link, dir)) = way else { return self.lose(number, "there was no link") };
         self.sent[host] += 1;
+        if let Some(traffic) = &mut self.traffic {
+            *traffic.entry(Sort::of(&message)).or_default() += 1;
+        }
         if let Message::Hub { body: HubMessage::Batch { batch, .. }, .. } = &message
             && !(batch.starts.is_empty() && batch.stops.is_empty() && batch.rows.is_empty() && batch.gone.is_empty())
         {

@@ -40,6 +40,7 @@ mod steering;
 mod step_size;
 pub(crate) mod story;
 mod trace;
+pub(crate) mod traffic;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -169,6 +170,8 @@ pub(crate) struct World {
     pub(crate) counts: BTreeMap<&'static str, u64>,
     pub(crate) sent: Vec<u64>,
     pub(crate) batches: u64,
+    /// The messages sent, by their sort, while a scenario counts them.
+    pub(crate) traffic: Option<traffic::Traffic>,
     /// Hosts that an operator restarts one after the other.
     pub(crate) rollout: Option<Rollout>,
     pub(crate) settings: Settings,
@@ -229,6 +232,7 @@ impl World {
             counts: BTreeMap::new(),
             sent: vec![0; count],
             batches: 0,
+            traffic: None,
             rollout: None,
             settings: Settings::default(),
             left: Vec::new(),

@@ -17,6 +17,7 @@ mod counts;
 mod homes;
 mod moves;
 mod outages;
+mod traffic;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -33,6 +34,7 @@ use process_hub_core::request::{
 use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError};
 
+pub use self::traffic::{Cost, traffic_table};
 use crate::base::HostId;
 use crate::base::names::{address, counter, hub_id};
 use crate::oracles::bounds::bounds;
