@@ -15,6 +15,9 @@ use crate::id::HubId;
 #[cfg(feature = "sabotage")]
 use crate::sabotage::Sabotage;
 
+/// The most nodes of a small hub.
+const SMALL: usize = 8;
+
 /// The configuration of a hub. For the [`HubConfig::shared_fields`], it holds only the values that this node would like
 /// (its *wish*). The node joins with the hub's current values, which change once all members want the same new ones.
 /// All other fields are local to each node.
@@ -84,7 +87,8 @@ pub struct HubConfig {
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub window: Option<usize>,
-    /// Overrides [`limits::SLICE`] and [`limits::PASS`], so that small simulations need several steps.
+    /// Overrides [`limits::SLICE`] and [`limits::PASS`], so that small simulations need several steps. They then also
+    /// merge changes of the view, as large hubs do.
     #[cfg(feature = "buggify")]
     #[serde(skip)]
     pub slice: Option<usize>,
@@ -145,6 +149,14 @@ impl HubConfig {
         return self.slice.unwrap_or(limits::PASS);
         #[cfg(not(feature = "buggify"))]
         limits::PASS
+    }
+
+    /// The size of a hub of `nodes` nodes, if that is so large that a message from each node to each other is costly.
+    /// A simulation with a small slice counts each node four times.
+    pub(crate) fn large_size(&self, nodes: usize) -> Option<usize> {
+        #[cfg(feature = "buggify")]
+        let nodes = if self.slice.is_some() { nodes * 4 } else { nodes };
+        (nodes > SMALL).then_some(nodes)
     }
 
     /// A configuration with default settings for the hub `id`.

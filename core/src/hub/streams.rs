@@ -21,14 +21,15 @@ impl Hub {
         invariant!(peer.is_accepted(), "a stream begins before the hello of {node} is accepted");
         let phase = self.presence.greeting_phase(self.phase);
         opening.phase(phase);
-        if phase != self.phase {
-            self.outbox.phase(self.phase);
-        }
         opening.attributes(self.attributes.clone());
         if let Some(pause) = self.placement.pause() {
             opening.pause(pause.clone());
         }
         self.sync.begin_stream(step, own!(self), peer, above, opening, self.outbox.op());
+        if phase != self.phase {
+            let add = |outbox: &mut Outbox| outbox.phase(self.phase);
+            self.sync.repeat(step, own!(self), &mut self.peers, &mut self.outbox, node, add);
+        }
         self.end_grants_with(step, node);
     }
 
@@ -117,10 +118,8 @@ impl Hub {
         if had_installed {
             self.doubt_view(step, from);
         }
-        // Announce the installed view again: the member may have dropped this node's earlier announcement, and be
-        // waiting for it.
-        if let Some(mark) = self.quorum.marked().filter(|_| had_installed || self.view.has(&member)) {
-            self.outbox.installed(mark);
+        if had_installed || self.view.has(&member) {
+            self.sync.repeat_mark(step, own!(self), &mut self.peers, &mut self.outbox, from);
         }
         self.end_grants_with(step, from);
     }

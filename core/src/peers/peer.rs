@@ -15,7 +15,7 @@ use crate::time::{Time, earlier};
 use crate::view::View;
 
 /// The first wait before a hello without an answer is repeated; doubles up to [`HELLO_MAX`].
-const HELLO_MIN: Duration = Duration::from_millis(500);
+pub(super) const HELLO_MIN: Duration = Duration::from_millis(500);
 /// The longest wait between hellos. A node that does not run the hub gets one at this interval.
 const HELLO_MAX: Duration = Duration::from_secs(15);
 

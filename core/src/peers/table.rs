@@ -3,8 +3,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use crate::config::HubConfig;
 use crate::id::{Member, NodeId};
-use crate::peers::peer::Peer;
+use crate::peers::peer::{HELLO_MIN, Peer};
 use crate::sync::Channel;
 use crate::time::Time;
 
@@ -50,6 +51,16 @@ impl Peers {
     /// The peers whose hellos were accepted.
     pub(crate) fn accepted(&self) -> impl Iterator<Item = &Peer> {
         self.values().filter(|peer| peer.is_accepted())
+    }
+
+    /// How many peers share the hub, or may yet answer this node's first hello.
+    pub(crate) fn expected(&self, now: Time) -> usize {
+        self.values().filter(|peer| peer.is_accepted() || now < peer.since + HELLO_MIN).count()
+    }
+
+    /// Whether these peers and this node make a large hub.
+    pub(crate) fn are_many(&self, config: &HubConfig, now: Time) -> bool {
+        config.large_size(self.expected(now) + 1).is_some()
     }
 
     /// The names of the peers that `is_wanted` accepts.

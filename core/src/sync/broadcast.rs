@@ -76,6 +76,45 @@ impl Synchronizer {
         }
     }
 
+    /// Sends `to` this node's mark again, since `to` may have dropped it.
+    pub(crate) fn repeat_mark(
+        &self,
+        step: &mut Step<'_>,
+        own: &Own<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        to: &NodeId,
+    ) {
+        let Some(mark) = own.quorum.marked() else { return };
+        // An unfinished listing ends with the mark.
+        if !(peers.are_many(own.config, step.now) && self.listing.contains(to)) {
+            self.repeat(step, own, peers, outbox, to, |outbox| outbox.installed(mark));
+        }
+    }
+
+    /// Sends what `add` adds, which is news only to `to`. A large hub spares the other members the batch, unless a
+    /// broadcast is due anyway. Under gossip a stream has no batch of its own behind its listing.
+    pub(crate) fn repeat(
+        &self,
+        step: &mut Step<'_>,
+        own: &Own<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        to: &NodeId,
+        add: impl FnOnce(&mut Outbox),
+    ) {
+        let follows_log = own.config.synchronization.passes_on() && !self.listing.contains(to);
+        if follows_log || !outbox.is_empty() || !peers.are_many(own.config, step.now) {
+            return add(outbox);
+        }
+        let Some(channel) = peers.channel_mut(to) else { return };
+        let mut only = Outbox::of(own.config);
+        add(&mut only);
+        for (batch, bytes) in only.take() {
+            channel.push(step, &Arc::new(Batch { log: self.log, ..batch }), bytes, outbox.op());
+        }
+    }
+
     /// The earliest time of the next broadcast.
     pub(crate) fn broadcast_at(&self) -> Time {
         self.pace.next()
