@@ -130,7 +130,9 @@ impl Hub {
     /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
     pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
-        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
+        // A member often comes up together with its link. A second hello would restart the streams and the comparisons.
+        let is_repeat = peer.is_just_greeted(step.now) && self.peers.are_many(&self.config, step.now);
+        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
         if greets {
             self.send_hello(step, &member.node, true);
         }
