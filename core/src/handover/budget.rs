@@ -142,7 +142,7 @@ impl Migrations {
         let until = now + 2 * site.config.stop_timeout;
         match *act {
             Act::StandBy { inherits } => {
-                return self.add_taker(sequence, Taker::standby(key.clone(), inherits, site.view.epoch(), until));
+                return self.add_taker(sequence, Taker::standby(key.clone(), inherits, site.view.serial(), until));
             }
             Act::Replace => self.comes(sequence, until),
             _ => {}

@@ -139,7 +139,7 @@ impl Migrations {
         self.renewing.remove(&sequence);
         let (attempt, deadline) = (self.next_attempt(), site.way(key).query_timeout);
         let mut source = Source::new(key.clone(), attempt, step.now, deadline);
-        (source.yields, source.granted_in) = (yields, site.view.epoch());
+        (source.yields, source.granted_in) = (yields, site.view.serial());
         self.add_source(sequence, source);
         let (hub, id) = (step.hub.clone(), key.id.clone());
         step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
@@ -256,7 +256,7 @@ impl Migrations {
         match (source.stage, act) {
             (Stage::Freezing | Stage::Frozen, Some(Act::End(why))) => return Some(Next::Stop(why)),
             (Stage::Freezing, act) => {
-                (source.yields, source.granted_in) = (act == Some(Act::Keep { yields: true }), site.view.epoch());
+                (source.yields, source.granted_in) = (act == Some(Act::Keep { yields: true }), site.view.serial());
             }
             (Stage::Frozen, Some(Act::Keep { yields })) => {
                 (source.stage, source.until, source.yields) = (Stage::Ending, None, yields);
@@ -307,7 +307,8 @@ impl Migrations {
         let frozen = self.source(sequence).is_some_and(|source| source.stage == Stage::Frozen);
         let handover = sending.why == StateUse::Handover;
         // A new view may only have given the child another target. That needs no back-off, unless the freeze was long.
-        let is_redirected = |source: &Source| source.granted_in != site.view.epoch() && step.now < source.since + RETRY;
+        let is_redirected =
+            |source: &Source| source.granted_in != site.view.serial() && step.now < source.since + RETRY;
         let backs_off = !self.source(sequence).is_some_and(is_redirected);
         match receiver(site, key, sending) {
             // Check the child again later: the outcome may depend on a membership change that is not applied here yet.
@@ -385,7 +386,7 @@ impl Migrations {
     pub(super) fn give_up(&mut self, now: Time, view: &View, sequence: u64) -> Option<Next> {
         let source = self.source(sequence)?;
         invariant!(!source.is_committed(), "[commit] a move is given up after `Commit`");
-        if source.yields && source.granted_in == view.epoch() {
+        if source.yields && source.granted_in == view.serial() {
             return Some(Next::Stop(StopReason::Superseded));
         }
         // After a long freeze the back-off grows, so that the copy is not frozen most of the time.

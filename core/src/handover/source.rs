@@ -45,7 +45,7 @@ pub(crate) struct Source {
     pub(super) tried: bool,
     /// Whether the copy has lost a conflict with a duplicate, which is to merge its state.
     pub(super) yields: bool,
-    /// The epoch (number) of the view in which the child's home (its deciding node) ordered this copy to move or to
+    /// The serial number of the view in which the child's home (its deciding node) ordered this copy to move or to
     /// yield.
     pub(super) granted_in: u64,
     pub(super) sending: Option<Sending>,

@@ -183,7 +183,7 @@ impl Migrations {
             return None;
         }
         if !standby {
-            self.add_taker(header.to, Taker::new(key.clone(), false, site.view.epoch()));
+            self.add_taker(header.to, Taker::new(key.clone(), false, site.view.serial()));
         }
         if let Some(taker) = self.taker_mut(header.to) {
             taker.transfer.insert(Transfer::new(header.target(), header.attempt, why, len, checksum, step.now)).state =
@@ -403,8 +403,8 @@ impl Migrations {
         None
     }
 
-    /// The epoch of the view in which a standby's token was issued.
-    pub(crate) fn standby_epoch(&self, sequence: u64) -> Option<u64> {
+    /// The serial number of the view in which a standby's token was issued.
+    pub(crate) fn standby_view(&self, sequence: u64) -> Option<u64> {
         self.taker(sequence).map(|taker| taker.view)
     }
 

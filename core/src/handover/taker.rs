@@ -122,7 +122,7 @@ pub(crate) struct Taker {
     pub(super) stands_by: bool,
     /// Whether the predecessor had already ended, leaving a kept state, when this copy was started.
     pub(super) inherits: bool,
-    /// The epoch (number) of the membership view in which this copy's fencing token was issued.
+    /// The serial number of the view in which this copy's fencing token was issued.
     pub(super) view: u64,
     pub(super) transfer: Option<Transfer>,
     /// Until when this copy counts against the budget for concurrent moves if no state is offered to it. The limit is

@@ -189,7 +189,7 @@ impl Hub {
             self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
             "[state-first] a standby serves without its state"
         );
-        let is_outdated = self.migrations.standby_epoch(sequence) != Some(self.view.epoch());
+        let is_outdated = self.migrations.standby_view(sequence) != Some(self.view.serial());
         reached!(TokenRenewedToServe, if is_outdated);
         // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:
         // another member may have issued a higher one.

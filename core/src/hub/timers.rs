@@ -10,6 +10,8 @@ use crate::time::{Time, earlier};
 enum Timer {
     /// A lease needs renewal or expires, a wait for old leases ends, or a lost member stops counting as lost.
     Quorum,
+    /// This node stops holding its mark of the view.
+    Mark,
     /// Members that have not confirmed (marked) the new view in time are removed from it.
     Barrier,
     /// Runs anti-entropy and prunes old history, once per `sync_interval`.
@@ -60,8 +62,9 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 23] = [
         Self::Quorum,
+        Self::Mark,
         Self::Barrier,
         Self::Sync,
         Self::Load,
@@ -116,6 +119,7 @@ impl Hub {
         let takes_part = self.phase != Phase::Joining;
         match timer {
             Timer::Quorum => self.quorum.deadline(takes_part),
+            Timer::Mark => self.view.held_until(),
             Timer::Barrier => self.view.deadline().filter(|_| takes_part),
             Timer::Sync => Some(self.sync.sync_at()),
             Timer::Load => self.placement.load_at(),
@@ -145,6 +149,7 @@ impl Hub {
     fn expire(&mut self, step: &mut Step<'_>, timer: Timer) {
         match timer {
             Timer::Quorum => self.expire_quorum(step),
+            Timer::Mark => self.release_mark(step),
             Timer::Barrier => self.expire_view(step),
             Timer::Sync => self.anti_entropy(step),
             Timer::Load => self.placement.ask_for_load(step, site!(self)),

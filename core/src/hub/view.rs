@@ -8,8 +8,9 @@ use crate::hub::work::Job;
 use crate::hub::{Hub, Step};
 use crate::id::NodeId;
 use crate::peers::peer::Peer;
+use crate::protocol::Phase;
 use crate::registry::Key;
-use crate::view::seats;
+use crate::view::{Tenure, seats};
 
 impl Hub {
     /// Installs and announces a new view if the members have changed, or if rebalancing was paused or resumed. Repeats
@@ -44,7 +45,8 @@ impl Hub {
         // children.
         unseated.iter().for_each(|node| self.requests.doubt_stops(topology!(self), node));
         let ring = self.view.ring().clone();
-        self.view.replace(&self.peers, members, self.placement.pause(), step.now + self.barrier());
+        let (span, tenure) = ((step.now, step.now + self.barrier()), self.tenure());
+        self.view.replace(span, &self.config, &self.peers, members, self.placement.pause(), tenure);
         if site!(self).acts_alone() {
             // Autonomous nodes act on the new placement at once, without waiting for all members to install the view.
             let ranges = self.view.moved_since(&ring, &self.registry.children(self.config.few()));
@@ -63,8 +65,17 @@ impl Hub {
         true
     }
 
+    fn tenure(&self) -> Tenure {
+        match (self.phase, self.presence.greeting_phase(self.phase)) {
+            (Phase::Joining, _) => Tenure::Joining,
+            (_, Phase::Joining) => Tenure::New,
+            _ => Tenure::Settled,
+        }
+    }
+
     /// Adopts a higher epoch (view number) if another member has announced the same set of members under that epoch.
     pub(super) fn follow_epoch(&mut self, step: &mut Step<'_>) {
+        self.view.review_hold(&self.peers);
         if let Some(epoch) = self.view.epoch_to_follow(&self.peers) {
             reached!(EpochFollowed);
             self.renew_view(step, epoch);
@@ -74,6 +85,13 @@ impl Hub {
     /// Installs the same members under a higher epoch.
     pub(super) fn renew_view(&mut self, step: &mut Step<'_>, epoch: u64) {
         self.view.follow(epoch, step.now + self.barrier());
+        self.begin_to_mark(step);
+    }
+
+    /// Marks the view whose mark this node has held.
+    pub(super) fn release_mark(&mut self, step: &mut Step<'_>) {
+        reached!(HeldMarkReleased);
+        self.view.release(&self.peers, step.now + self.barrier());
         self.begin_to_mark(step);
     }
 
@@ -124,7 +142,7 @@ impl Hub {
     /// Publishes the claims (registry entries) of starting instances, a slice at a time, and then marks the view. The
     /// mark announces that this node has installed the view, and has published all its claims.
     fn claim_starting(&mut self, step: &mut Step<'_>) {
-        let Some(from) = self.view.claiming() else { return };
+        let Some(from) = self.view.claiming().filter(|_| !self.view.is_held()) else { return };
         let starting = self.supervisor.starting_after(from).take(self.config.slice());
         let starting: Vec<(u64, Key)> = starting.map(|(sequence, key)| (sequence, key.clone())).collect();
         self.view
@@ -141,7 +159,7 @@ impl Hub {
     /// Whether claims (registry entries) of starting instances remain to be published, and the outbox has room for
     /// them.
     pub(super) fn has_claims_to_publish(&self) -> bool {
-        self.view.claiming().is_some() && !self.outbox.is_full()
+        self.view.claiming().is_some() && !self.view.is_held() && !self.outbox.is_full()
     }
 
     pub(super) fn continue_claiming(&mut self, step: &mut Step<'_>) {

@@ -20,6 +20,12 @@ pub struct Mark {
     pub ballot: u64,
 }
 
+impl Mark {
+    /// Stands for a mark that its sender holds back. It matches no view, since epochs start at 1. A receiver needs some
+    /// mark in a stream to notice later that the sender has dropped it (rule H4 in `docs/placement.md`).
+    pub(crate) const HELD: Self = Self { view: 0, number: 0, ballot: 0 };
+}
+
 /// Whether a member counts towards a quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Standing {

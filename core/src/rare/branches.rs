@@ -52,6 +52,8 @@ branches! {
     SidesMeet,
     /// A member has announced a view with the same members under a higher epoch, so this node adopts that epoch.
     EpochFollowed,
+    /// A node marks a view after it has held its mark, because changes came close together.
+    HeldMarkReleased,
     /// A node delays leaving because a joining node still needs the set of declared children from it.
     LeaveDeferred,
     // Grants

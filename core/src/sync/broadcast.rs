@@ -9,7 +9,7 @@ use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::placement::Placement;
-use crate::protocol::{Batch, Phase, Snapshot};
+use crate::protocol::{Batch, Mark, Phase, Snapshot};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::requests::{Change, Number, Requests};
@@ -35,6 +35,13 @@ pub(crate) struct Own<'a> {
     pub(crate) requests: &'a Requests,
     pub(crate) placement: &'a Placement,
     pub(crate) labels: &'a Labels,
+}
+
+impl Own<'_> {
+    /// The mark that a new or doubted stream gets.
+    fn mark(&self) -> Option<Mark> {
+        self.quorum.marked().or(self.view.is_held().then_some(Mark::HELD))
+    }
 }
 
 impl Synchronizer {
@@ -85,7 +92,7 @@ impl Synchronizer {
         outbox: &mut Outbox,
         to: &NodeId,
     ) {
-        let Some(mark) = own.quorum.marked() else { return };
+        let Some(mark) = own.mark() else { return };
         // An unfinished listing ends with the mark.
         if !(peers.are_many(own.config, step.now) && self.listing.contains(to)) {
             self.repeat(step, own, peers, outbox, to, |outbox| outbox.installed(mark));
@@ -208,7 +215,7 @@ impl Synchronizer {
             // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
             // instance or installed view to report.
             part.phase(own.phase);
-            if let Some(mark) = own.quorum.marked() {
+            if let Some(mark) = own.mark() {
                 part.installed(mark);
             }
         }

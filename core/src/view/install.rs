@@ -1,9 +1,10 @@
-//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 in `docs/placement.md`). A
+//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 and V5 in `docs/placement.md`). A
 //! member *marks* a view by announcing that it has installed it, after publishing all its claims (records of its
 //! instances). A view is *complete* once all members have marked it.
 
 use alloc::vec::Vec;
 
+use crate::config::HubConfig;
 use crate::hook::{HookEvent, TopologyChange};
 use crate::hub::Step;
 use crate::id::{Member, NodeId};
@@ -13,6 +14,8 @@ use crate::protocol::{Pause, Phase};
 use crate::quorum::Quorum;
 use crate::settings::Settings;
 use crate::time::Time;
+use crate::view::barrier::Barrier;
+use crate::view::merge::{Pace, Tenure};
 use crate::view::{LAST_EPOCH, Marked, Members, Seat, View};
 
 /// The members that a view would have now: this node, and the peers that take part and that the quorum admits.
@@ -37,20 +40,61 @@ impl View {
         self.members == *members && self.pause == *pause
     }
 
-    /// Installs the next view, under the epoch that the peers have marked for it or under a new one.
-    pub(crate) fn replace(&mut self, peers: &Peers, members: Members, pause: &Option<Pause>, deadline: Time) {
+    /// Installs the next view, under the epoch that the peers have marked for it or under a new one. If this node holds
+    /// its mark, [`View::release`] chooses the epoch.
+    pub(crate) fn replace(
+        &mut self,
+        (now, deadline): (Time, Time),
+        config: &HubConfig,
+        peers: &Peers,
+        members: Members,
+        pause: &Option<Pause>,
+        tenure: Tenure,
+    ) {
         let is_new = |node: &NodeId| !self.members().contains_key(node);
         let acted = |node: &NodeId| peers.get(node).is_some_and(Peer::has_acted);
         let meets = members.keys().any(|node| is_new(node) && acted(node));
         self.pause.clone_from(pause);
-        let before = self.epoch;
+        let (before, was_held) = (self.epoch, self.is_held());
+        let nodes = (peers.expected(now) + 1).max(self.members.len());
+        let pace = config.large_size(nodes).map(|nodes| Pace::new(nodes, config.barrier_timeout));
+        let gone: Vec<NodeId> = self.members.keys().filter(|node| !members.contains_key(*node)).cloned().collect();
         self.install(members, deadline);
-        self.meet(self.marked(peers));
-        invariant!(self.epoch > before || before == LAST_EPOCH, "[epochs] a new view has an old epoch");
+        self.merger.change(now, pace, tenure, &gone);
+        if self.is_held() {
+            self.review_hold(peers);
+        } else {
+            self.meet(self.marked(peers));
+        }
+        invariant!(self.epoch > before || was_held || before == LAST_EPOCH, "[epochs] a new view has an old epoch");
         if meets {
             reached!(SidesMeet);
             self.doubt(deadline);
         }
+    }
+
+    /// Whether this node holds its mark back, because it expects another change.
+    pub(crate) fn is_held(&self) -> bool {
+        self.merger.holds()
+    }
+
+    pub(crate) fn held_until(&self) -> Option<Time> {
+        self.merger.deadline()
+    }
+
+    /// Makes a held mark due at once if half of the members have marked this view under any epoch: they wait for it.
+    pub(crate) fn review_hold(&mut self, peers: &Peers) {
+        let marks = || peers.values().filter_map(|peer| peer.channel.inbound().installed);
+        if self.is_held() && 2 * marks().filter(|mark| mark.view == self.hash).count() >= self.members.len() {
+            self.merger.hurry();
+        }
+    }
+
+    /// Ends the hold, and chooses the epoch to mark.
+    pub(crate) fn release(&mut self, peers: &Peers, deadline: Time) {
+        self.merger.release();
+        self.meet(self.marked(peers));
+        self.barrier = Barrier::until(deadline);
     }
 
     /// A higher epoch under which a peer has marked the same members.

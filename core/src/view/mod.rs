@@ -3,6 +3,7 @@
 
 mod barrier;
 mod install;
+mod merge;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::string::String;
@@ -13,6 +14,8 @@ use smallvec::SmallVec;
 
 use self::barrier::Barrier;
 pub(crate) use self::install::seats;
+use self::merge::Merger;
+pub(crate) use self::merge::Tenure;
 use crate::config::{Distribution, HubConfig, Redundancy};
 use crate::hashing::{Ring, Subject, moved_owners, stable_hash};
 use crate::id::{Boot, Member, NodeId};
@@ -89,9 +92,12 @@ pub(crate) struct View {
     /// The last pause or resume of rebalancing. Each of them creates a new view, and so cancels all pending placement
     /// orders at once.
     pause: Option<Pause>,
-    /// The number of the view, which grows with each installed view. Members agree on one epoch for the same set of
-    /// members, so that announcements of an earlier view of that set never count again.
+    /// The number of the view, which grows with each view that this node marks. Members agree on one epoch for the same
+    /// set of members, so that announcements of an earlier view of that set never count again.
     epoch: u64,
+    /// How many views have taken over the epoch of a view whose mark was held.
+    merged: u64,
+    merger: Merger,
     /// The hash ring of the members that can own children. They have points on it only under consistent hashing.
     ring: Ring,
     /// This node's index among the ring's nodes, if it can own children.
@@ -136,6 +142,8 @@ impl View {
             hash: 0,
             pause: None,
             epoch: 0,
+            merged: 0,
+            merger: Merger::default(),
             since: Vec::new(),
             ring,
             mine: None,
@@ -177,6 +185,11 @@ impl View {
     /// The epoch (view number) under which the view was installed. Epochs start at 1.
     pub(crate) fn epoch(&self) -> u64 {
         self.epoch
+    }
+
+    /// A local number that grows with each installed view, even if the epoch does not.
+    pub(crate) fn serial(&self) -> u64 {
+        self.epoch + self.merged
     }
 
     /// Adopts the epoch (view number) that other members have announced for the same set of members, or takes one above
@@ -273,8 +286,7 @@ impl View {
         (!self.complete).then_some(self.barrier.deadline)
     }
 
-    /// Installs a view of these members, under an epoch that this node has not used before. The view is not complete
-    /// yet.
+    /// Installs a view of these members, under an epoch that this node has not marked. The view is not complete yet.
     pub(crate) fn install(&mut self, members: Members, deadline: Time) {
         let before = self.ring.clone();
         let gone: Vec<NodeId> =
@@ -299,7 +311,11 @@ impl View {
             self.candidates = members.iter().filter(|(_, seat)| seat.owns()).map(candidate).collect();
         }
         self.hash = hash_of(&members, self.pause.as_ref());
-        self.epoch = (self.epoch + 1).min(LAST_EPOCH);
+        if self.is_held() {
+            self.merged += 1;
+        } else {
+            self.epoch = (self.epoch + 1).min(LAST_EPOCH);
+        }
         self.members = members;
         self.mine = self.ring.nodes().binary_search(&self.me).ok();
         self.complete = false;
@@ -338,6 +354,7 @@ impl View {
     /// view.
     pub(crate) fn completed(&mut self, children: &Children) -> Vec<(u64, u64)> {
         self.complete = true;
+        self.merger.complete();
         self.barrier = Barrier::until(self.barrier.deadline);
         self.doubted = false;
         self.left_behind.clear();

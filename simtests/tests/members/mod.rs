@@ -6,4 +6,5 @@ mod incarnations;
 mod leavers;
 mod recovery;
 mod rolling;
+mod traffic;
 mod views;

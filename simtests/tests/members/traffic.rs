@@ -1,0 +1,39 @@
+//! The messages that changes of the view cost in a large hub, and the time that they take.
+
+use process_hub_core::config::Partition;
+use process_hub_simtests::scenario::{Cluster, Cost};
+
+const NODES: usize = 16;
+
+/// A round is a mark from each node to each other, with its acknowledgement.
+fn rounds(cost: &Cost) -> u64 {
+    cost.messages() / (2 * NODES * (NODES - 1)) as u64
+}
+
+fn cluster() -> Cluster {
+    Cluster::for_costs(NODES, &Partition::Divergence)
+}
+
+#[test]
+fn a_join_costs_one_round_of_marks_and_the_greetings() {
+    let mut c = cluster();
+    c.cost_of(|c| c.boot_in_turn(NODES - 1));
+    c.run_for_secs(2);
+    c.joins("n16", &["n1"]);
+    let cost = c.cost_of(|c| c.boot("n16"));
+    assert!(rounds(&cost) < 3, "{cost:?}");
+}
+
+#[test]
+fn nodes_that_start_together_share_their_rounds_of_marks() {
+    let mut c = cluster();
+    let cost = c.cost_of(|c| (1..=NODES).for_each(|node| c.boot(&format!("n{node}"))));
+    assert!(rounds(&cost) < NODES as u64, "{cost:?}");
+    c.assert_converged();
+}
+
+#[test]
+fn a_crash_ends_the_hold_of_marks() {
+    let cost = cluster().crash_amid_joins(NODES);
+    assert!(cost.took().as_millis() < 10, "{cost:?}");
+}
