@@ -5,8 +5,12 @@
 mod any_request;
 mod backup;
 mod bad_days;
+mod callers;
 mod children;
+mod erasing;
 mod events;
+#[cfg(feature = "json")]
+mod inbox;
 mod index;
 mod messages;
 #[cfg(feature = "postgres")]

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use process_hub::core::hashing::stable_hash;
 use process_hub::{CallError, CallRefusal, Runtime};
+use smol_str::SmolStr;
 
 use crate::driver::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
@@ -21,13 +23,28 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 const MAINTENANCE_PAUSE: Duration = Duration::from_millis(200);
 
 /// A request that has not yet been given the key that identifies its repeats.
+#[cfg_attr(not(feature = "json"), allow(dead_code, reason = "only the admin API deletes under a key"))]
 pub(super) enum Ask<'a> {
     Call { name: Option<&'a str>, message: Bytes, is_strict: bool, request: Option<u64> },
     Delete,
+    DeleteOnce(&'a str),
+    Erase(Vec<Bytes>),
     Unpark { number: u64, redeliver: bool },
     Dismiss { request: RequestId, fails: bool },
     Expedite(Scheduled),
     Query { query: Bytes, is_cached: bool },
+}
+
+/// The settings of a handle that travel with its requests: see [`Request`].
+#[derive(Clone, Default)]
+pub(super) struct Extras {
+    pub(super) principal: Option<SmolStr>,
+    pub(super) must_exist: bool,
+    pub(super) is_brief: bool,
+}
+
+impl Extras {
+    pub(super) const BRIEF: Self = Self { principal: None, must_exist: false, is_brief: true };
 }
 
 /// Numbers this node's calls, and tracks which of them still await an answer.
@@ -77,6 +94,16 @@ impl Node {
         ask: Ask<'_>,
         timeout: Duration,
     ) -> Result<Bytes, DurableError> {
+        self.request_with(address, ask, timeout, Extras::default()).await
+    }
+
+    pub(super) async fn request_with(
+        &self,
+        address: &Address,
+        ask: Ask<'_>,
+        timeout: Duration,
+        Extras { principal, must_exist, is_brief }: Extras,
+    ) -> Result<Bytes, DurableError> {
         let about = |error: DurableError| error.about(self.state.names[address.kind], address.id.as_str());
         let (mut metered, mut awaited) = (self.meter(address), None);
         let mut numbered = || {
@@ -84,11 +111,12 @@ impl Node {
             awaited = Some(guard);
             key
         };
-        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. });
+        let is_strict = matches!(ask, Ask::Call { name: Some(_), is_strict: true, .. } | Ask::DeleteOnce(_));
         let origin = if let Ask::Call { name: Some(_), request, .. } = ask {
             let form =
                 self.state.fingerprints[address.kind].get_or_init(|| self.state.kinds[address.kind].fingerprint());
-            Some(Box::new(Origin { form: *form, request }))
+            let principal = principal.as_ref().map(|name| stable_hash(name.as_bytes()));
+            Some(Box::new(Origin { form: *form, request, principal }))
         } else {
             None
         };
@@ -101,6 +129,8 @@ impl Node {
                 Op::Call { key: name.map_or_else(numbered, |name| CallKey::Named(name.into())), message }
             }
             Ask::Delete => Op::Delete { key: numbered() },
+            Ask::DeleteOnce(name) => Op::Delete { key: CallKey::Named(name.into()) },
+            Ask::Erase(rows) => Op::Erase { key: numbered(), rows },
             Ask::Unpark { number, redeliver } => Op::Unpark { key: numbered(), number, redeliver },
             Ask::Dismiss { request, fails } => Op::Dismiss { key: numbered(), request, fails },
             Ask::Expedite(work) => Op::Expedite { key: numbered(), work },
@@ -109,7 +139,8 @@ impl Node {
         let observed = self.state.observer.as_ref().zip(asked(&op));
         let observed =
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
-        let request = Request { is_strict, origin, ..Request::new(address.id.clone(), op) };
+        let request =
+            Request { is_strict, is_brief, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
         let result = self.repeat(address.kind, request, timeout).await.and_then(|answer| match answer {
             Answer::Done(outcome) => Ok(outcome),
             _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
@@ -231,6 +262,7 @@ fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool
         Why::Newer => ErrorKind::Newer,
         Why::Full => ErrorKind::Full,
         Why::KeyReused => ErrorKind::KeyReused,
+        Why::NotFound => ErrorKind::NotFound,
     };
     (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
 }
@@ -263,6 +295,7 @@ fn asked(op: &Op) -> Option<Asked> {
         Op::Delete { key } | Op::Unpark { key, .. } | Op::Dismiss { key, .. } | Op::Expedite { key, .. } => {
             Some(Asked::Call(CallName::of(key), Bytes::new()))
         }
+        Op::Erase { key, .. } => Some(Asked::Call(CallName::of(key), Bytes::new())),
         Op::Query { query, is_cached } => (!is_cached).then(|| Asked::Query(query.clone())),
         Op::Settle(_) => None,
     }

@@ -19,6 +19,8 @@ impl Child {
             let Some(call) = self.queue.pop_front() else { return };
             if call.deadline <= step.now.time {
                 step.refuse(&call, self.expiry());
+            } else if self.is_out_of_turn(&call, step) {
+                step.refuse(&call, Refusal::new(Why::Overloaded, "its node must read the inbox again"));
             } else if let Some(call) = self.begin_call(call, step) {
                 // The read under way is likely to bring the row. If not, the next step gets here again.
                 if self.fetch.is_none() {
@@ -56,6 +58,12 @@ impl Child {
 
     /// Answers a call whose key has an outcome.
     pub(super) fn repeat(&mut self, call: Call, outcome: Outcome, first: Option<Identity>, step: &mut Step<'_>) {
+        let (owner, caller) = (first.and_then(|it| it.1?.principal), call.origin.as_ref().and_then(|it| it.principal));
+        if owner.zip(caller).is_some_and(|(owner, caller)| owner != caller) {
+            let text = "its key was used for another principal: give each principal keys of its own";
+            let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };
+            return self.hold(call, answer, Needs::Write, step);
+        }
         if let Some(CallKey::Named(name)) = call.op.key()
             && first
                 .is_some_and(|first| is_another_call(first, (digest(&call.message()), call.origin.as_deref().copied())))
@@ -81,8 +89,15 @@ impl Child {
             return Some(call);
         };
         let done = |orders, reply| Ran::Done { state: None, orders, reply };
+        let state = if is_cached(&call.op, step) { &draft.stored.state } else { &draft.record.state };
         let ran = match &call.op {
+            // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
+            _ if call.must_exist && state.is_none() => Ran::Refused(Refusal::not_found()),
             Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
+            Op::Erase { rows, .. } => match draft.erasure(rows) {
+                Some(orders) => done(orders, Bytes::new()),
+                None => return Some(call),
+            },
             Op::Unpark { number, redeliver, .. } => match draft.unpark(*number, *redeliver) {
                 Found::Unread => return Some(call),
                 Found::Unreadable(refusal) => Ran::Refused(refusal),
@@ -112,16 +127,16 @@ impl Child {
                 return None;
             }
             op => {
-                let state = if is_cached(op, step) { &draft.stored.state } else { &draft.record.state };
                 let work = if let Op::Query { query, .. } = op {
                     Work::Query(query.clone())
-                } else if call.sender().is_some() {
+                } else if call.sender().is_some() || call.post.is_some() {
                     let from = call.batch.as_ref().and_then(|batch| batch.from.clone()).map(Box::new);
                     Work::Receive { message: call.message(), from, is_ask: call.is_ask() }
                 } else {
                     Work::Handle(call.message())
                 };
-                let job = Job { state: state.clone(), call: Some(call.id), ..Job::new(&draft.record, work) };
+                let (state, principal) = (state.clone(), call.principal.clone());
+                let job = Job { state, principal, call: Some(call.id), ..Job::new(&draft.record, work) };
                 step.effects.push(Effect::Run(step.address.clone(), job));
                 self.running = Some(Running::new(Some(call), step));
                 return None;
@@ -150,11 +165,15 @@ impl Child {
     fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
         let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
         let (claimant, outcome) = match (&call.op, outcome) {
+            // The inbox counts the failure. Stored under the message's key, it would rule out a retry.
+            (_, Outcome::Failed(text)) if call.post.is_some() => {
+                return step.refuse(&call, Refusal::new(Why::BadMessage, text));
+            }
             (_, reply @ Outcome::Reply(_)) if call.is_ask() => (Claimant::Inside, reply),
             (_, Outcome::Reply(_)) if call.sender().is_some() => (Claimant::Inside, Outcome::Reply(Bytes::new())),
             (_, failure) if call.sender().is_some() => (Claimant::Relief, failure),
             (Op::Delete { .. } | Op::Unpark { .. } | Op::Dismiss { .. }, outcome) => (Claimant::Relief, outcome),
-            (Op::Expedite { .. }, outcome) => (Claimant::Relief, outcome),
+            (Op::Expedite { .. } | Op::Erase { .. }, outcome) => (Claimant::Relief, outcome),
             (_, outcome) => (Claimant::Outside, outcome),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));
@@ -180,6 +199,9 @@ impl Child {
     /// Goes on with a call whose outcome is in the draft.
     pub(super) fn conclude(&mut self, call: Call, outcome: Outcome, step: &mut Step<'_>) {
         let call = Call { has_run: true, ..call };
+        if let Some(post) = call.post {
+            return self.take_post(call, post, outcome, step);
+        }
         match (call.sender(), outcome) {
             (Some(_), Outcome::Reply(reply)) if call.is_ask() => self.ask_applied(call, reply, step),
             (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),
