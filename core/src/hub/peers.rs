@@ -36,6 +36,7 @@ impl Hub {
             self.resume_retracted(&node);
         }
         self.send_hello(step, &node, true);
+        step.came_up = Some(node);
         self.refresh_view(step);
     }
 
@@ -131,7 +132,8 @@ impl Hub {
     pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
         // A member often comes up together with its link. A second hello would restart the streams and the comparisons.
-        let is_repeat = peer.is_just_greeted(step.now) && self.peers.are_many(&self.config, step.now);
+        // Only a hello of the same step is sure to take the new link.
+        let is_repeat = step.came_up.as_ref() == Some(&member.node) && self.peers.are_many(&self.config, step.now);
         let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
         if greets {
             self.send_hello(step, &member.node, true);

@@ -54,6 +54,8 @@ pub(crate) struct Step<'a> {
     pub(crate) forwarded: Vec<(NodeId, ChildId)>,
     /// Whether this step has switched to a new view of the hub's members.
     pub(crate) installed: bool,
+    /// The last member that has come up in this step, and so has been sent a hello.
+    pub(crate) came_up: Option<NodeId>,
     /// The outcomes of child starts, each with the number of the get-or-start request that waits for it.
     pub(crate) decided: Vec<(u64, Decision)>,
     /// Children that have changed while a get-or-start waits for them.
@@ -78,6 +80,7 @@ impl<'a> Step<'a> {
             failed_handovers: Vec::new(),
             forwarded: Vec::new(),
             installed: false,
+            came_up: None,
             decided: Vec::new(),
             awaited: Vec::new(),
             named: None,

@@ -185,11 +185,6 @@ impl Peer {
         (!self.is_accepted() || self.terms.as_ref().is_some_and(Terms::is_behind)).then_some(self.hello_at)
     }
 
-    /// Whether the peer came up or was reset at this very time, and a hello has been sent since.
-    pub(crate) fn is_just_greeted(&self, now: Time) -> bool {
-        self.since == now && self.hello_wait > HELLO_MIN
-    }
-
     /// Makes the next hello due at once and resets its back-off, because the hello's content has changed.
     pub(super) fn greet_at(&mut self, now: Time) {
         (self.hello_at, self.hello_wait) = (now, HELLO_MIN);
