@@ -36,6 +36,7 @@ impl Hub {
             self.resume_retracted(&node);
         }
         self.send_hello(step, &node, true);
+        step.came_up = Some(node);
         self.refresh_view(step);
     }
 
@@ -130,7 +131,10 @@ impl Hub {
     /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
     pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
         let Some(peer) = self.peers.of(member) else { return };
-        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some());
+        // A member often comes up together with its link. A second hello would restart the streams and the comparisons.
+        // Only a hello of the same step is sure to take the new link.
+        let is_repeat = step.came_up.as_ref() == Some(&member.node) && self.peers.are_many(&self.config, step.now);
+        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
         if greets {
             self.send_hello(step, &member.node, true);
         }

@@ -9,7 +9,7 @@ use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;
 use crate::placement::Placement;
-use crate::protocol::{Batch, Phase, Snapshot};
+use crate::protocol::{Batch, Mark, Phase, Snapshot};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::requests::{Change, Number, Requests};
@@ -35,6 +35,13 @@ pub(crate) struct Own<'a> {
     pub(crate) requests: &'a Requests,
     pub(crate) placement: &'a Placement,
     pub(crate) labels: &'a Labels,
+}
+
+impl Own<'_> {
+    /// The mark that a new or doubted stream gets.
+    fn mark(&self) -> Option<Mark> {
+        self.quorum.marked().or(self.view.is_held().then_some(Mark::HELD))
+    }
 }
 
 impl Synchronizer {
@@ -73,6 +80,45 @@ impl Synchronizer {
             if let Some(peer) = peers.get_mut(&node) {
                 self.list_rows(step, own, peer, outbox.op());
             }
+        }
+    }
+
+    /// Sends `to` this node's mark again, since `to` may have dropped it.
+    pub(crate) fn repeat_mark(
+        &self,
+        step: &mut Step<'_>,
+        own: &Own<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        to: &NodeId,
+    ) {
+        let Some(mark) = own.mark() else { return };
+        // An unfinished listing ends with the mark.
+        if !(peers.are_many(own.config, step.now) && self.listing.contains(to)) {
+            self.repeat(step, own, peers, outbox, to, |outbox| outbox.installed(mark));
+        }
+    }
+
+    /// Sends what `add` adds, which is news only to `to`. A large hub spares the other members the batch, unless a
+    /// broadcast is due anyway. Under gossip a stream has no batch of its own behind its listing.
+    pub(crate) fn repeat(
+        &self,
+        step: &mut Step<'_>,
+        own: &Own<'_>,
+        peers: &mut Peers,
+        outbox: &mut Outbox,
+        to: &NodeId,
+        add: impl FnOnce(&mut Outbox),
+    ) {
+        let follows_log = own.config.synchronization.passes_on() && !self.listing.contains(to);
+        if follows_log || !outbox.is_empty() || !peers.are_many(own.config, step.now) {
+            return add(outbox);
+        }
+        let Some(channel) = peers.channel_mut(to) else { return };
+        let mut only = Outbox::of(own.config);
+        add(&mut only);
+        for (batch, bytes) in only.take() {
+            channel.push(step, &Arc::new(Batch { log: self.log, ..batch }), bytes, outbox.op());
         }
     }
 
@@ -169,7 +215,7 @@ impl Synchronizer {
             // Add the phase so that the batch is never empty: the end of the listing must be sent even if there is no
             // instance or installed view to report.
             part.phase(own.phase);
-            if let Some(mark) = own.quorum.marked() {
+            if let Some(mark) = own.mark() {
                 part.installed(mark);
             }
         }
