@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use kameo::actor::Spawn;
+use process_hub::NodeHandle;
 use process_hub::prelude::*;
 use process_hub_tcp::Node;
 use tokio::task::JoinSet;
@@ -44,7 +45,7 @@ pub async fn local() -> Result<()> {
 }
 
 pub async fn remote() -> Result<()> {
-    let (_host, ours) = pair().await?;
+    let (_host, ours) = pair(caller().await?, "node").await?;
     report("remote-1", tokio::spawn(latency(ours[0].clone())).await?);
     let mut rounds = Vec::new();
     for _ in 0..ROUNDS * 2 {
@@ -71,9 +72,18 @@ pub async fn remote() -> Result<()> {
 
 /// Makes a fixed number of remote calls, so that a profiler's counts can be compared between builds.
 pub async fn fixed(callers: usize, calls: usize) -> Result<()> {
-    let (_host, ours) = pair().await?;
-    let (mut tasks, began) = (JoinSet::new(), Instant::now());
-    for child in ours.into_iter().cycle().take(callers) {
+    let (_host, ours) = pair(caller().await?, "node").await?;
+    let began = Instant::now();
+    make(&ours, callers, calls).await;
+    report("microseconds-a-call", began.elapsed().as_secs_f64() * 1e6 / calls as f64);
+    Ok(())
+}
+
+/// Makes this many small calls in all.
+pub async fn make(children: &[ChildRef<Echo>], callers: usize, calls: usize) {
+    let mut tasks = JoinSet::new();
+    for child in children.iter().cycle().take(callers) {
+        let child = child.clone();
         tasks.spawn(async move {
             for _ in 0..calls / callers {
                 child.echo(vec![7; SMALL].into()).await;
@@ -81,15 +91,17 @@ pub async fn fixed(callers: usize, calls: usize) -> Result<()> {
         });
     }
     tasks.join_all().await;
-    report("microseconds-a-call", began.elapsed().as_secs_f64() * 1e6 / calls as f64);
-    Ok(())
 }
 
-/// Starts a second process, and the children on it.
-async fn pair() -> Result<(Process, Vec<ChildRef<Echo>>)> {
-    let node = Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?;
+async fn caller() -> Result<NodeHandle> {
+    Ok(Node::builder("caller").listen("127.0.0.1:0").weight(0).start().await?)
+}
+
+/// Starts a second process with the measurement `host`, and the children on it.
+pub async fn pair(node: NodeHandle, host: &str) -> Result<(Process, Vec<ChildRef<Echo>>)> {
     let hub = open(&node).await?;
-    let host = Process::spawn(&["node", "host", node.listens_at()])?;
+    let mut host = Process::spawn(&[host, "host", node.listens_at()])?;
+    host.line()?;
     members(&hub, 2).await?;
     Ok((host, children(&hub).await?))
 }

@@ -2,7 +2,7 @@
 //! builds and runs them.
 //!
 //! Each measurement runs in fresh processes with tokio's default runtime, and prints its figures as `name value` lines.
-//! The code uses only the API of `2fa9f2a`, so that it builds against that commit and every later one.
+//! The code uses only the API of `e686d2e0`, so that it builds against that commit and every later one.
 
 #![allow(deprecated, reason = "the same source builds against earlier commits")]
 
@@ -13,6 +13,7 @@ mod floor;
 mod placement;
 mod plot;
 mod process;
+mod serial;
 mod sweep;
 mod table;
 mod turns;
@@ -40,6 +41,7 @@ async fn measure(what: &[&str]) -> Result<()> {
     match *what {
         ["local"] => calls::local().await,
         ["remote"] => calls::remote().await,
+        ["serial"] => serial::remote_calls().await,
         ["callers", callers, calls] => calls::fixed(callers.parse()?, calls.parse()?).await,
         ["floor"] => floor::client().await,
         ["floor-server"] => floor::server().await,
@@ -48,7 +50,8 @@ async fn measure(what: &[&str]) -> Result<()> {
         ["visible"] => cluster::visible().await,
         ["rest", nodes] => cluster::rest(nodes.parse()?),
         ["sweep"] => sweep::seeds(),
-        ["node", name, ref join @ ..] => process::serve(name, join).await,
+        ["node", name, ref join @ ..] => process::serve(process::node(name, join).await?).await,
+        ["timed-node", name, join] => process::serve(serial::node(name, Some(join)).await?).await,
         _ => Err(format!("there is no measurement `{}`", what.join(" ")).into()),
     }
 }

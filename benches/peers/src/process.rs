@@ -79,9 +79,12 @@ pub async fn open(node: &NodeHandle) -> Result<Hub> {
     Ok(node.hub(HubConfig::new("bench".parse()?)).child::<Echo>().start().await?)
 }
 
-/// Runs a node, and answers each command with a number until standard input ends.
-pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
-    let node = Node::builder(name).listen("127.0.0.1:0").join(join.iter().copied()).start().await?;
+pub async fn node(name: &str, join: &[&str]) -> Result<NodeHandle> {
+    Ok(Node::builder(name).listen("127.0.0.1:0").join(join.iter().copied()).start().await?)
+}
+
+/// Answers each command with a number until standard input ends.
+pub async fn serve(node: NodeHandle) -> Result<()> {
     println!("{}", node.listens_at());
     let hub = open(&node).await?;
     let mut placement = Placement::default();
@@ -93,6 +96,7 @@ pub async fn serve(name: &str, join: &[&str]) -> Result<()> {
             ["check", children] => placement.check(&hub, children.parse()?)?,
             ["memory"] => memory_stats::memory_stats().ok_or("no memory figures")?.physical_mem as f64,
             ["processor"] => cpu_time::ProcessTime::now().as_duration().as_secs_f64(),
+            ["used", task] => crate::serial::take_used(task.parse()?),
             ref other => return Err(format!("unknown command {other:?}").into()),
         };
         println!("{answer}");

@@ -32,6 +32,7 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("local", "local", BOTH),
     ("remote", "floor", NOW),
     ("remote", "remote", BOTH),
+    ("serial", "serial", BOTH),
     ("rest", "rest 4", NOW),
     ("rest", "rest 40", BOTH),
     ("sweep", "sweep", BOTH),
