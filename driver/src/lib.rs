@@ -101,6 +101,7 @@ mod transport;
 mod view;
 mod vitals;
 mod wait;
+mod wakeups;
 mod watch;
 mod witness;
 

@@ -16,12 +16,12 @@ use crate::child::StartCause;
 use crate::driver::blocked::Blocked;
 use crate::driver::id_map::IdMap;
 use crate::driver::takeovers::Takeovers;
-use crate::driver::wakeups::Wakeups;
 use crate::hooks::Dispatcher;
 use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
 use crate::instance::{Job, KILLED_EARLY};
 use crate::runtime::AnyRuntime;
 use crate::shared::{Hub, OnBlocked};
+use crate::wakeups::Wakeups;
 
 /// All instances that have not ended, keyed by hub and sequence number, and the deadlines of the instances that are
 /// stopping.

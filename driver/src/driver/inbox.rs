@@ -10,10 +10,11 @@ use futures_util::task::AtomicWaker;
 use process_hub_core::Time;
 use tokio::sync::mpsc;
 
-use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::runtime::AnyRuntime;
 use crate::saved::WriteResult;
 use crate::session::SessionEvent;
 use crate::shared::{ChildReport, Command};
+use crate::wakeups::Alarm;
 
 /// The most inputs taken from a channel at once. The links are flushed after each batch.
 const BATCH: usize = 512;
@@ -36,25 +37,6 @@ pub(crate) struct Inbox {
     pub(super) alarm: Alarm,
     /// Whether the last wait gave the thread to other tasks.
     pub(super) has_slept: bool,
-}
-
-/// The driver's one timer.
-#[derive(Default)]
-pub(super) struct Alarm(Option<(Time, BoxFuture<()>)>);
-
-impl Alarm {
-    /// Sets the timer to fire at `at` or sooner. An earlier timer is kept: most timers never expire, and creating one
-    /// costs more than a spurious wake-up.
-    pub(super) fn set(&mut self, runtime: &AnyRuntime, at: Time) {
-        if self.0.as_ref().is_none_or(|(ends, _)| *ends > at) {
-            self.0 = Some((at, runtime.sleep_until(at)));
-        }
-    }
-
-    pub(super) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let rung = self.0.as_mut().map_or(Poll::Pending, |(_, sleep)| sleep.as_mut().poll(cx));
-        rung.map(|()| self.0 = None)
-    }
 }
 
 /// Identifies one of the driver's input channels.

@@ -12,7 +12,6 @@ mod handlers;
 mod id_map;
 mod inbox;
 mod journal;
-mod launcher;
 mod leave;
 mod link_events;
 mod links;
@@ -30,7 +29,6 @@ mod spawn;
 mod start_cause;
 mod takeovers;
 mod unfit;
-mod wakeups;
 
 use std::collections::VecDeque;
 use std::mem::take;

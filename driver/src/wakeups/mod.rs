@@ -1,21 +1,41 @@
-//! Tasks to start or to wake once the driver has handled its present inputs.
+//! Tasks to start or to wake once the driver, or a link's reader, has handled its present inputs.
 //!
 //! A multi-threaded runtime wakes an idle thread when a task becomes ready, and that costs more than a call to a child.
 //! If tasks were woken one by one, the thread would fall asleep again between them. Tasks that are woken together share
 //! one wake-up of the thread, and their answers reach the driver as one batch.
 
+mod launcher;
+
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Poll, Wake, Waker};
+use std::task::{Context, Poll, Wake, Waker};
 use std::{fmt, mem};
 
 use process_hub_core::Time;
 use process_hub_core::driver::Reply;
 use tokio::sync::oneshot;
 
-use crate::driver::inbox::Alarm;
-use crate::driver::launcher::{BURST, Launcher};
 use crate::runtime::{AnyRuntime, BoxFuture};
+use crate::wakeups::launcher::{BURST, Launcher};
+
+/// A task's one timer.
+#[derive(Default)]
+pub(crate) struct Alarm(Option<(Time, BoxFuture<()>)>);
+
+impl Alarm {
+    /// Sets the timer to fire at `at` or sooner. An earlier timer is kept: most timers never expire, and creating one
+    /// costs more than a spurious wake-up.
+    pub(crate) fn set(&mut self, runtime: &AnyRuntime, at: Time) {
+        if self.0.as_ref().is_none_or(|(ends, _)| *ends > at) {
+            self.0 = Some((at, runtime.sleep_until(at)));
+        }
+    }
+
+    pub(crate) fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        let rung = self.0.as_mut().map_or(Poll::Pending, |(_, sleep)| sleep.as_mut().poll(cx));
+        rung.map(|()| self.0 = None)
+    }
+}
 
 enum Wakeup {
     Spawn(BoxFuture<()>),
@@ -35,7 +55,7 @@ impl Wakeup {
 }
 
 /// The pending wake-ups, in the order of the core's effects that caused them.
-pub(super) struct Wakeups {
+pub(crate) struct Wakeups {
     runtime: AnyRuntime,
     pending: Vec<Wakeup>,
     /// How many messages were delivered since the pending wake-ups were last run.
@@ -50,28 +70,28 @@ struct Batch {
 }
 
 impl Wakeups {
-    pub(super) fn new(runtime: AnyRuntime) -> Self {
+    pub(crate) fn new(runtime: AnyRuntime) -> Self {
         Self { runtime, pending: Vec::new(), messages: 0, launcher: Launcher::default() }
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.pending.len()
     }
 
     /// Spawns an instance's task with the other wake-ups or, if these are many, through the launcher.
-    pub(super) fn spawn(&mut self, task: BoxFuture<()>) {
+    pub(crate) fn spawn(&mut self, task: BoxFuture<()>) {
         let has_room = self.pending.len() < BURST && self.launcher.is_idle();
         let task = if has_room { Some(task) } else { self.launcher.push(&self.runtime, task) };
         self.pending.extend(task.map(Wakeup::Spawn));
     }
 
-    pub(super) fn wake(&mut self, waker: Option<Waker>) {
+    pub(crate) fn wake(&mut self, waker: Option<Waker>) {
         self.pending.extend(waker.map(Wakeup::Wake));
     }
 
     /// Like `wake`, after a message was put into a mailbox of this capacity. Runs the pending wake-ups early once the
     /// messages could fill half a mailbox, so that a burst cannot fill the mailbox of a task that is still asleep.
-    pub(super) fn delivered(&mut self, waker: Option<Waker>, capacity: usize) {
+    pub(crate) fn delivered(&mut self, waker: Option<Waker>, capacity: usize) {
         self.wake(waker);
         self.messages += 1;
         if self.messages > capacity / 2 {
@@ -79,12 +99,12 @@ impl Wakeups {
         }
     }
 
-    pub(super) fn reply(&mut self, answer: oneshot::Sender<Reply>, reply: Reply) {
+    pub(crate) fn reply(&mut self, answer: oneshot::Sender<Reply>, reply: Reply) {
         self.pending.push(Wakeup::Reply(answer, reply));
     }
 
     /// Runs the wake-ups one by one.
-    pub(super) fn release(&mut self) {
+    pub(crate) fn release(&mut self) {
         self.messages = 0;
         self.pending.drain(..).for_each(|wakeup| wakeup.run(&self.runtime));
     }
@@ -92,7 +112,7 @@ impl Wakeups {
     /// Asks the runtime to run the wake-ups together, and resumes after the woken tasks have had their turn. If the
     /// runtime has not run the wake-ups by `until`, for example because a child blocks its thread, this function runs
     /// them itself.
-    pub(super) async fn release_together(&mut self, alarm: &mut Alarm, until: Time) {
+    pub(crate) async fn release_together(&mut self, alarm: &mut Alarm, until: Time) {
         let batch = Arc::new(Batch { runtime: self.runtime.clone(), wakeups: Mutex::default() });
         self.messages = 0;
         alarm.set(&self.runtime, until);
@@ -102,7 +122,7 @@ impl Wakeups {
                 batch.wake_by_ref();
                 return Poll::Ready(());
             }
-            // Insert the driver's own waker second to last, because tokio runs the most recently woken task ahead of
+            // Insert this task's own waker second to last, because tokio runs the most recently woken task ahead of
             // the others.
             self.pending.insert(self.pending.len().saturating_sub(1), Wakeup::Wake(cx.waker().clone()));
             *batch.wakeups() = mem::take(&mut self.pending);
