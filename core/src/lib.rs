@@ -100,6 +100,8 @@ pub mod wire;
 use api::time;
 pub use api::{hook, id, request, saved, spec, steering, strategy};
 #[doc(hidden)]
+pub use calls::shortcut;
+#[doc(hidden)]
 pub use checks::CHECKS_INVARIANTS;
 pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
 pub use hub::Hub;

@@ -5,6 +5,7 @@ mod breaches;
 mod leave;
 mod parts;
 mod relay;
+mod shortcuts;
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;

@@ -42,7 +42,7 @@ impl Fate {
 
 /// The recent messages of one caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Recent {
+pub(super) struct Recent {
     boot: Boot,
     /// All numbers up to this one count as seen.
     floor: u64,
@@ -60,11 +60,11 @@ struct Recent {
 }
 
 impl Recent {
-    fn highest(&self) -> u64 {
+    pub(super) fn highest(&self) -> u64 {
         self.numbers.back().copied().unwrap_or(self.floor)
     }
 
-    fn is_first(&mut self, number: u64) -> bool {
+    pub(super) fn is_first(&mut self, number: u64) -> bool {
         let place = if number > self.highest() { Err(self.numbers.len()) } else { self.numbers.binary_search(&number) };
         let Some(at) = place.err().filter(|_| number > self.floor) else { return false };
         self.numbers.insert(at, number);
@@ -74,7 +74,7 @@ impl Recent {
         true
     }
 
-    fn keep(&mut self, now: Time, number: u64, fate: Fate) {
+    pub(super) fn keep(&mut self, now: Time, number: u64, fate: Fate) {
         self.bytes += fate.weight();
         self.fates.push_back((now, number, fate));
         while self.bytes > KEPT_BYTES {
@@ -111,6 +111,30 @@ impl Callers {
             recent.open.insert(number);
         }
         is_first
+    }
+
+    /// An empty record for the caller's messages after those seen here. [`Callers::merge`] must get it back before this
+    /// record sees another message of the caller.
+    pub(super) fn continuation(&self, caller: &Member) -> Option<Recent> {
+        let recent = self.0.get(&caller.node).filter(|recent| recent.boot == caller.boot && recent.gone.is_none())?;
+        Some(Recent { boot: recent.boot, floor: recent.highest(), ..Recent::default() })
+    }
+
+    /// Appends a [continuation](Callers::continuation). The calls in `open` have no reply yet.
+    pub(super) fn merge(&mut self, caller: &Member, later: Recent, open: impl Iterator<Item = u64>) {
+        let Some(recent) = self.0.get_mut(&caller.node).filter(|recent| recent.boot == caller.boot) else { return };
+        invariant!(recent.highest() <= later.floor, "the record of {caller} has grown beside its continuation");
+        if later.floor > recent.highest() {
+            (recent.floor, recent.numbers) = (later.floor, later.numbers);
+        } else {
+            for number in later.numbers {
+                recent.is_first(number);
+            }
+        }
+        recent.open.extend(open);
+        for (since, number, fate) in later.fates {
+            recent.keep(since, number, fate);
+        }
     }
 
     /// Keeps the reply to a call, in case it is lost on its way.

@@ -7,12 +7,14 @@
 //! | `services` | calls to a node instead of a child |
 //! | `inquiry` | recover calls and replies that a link has lost |
 //! | `callers` | drop duplicates, and keep recent replies |
+//! | `shortcut` | the usual remote call, without a step |
 
 mod callers;
 mod deliver;
 mod inquiry;
 mod send;
 mod services;
+pub mod shortcut;
 
 use alloc::boxed::Box;
 use alloc::collections::{BTreeMap, BTreeSet, VecDeque};

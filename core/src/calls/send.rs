@@ -11,9 +11,9 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{Call, Calls, Routes, Sent};
 use crate::config::limits;
-use crate::driver::{CallKey, QueuedMessage, Request, Trace};
+use crate::driver::{CallKey, QueuedMessage, Request, Trace, TraceContext};
 use crate::hub::Step;
-use crate::id::{Member, Pid, RequestId};
+use crate::id::{ChildId, Member, Pid, RequestId};
 use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::{Key, ME, Record, Registry, Row};
 use crate::request::{CallError, Target};
@@ -23,7 +23,7 @@ use crate::spec::{ChildSpec, Role};
 /// How long a cast (a message that expects no reply) waits for its child to come up before it is dropped.
 const CAST_TIMEOUT: Duration = Duration::from_secs(5);
 /// The first protocol version with trace contexts.
-const TRACES_SINCE: u16 = 4;
+pub(super) const TRACES_SINCE: u16 = 4;
 
 impl Calls {
     /// Accepts a local caller's call or cast. Ignores any other request.
@@ -152,14 +152,9 @@ impl Calls {
                 Err(error) => return self.answer(step, number, Err(error)),
             }
         } else {
-            let (id, context) = (key.id, trace.as_ref().and_then(Trace::context));
-            let body = match context.filter(|_| topology.protocol_with(&to.node) >= TRACES_SINCE) {
-                Some(context) => {
-                    HubMessage::TracedCall { number, id, sequence, reply: answered, payload, trace: context.to_wire() }
-                }
-                None => HubMessage::Call { number, id, sequence, reply: answered, payload },
-            };
-            step.send(to, body);
+            let context = trace.as_ref().and_then(Trace::context);
+            let context = context.filter(|_| topology.protocol_with(&to.node) >= TRACES_SINCE);
+            step.send(to, message(number, key.id, sequence, answered, payload, context));
             if reply {
                 self.plan_inquiry(step.now);
             }
@@ -230,14 +225,33 @@ impl Calls {
     }
 }
 
+/// The message that carries a call or a cast to another node.
+pub(super) fn message(
+    number: u64,
+    id: ChildId,
+    sequence: u64,
+    reply: bool,
+    payload: Bytes,
+    context: Option<&TraceContext>,
+) -> HubMessage {
+    match context {
+        Some(context) => HubMessage::TracedCall { number, id, sequence, reply, payload, trace: context.to_wire() },
+        None => HubMessage::Call { number, id, sequence, reply, payload },
+    }
+}
+
+/// Whether the copy in `row` takes messages.
+pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
+    row.state == RowState::Running && registry.is_visible(row.host)
+}
+
 impl Call {
     /// Whether the copy in `row` serves, is addressed by this message, and has not returned it before.
     fn may_go_to(&self, row: &Row, registry: &Registry) -> bool {
         let is_this_copy = |Sent { to, sequence, token }: &Sent| {
             (*sequence, *token) == (row.sequence, row.token) && *to == registry.host(row.host).member
         };
-        row.state == RowState::Running
-            && registry.is_visible(row.host)
+        serves(row, registry)
             && self.pid.as_ref().map_or(row.role == Role::Active, |pid| *pid == registry.pid(row))
             && !self.sent.iter().any(is_this_copy)
     }

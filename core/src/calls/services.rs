@@ -1,13 +1,13 @@
 //! Calls to a node's services (see [`Pid::services`]). They touch no child, so they need no quorum. They share the
 //! limits of other calls, and their recovery from lost messages.
 
+use super::send::message;
 use super::{Call, Calls, Sent};
 use crate::config::limits;
 use crate::driver::{CallKey, Effect, QueuedMessage, Trace};
 use crate::hub::Step;
 use crate::id::{ChildId, NodeId, Pid};
 use crate::peers::Topology;
-use crate::protocol::HubMessage;
 use crate::request::CallError;
 
 /// The first protocol version with services.
@@ -33,13 +33,8 @@ impl Calls {
             Some(peer) if peer.channel.is_congested() => return self.fail(step, number, CallError::Overloaded),
             Some(peer) => &peer.member,
         };
-        let (sequence, reply) = (Pid::SERVICES, true);
-        call.send(Sent { to: to.clone(), sequence, token: 0 }, true);
-        let body = match trace.as_ref().and_then(Trace::context) {
-            Some(context) => HubMessage::TracedCall { number, id, sequence, reply, payload, trace: context.to_wire() },
-            None => HubMessage::Call { number, id, sequence, reply, payload },
-        };
-        step.send(to, body);
+        call.send(Sent { to: to.clone(), sequence: Pid::SERVICES, token: 0 }, true);
+        step.send(to, message(number, id, Pid::SERVICES, true, payload, trace.as_ref().and_then(Trace::context)));
         self.plan_inquiry(step.now);
     }
 

@@ -17,6 +17,7 @@ mod repair;
 mod requests;
 mod sabotage;
 mod settings;
+mod shortcuts;
 mod status;
 mod steer;
 mod step;

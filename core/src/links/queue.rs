@@ -71,6 +71,18 @@ impl SendQueue {
         }
     }
 
+    /// Appends a message to the bulk lane only if that lane stays at most half full, so that the message causes no
+    /// congestion. Returns false if it has dropped the message.
+    #[doc(hidden)]
+    pub fn offer(&mut self, message: Packet) -> bool {
+        let weight = weight(&message.0);
+        let has_room = !self.congested && self.bulk.bytes() + weight <= self.high / 2;
+        if has_room {
+            self.bulk.push(message, weight);
+        }
+        has_room
+    }
+
     /// Moves all probes and about `room` bytes of other messages to `into`. Returns true if that ends a congestion:
     /// report [`Drained`](crate::driver::LinkEvent::Drained).
     pub fn dequeue(&mut self, room: usize, into: &mut Vec<Packet>) -> bool {
@@ -141,6 +153,13 @@ mod tests {
         assert_eq!(push(&mut queue), Pushed::Dropped, "half is not drained");
         assert!(take(&mut queue, KIB).1);
         assert_eq!(push(&mut queue), Pushed::Queued);
+    }
+
+    #[test]
+    fn offers_take_only_half_of_the_queue() {
+        let mut queue = SendQueue::new(4 * KIB);
+        assert_eq!([(); 3].map(|()| queue.offer(swim(KIB))), [true, true, false]);
+        assert_eq!(queue.enqueue(Lane::Bulk, swim(2 * KIB)), Pushed::Queued);
     }
 
     #[test]

@@ -1,0 +1,279 @@
+//! Calls between two members that need no step of the core. Only for `process-hub-driver`.
+//!
+//! A [`Shortcut`] is a state machine of its own for the calls of one hub on one link, so a driver can run it on any
+//! thread. It handles only the usual case: a call reaches a serving instance, and the reply comes soon. The node
+//! *lends* it the right to do so, and *recalls* its calls for every other case. A recalled call is an ordinary call of
+//! the core, so timeouts, moves and lost links have one implementation. The peer receives the same messages either way.
+//!
+//! The driver has these duties:
+//!
+//! | when | the driver calls |
+//! |---|---|
+//! | before a step whose [`Concern`] the shortcut has | [`Node::recall`](crate::Node::recall) |
+//! | within [`PERIOD`] after the shortcut has sent or delivered a message | the same |
+//! | before it queues a call of the core for the peer | [`Shortcut::overtake`] |
+//! | soon after each of these | [`Node::lend`](crate::Node::lend) |
+//! | when a view changes, or the node lends no more | [`Shortcut::close`], and a last recall |
+//!
+//! The driver also keeps the order. It offers a message only if no earlier one is still on its way to the core.
+
+mod concern;
+mod loan;
+#[cfg(test)]
+mod tests;
+
+use alloc::boxed::Box;
+use alloc::collections::{BTreeMap, BTreeSet};
+use core::ops::Range;
+use core::time::Duration;
+
+use bytes::Bytes;
+
+pub use self::concern::{Concern, Traffic};
+use super::callers::{Fate, Recent};
+use crate::config::limits;
+use crate::driver::{CallKey, Packet, QueuedMessage, Reply, Trace, TraceContext};
+use crate::id::{Boot, ChildId, HubId, Member};
+use crate::protocol::{HubMessage, Message};
+use crate::request::{CallError, Target};
+use crate::time::Time;
+
+/// The longest time for which a shortcut may keep a call. It has no timer, so it takes only calls with a longer timeout.
+pub const PERIOD: Duration = Duration::from_millis(100);
+/// A shortcut stops sending once the core has sent this many calls under higher numbers. A receiver treats a call as a
+/// duplicate if it arrives after 4,096 higher ones, and a link's queue can account for half of those.
+const MOST_OVERTAKEN: usize = 1_024;
+
+/// The active copy of a child on another member.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RemoteCopy {
+    /// The boot in the copy's pid.
+    boot: Boot,
+    sequence: u64,
+    /// The counter of the copy's fencing token.
+    token: u64,
+}
+
+/// A local caller's call.
+#[derive(Clone, Debug)]
+pub struct Outgoing<'a> {
+    /// The receiver.
+    pub to: &'a Target,
+    /// The message.
+    pub payload: &'a Bytes,
+    /// The caller's trace.
+    pub trace: Option<Trace>,
+    /// How long the caller waits.
+    pub timeout: Duration,
+}
+
+/// A message that a shortcut has taken from its link.
+#[derive(Debug, PartialEq)]
+pub enum Taken<T> {
+    /// A call or cast is in an instance's mailbox.
+    Delivered,
+    /// This caller gets this reply.
+    Answered(T, Reply),
+}
+
+/// A call that was sent, and has no reply yet.
+#[derive(Debug)]
+struct Open<T> {
+    caller: T,
+    to: Target,
+    copy: RemoteCopy,
+    payload: Bytes,
+    trace: Option<Trace>,
+    deadline: Time,
+}
+
+/// The calls of one hub on one link that the core has not seen. `T` is the driver's handle to a local caller.
+///
+/// A method that declines a message changes nothing, and the driver passes the message to the core.
+#[derive(Debug)]
+pub struct Shortcut<T> {
+    hub: HubId,
+    peer: Member,
+    is_closed: bool,
+    /// Call numbers that the core will not use.
+    numbers: Range<u64>,
+    /// How many calls the core has sent to the peer since it lent `numbers`.
+    overtaken: usize,
+    /// The limit of `sent`.
+    room: usize,
+    /// Whether the peer's protocol version has trace contexts.
+    has_traces: bool,
+    sent: BTreeMap<u64, Box<Open<T>>>,
+    /// The continuation of the core's record of the peer's messages. `None` while the core may extend that record.
+    received: Option<Recent>,
+    /// The peer's calls that local instances have yet to answer: the instance's sequence number, and the call's number.
+    delivered: BTreeSet<(u64, u64)>,
+}
+
+impl<T> Shortcut<T> {
+    /// A shortcut that declines every message until [`Node::lend`](crate::Node::lend) has succeeded.
+    #[must_use]
+    pub fn new(hub: HubId, peer: Member) -> Self {
+        Self {
+            hub,
+            peer,
+            is_closed: false,
+            numbers: 0..0,
+            overtaken: 0,
+            room: 0,
+            has_traces: false,
+            sent: BTreeMap::new(),
+            received: None,
+            delivered: BTreeSet::new(),
+        }
+    }
+
+    pub(crate) fn hub(&self) -> &HubId {
+        &self.hub
+    }
+
+    pub(crate) fn peer(&self) -> &Member {
+        &self.peer
+    }
+
+    /// How many calls of local callers have no reply yet.
+    #[must_use]
+    pub fn sent(&self) -> usize {
+        self.sent.len()
+    }
+
+    /// How many of the peer's calls have no reply yet.
+    #[must_use]
+    pub fn delivered(&self) -> usize {
+        self.delivered.len()
+    }
+
+    /// Declines all further calls, for good.
+    pub fn close(&mut self) {
+        self.is_closed = true;
+    }
+
+    /// Records that the core sends a numbered message to the peer.
+    pub fn overtake(&mut self) {
+        self.overtaken += 1;
+    }
+
+    /// Sends a call to `copy`, which [`Node::remote_copy`](crate::Node::remote_copy) has named since the child last
+    /// changed. `send` queues a packet on the link, or returns false.
+    ///
+    /// # Errors
+    /// Returns the caller if the shortcut declines the call.
+    pub fn call(
+        &mut self,
+        now: Time,
+        copy: RemoteCopy,
+        Outgoing { to, payload, trace, timeout }: Outgoing<'_>,
+        caller: T,
+        send: impl FnOnce(Packet) -> bool,
+    ) -> Result<(), T> {
+        let is_addressed = match to {
+            Target::Child(_) => true,
+            Target::Pid(_, pid) => (&pid.node, pid.boot, pid.sequence) == (&self.peer.node, copy.boot, copy.sequence),
+        };
+        let has_number = !self.is_closed && !self.numbers.is_empty() && self.overtaken < MOST_OVERTAKEN;
+        let fits = self.sent.len() < self.room && payload.len() <= limits::PAYLOAD;
+        if !(is_addressed && has_number && fits && timeout > PERIOD) {
+            return Err(caller);
+        }
+        let number = self.numbers.start;
+        let context = trace.as_ref().and_then(Trace::context).filter(|_| self.has_traces);
+        let body = super::send::message(number, to.id().clone(), copy.sequence, true, payload.clone(), context);
+        if !send(self.packet(body)) {
+            return Err(caller);
+        }
+        self.numbers.start += 1;
+        let open = Open { caller, to: to.clone(), copy, payload: payload.clone(), trace, deadline: now + timeout };
+        self.sent.insert(number, Box::new(open));
+        Ok(())
+    }
+
+    /// Whether a packet is of a sort that [`Shortcut::receive`] takes, once the core has handled the earlier ones.
+    #[must_use]
+    pub fn expects(&self, packet: &Packet) -> bool {
+        match packet.traffic() {
+            Traffic::ToChild { hub, .. } => *hub == self.hub,
+            Traffic::Reply { hub, number } => *hub == self.hub && self.sent.contains_key(&number),
+            Traffic::ToNode { .. } | Traffic::Other => false,
+        }
+    }
+
+    /// Takes a call, a cast or a reply from the peer; `None` if the shortcut declines the packet. `deliver` puts a
+    /// message into the mailbox of the instance with the given child and sequence number. It returns false unless the
+    /// core has delivered to that instance, and has emitted no other effect about the instance or its child since.
+    pub fn receive(
+        &mut self,
+        Packet(message): &Packet,
+        deliver: impl FnOnce(&ChildId, u64, QueuedMessage) -> bool,
+    ) -> Option<Taken<T>> {
+        let (number, id, sequence, reply, payload, trace) = match message {
+            Message::Hub { hub, body } if *hub == self.hub => match body {
+                HubMessage::Call { number, id, sequence, reply, payload } => {
+                    (*number, id, *sequence, *reply, payload, None)
+                }
+                HubMessage::TracedCall { number, id, sequence, reply, payload, trace } => {
+                    (*number, id, *sequence, *reply, payload, TraceContext::from_wire(trace.clone()).map(Trace::from))
+                }
+                // The core sends such a call to the child's next copy.
+                HubMessage::CallReply { reply: Err(CallError::NotFound(_)), .. } => return None,
+                HubMessage::CallReply { number, reply } => {
+                    return self
+                        .sent
+                        .remove(number)
+                        .map(|open| Taken::Answered(open.caller, Reply::Call(reply.clone())));
+                }
+                _ => return None,
+            },
+            _ => return None,
+        };
+        // Only the core can tell whether a lower number is a duplicate.
+        let received = self.received.as_mut().filter(|received| !self.is_closed && number > received.highest())?;
+        let call = reply.then(|| CallKey { caller: self.peer.clone(), number });
+        if !deliver(id, sequence, QueuedMessage { call, payload: payload.clone(), trace }) {
+            return None;
+        }
+        received.is_first(number);
+        self.delivered.extend(reply.then_some((sequence, number)));
+        Some(Taken::Delivered)
+    }
+
+    /// Sends an instance's reply to the call with this number, and keeps the reply in case the link loses it. Returns
+    /// false if the shortcut declines the reply.
+    pub fn reply(
+        &mut self,
+        now: Time,
+        sequence: u64,
+        number: u64,
+        reply: &Bytes,
+        send: impl FnOnce(Packet) -> bool,
+    ) -> bool {
+        let is_sent = reply.len() <= limits::PAYLOAD
+            && self.delivered.contains(&(sequence, number))
+            && send(self.packet(HubMessage::CallReply { number, reply: Ok(reply.clone()) }));
+        if is_sent {
+            self.delivered.remove(&(sequence, number));
+            invariant!(self.received.is_some(), "a recall takes the delivered calls with their record");
+            if let Some(received) = &mut self.received {
+                received.keep(now, number, Fate::Answered(Ok(reply.clone())));
+            }
+        }
+        is_sent
+    }
+
+    /// Fails the calls of local callers. The peer may or may not have handled them.
+    pub fn abandon(&mut self) -> impl Iterator<Item = (T, Reply)> + use<T> {
+        (self.received, self.delivered) = (None, BTreeSet::new());
+        core::mem::take(&mut self.sent).into_values().map(|open| {
+            let Open { caller, to, .. } = *open;
+            (caller, Reply::Call(Err(CallError::Gone(to.id().clone()))))
+        })
+    }
+
+    fn packet(&self, body: HubMessage) -> Packet {
+        Packet(Message::Hub { hub: self.hub.clone(), body })
+    }
+}
