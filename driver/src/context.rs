@@ -262,7 +262,8 @@ impl<C: Child> Context<C> {
             None => self.background.as_mut().and_then(|background| background.deferral.as_mut()),
         };
         if let Some(unread) = deferral.and_then(|deferral| deferral.set(limit.unwrap_or_default())) {
-            self.hub.shared().report(self.sequence, unread);
+            let hub = self.hub.shared();
+            hub.report(self.sequence, Report::Deferral(unread, hub.remote.hold_replies()));
         }
     }
 

@@ -56,6 +56,7 @@ impl Alone {
             advertises: Addr::new("here"),
             started: process_hub_core::Time::ZERO,
             has_cancelled: Default::default(),
+            is_recall_asked: Default::default(),
             failure: Default::default(),
             map_seed: 7,
             mailbox_capacity: 4,
@@ -78,6 +79,7 @@ impl Alone {
             node,
             kinds: Kinds::default(),
             routes: crate::direct::Routes::new(7),
+            remote: crate::direct::remote::Remote::new(7),
             watchdog: Default::default(),
             endings: Arc::default(),
             direct: true,
@@ -148,7 +150,11 @@ impl Alone {
     pub(crate) fn call<C: Child>(&self, mailbox: &Mailbox, number: u64, message: &C::Message) {
         let call = Some(process_hub_core::CallKey { caller: member("n1", 1), number });
         let payload = crate::codec::encode_state(message, crate::Encoding::default()).unwrap();
-        mailbox.push(Envelope { payload, call, trace: None }, 100).unwrap().into_iter().for_each(Waker::wake);
+        mailbox
+            .push(Envelope { payload, call, trace: None, shortcut: None }, 100)
+            .unwrap()
+            .into_iter()
+            .for_each(Waker::wake);
     }
 }
 

@@ -2,18 +2,24 @@
 
 use std::fmt::Debug;
 
+use bytes::Bytes;
 use process_hub_core::Node;
 use process_hub_core::driver::{Effects, Input};
-use process_hub_core::id::ChildId;
+use process_hub_core::id::{ChildId, HubId};
 
 /// Watches a simulated node: the steps of its core, and the calls of its custom strategies. Only for
 /// `process-hub-harness`.
 pub trait Witness: Debug + Send + Sync {
-    /// The core is about to handle this input.
+    /// The core is about to handle this input, or an instance has sent this reply through a shortcut.
     fn input(&self, input: &Input);
 
     /// The core has handled the input, and the driver is about to carry out these effects.
     fn effects(&self, node: &Node, effects: &Effects);
+
+    /// A shortcut has put another node's message into the mailbox of an instance, without an effect of the core.
+    fn delivered(&self, hub: &HubId, sequence: u64, payload: &Bytes) {
+        let _ = (hub, sequence, payload);
+    }
 
     /// A strategy has answered. A node with a witness asks each question twice.
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug);

@@ -35,7 +35,7 @@ async fn awaited_start_takes_at_most_five_frames() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn remote_call_takes_two_frames_and_four_inputs() {
+async fn remote_call_takes_two_frames_and_no_input() {
     let nodes = cluster(&Network::default(), 3).await;
     let child = nodes[0].1.get_or_start::<Counter>("c", 0).await.unwrap();
     let host = nodes[0].1.child(child.id()).pid().unwrap().node;
@@ -47,5 +47,5 @@ async fn remote_call_takes_two_frames_and_four_inputs() {
         child.call(Ask::Get).await.unwrap();
     }
     let (frames, inputs) = counts(&nodes);
-    assert_eq!(((frames - before.0) / TIMES, (inputs - before.1) / TIMES), (2, 4));
+    assert_eq!(((frames - before.0) / TIMES, (inputs - before.1) / TIMES), (2, 0));
 }

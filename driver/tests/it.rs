@@ -42,6 +42,7 @@ mod results;
 mod runtime_free;
 mod saved;
 mod saved_state;
+mod shortcuts;
 #[cfg(feature = "opentelemetry")]
 mod spans;
 mod start_cause;

@@ -121,12 +121,14 @@ impl History {
             Effect::TakeState { hub, sequence, .. } => {
                 self.change(world, machine, hub, *sequence, |it| it.serves = false);
             }
-            Effect::Deliver { hub, sequence, payload, .. } => {
-                self.instance(machine, hub, *sequence).iter().for_each(|it| transcribe(world, it, "receives", payload));
-            }
+            Effect::Deliver { hub, sequence, payload, .. } => self.delivered(world, machine, hub, *sequence, payload),
             Effect::HubClosed { hub } if *hub == watched => self.node_ended(world, machine, "its node leaves the hub"),
             _ => {}
         }
+    }
+
+    pub(crate) fn delivered(&self, world: &World, machine: usize, hub: &HubId, sequence: u64, payload: &Bytes) {
+        self.instance(machine, hub, sequence).iter().for_each(|it| transcribe(world, it, "receives", payload));
     }
 
     fn instance(&self, machine: usize, hub: &HubId, sequence: u64) -> Option<Instance> {

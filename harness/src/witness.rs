@@ -2,6 +2,8 @@
 
 use std::fmt::Debug;
 
+use bytes::Bytes;
+use process_hub::HubId;
 use process_hub::core::driver::{ChildEvent, Effects, Input};
 use process_hub::core::{ExitReason, Node};
 use process_hub::layer::{Question, Witness};
@@ -37,6 +39,12 @@ impl Witness for Process {
         if !self.is_killed() {
             let mut history = lock(&self.world.history);
             effects.iter().for_each(|effect| history.effect(&self.world, self.machine, node, effect));
+        }
+    }
+
+    fn delivered(&self, hub: &HubId, sequence: u64, payload: &Bytes) {
+        if !self.is_killed() {
+            lock(&self.world.history).delivered(&self.world, self.machine, hub, sequence, payload);
         }
     }
 

@@ -4,8 +4,11 @@
 //! has delivered a message to an active instance. It closes the route before that instance is frozen for a handover,
 //! stopped or given another role. A caller holds the route's lock while it pushes a message, so no message arrives once
 //! [`Routes::close`] has returned. Without a route, a message goes through the driver.
+//!
+//! Messages from other nodes use the same routes, and [`remote`] has the routes to other nodes.
 
 pub(crate) mod message;
+pub(crate) mod remote;
 #[cfg(test)]
 pub(crate) mod tests;
 pub(crate) mod watchdog;
@@ -13,6 +16,7 @@ pub(crate) mod watchdog;
 use std::any::TypeId;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
+use std::task::Waker;
 
 use hashbrown::HashTable;
 use process_hub_core::Time;
@@ -20,7 +24,7 @@ use process_hub_core::id::ChildId;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::child::Child;
-use crate::instance::mailbox::Mailbox;
+use crate::instance::mailbox::{Envelope, Mailbox};
 
 const SHARDS: usize = 256;
 
@@ -51,8 +55,8 @@ struct Route {
     mailbox: Arc<Mailbox>,
 }
 
-/// Accompanies a message that goes through the driver. No route to its child opens while the ticket exists, or the
-/// caller's next message could overtake this one.
+/// Accompanies a message that goes through the driver. The ticket keeps later messages off the direct path, where they
+/// could overtake this one.
 #[derive(Debug)]
 pub(crate) struct Ticket {
     _counted: Arc<()>,
@@ -120,9 +124,31 @@ impl Routes {
         }
     }
 
-    fn shard(&self, id: &ChildId) -> (u64, &Shard) {
-        let hash = xxh3_64_with_seed(id.as_str().as_bytes(), self.seed);
-        // The hash table uses the low bits and the top seven, so pick the shard by other bits.
-        (hash, &self.shards[(hash >> 32) as usize % SHARDS])
+    /// Puts another node's message into the mailbox of the instance `sequence`, and returns the waker to wake. `None` if
+    /// no route to that instance is open, or its mailbox is full.
+    pub(crate) fn deliver(
+        &self,
+        id: &ChildId,
+        sequence: u64,
+        now: Time,
+        envelope: Envelope,
+        capacity: usize,
+    ) -> Option<Option<Waker>> {
+        let (hash, shard) = self.shard(id);
+        let routes = shard.routes.read().unwrap_or_else(PoisonError::into_inner);
+        let route = routes.find(hash, |route| route.id == *id)?;
+        (route.sequence == sequence && now < self.until()).then(|| route.mailbox.push(envelope, capacity).ok())?
     }
+
+    fn shard(&self, id: &ChildId) -> (u64, &Shard) {
+        let (hash, shard) = place(id, self.seed);
+        (hash, &self.shards[shard])
+    }
+}
+
+/// A child's hash, and the index of its shard.
+fn place(id: &ChildId, seed: u64) -> (u64, usize) {
+    let hash = xxh3_64_with_seed(id.as_str().as_bytes(), seed);
+    // The hash table uses the low bits and the top seven, so pick the shard by other bits.
+    (hash, (hash >> 32) as usize % SHARDS)
 }

@@ -424,7 +424,7 @@ impl Children {
         local.close_route(sequence);
         let unhandled = instance.mailbox.drain();
         #[cfg(test)]
-        let unhandled = if crate::direct::tests::OPEN_WHILE_FROZEN.get() { Vec::new() } else { unhandled };
+        let unhandled = crate::direct::tests::after_bug(unhandled);
         instance.mailbox.close();
         if instance.started {
             local.hub.shared().node.stats.children_ended.one();

@@ -75,7 +75,7 @@ impl Driver {
                 }
             }
             Effect::Deliver { hub, sequence, call, payload, .. } => {
-                let envelope = Envelope { payload, call, trace: self.next_trace.take() };
+                let envelope = Envelope { payload, call, trace: self.next_trace.take(), shortcut: None };
                 if let Err(Some(call)) = self.children.deliver(&hub, sequence, envelope) {
                     let event = ChildEvent::Refused { call };
                     self.follow_ups.push_back(Input::Child { hub, sequence, event });
@@ -109,10 +109,12 @@ impl Driver {
                 self.follow_ups.push_back(Input::Load { hub, sample });
             }
             Effect::HubClosed { hub } => {
+                self.shortcuts.close_all();
                 self.journal.close(&hub);
                 self.close_hub(&hub);
             }
             Effect::ViewChanged { hub: None } => {
+                self.shortcuts.close_all();
                 self.shared.members.send_replace(self.node.members().into());
             }
             Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
@@ -160,6 +162,7 @@ impl Driver {
     fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
         self.children.close_route_to(id, child);
         let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
+        hub.shared().remote.close_route(child);
         let view = &hub.shared().view;
         if core.is_locked() {
             view.lock(true);
@@ -187,6 +190,7 @@ impl Driver {
     }
 
     fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
+        self.shortcuts.sending(&to, &message);
         match self.links.send(&to, lane, message) {
             Some(Pushed::Queued) => {}
             Some(Pushed::Overflowed) => {
@@ -200,6 +204,7 @@ impl Driver {
     }
 
     fn install_view(&mut self, now: Time, id: &HubId) {
+        self.shortcuts.close_all();
         self.mirror_quorum(id);
         let Some(core) = self.node.hub(id) else { return };
         let members = core.view();

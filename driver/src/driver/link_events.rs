@@ -12,7 +12,7 @@ impl Driver {
     pub(super) fn news(&mut self, now: Time, news: SessionEvent) {
         match news {
             SessionEvent::Opened(opened) => self.link_opened(now, opened),
-            SessionEvent::Messages { link, from, messages } => {
+            SessionEvent::Messages { link, from, messages, handled } => {
                 // Frames may still arrive from a link that was replaced or closed. Drop them.
                 for message in messages {
                     let now = self.maintain_if_due();
@@ -21,6 +21,9 @@ impl Driver {
                     }
                     self.handle(now, Input::Message { from: from.clone(), message });
                 }
+                // Lend first, so that the link's next messages find their shortcuts ready.
+                self.tend_shortcuts(now);
+                drop(handled);
             }
             SessionEvent::Urgent => self.handle_urgent(),
             SessionEvent::Drained { link, member } => {

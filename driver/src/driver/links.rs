@@ -66,6 +66,11 @@ impl Links {
         self.open.is_open(id, member)
     }
 
+    /// The link to any incarnation of `node`.
+    pub(crate) fn named(&self, node: &NodeId) -> Option<(LinkId, &Member, &Arc<Outbox>)> {
+        self.open.named(node).map(|link| (link.id, &link.member, &link.data.outbox))
+    }
+
     /// Takes the urgent messages that have arrived from `member`, and returns them with the link's id.
     pub(crate) fn urgent(&mut self, member: &Member) -> Option<(LinkId, Vec<Packet>)> {
         self.open.to(member).map(|link| (link.id, link.data.urgent.take()))

@@ -178,7 +178,8 @@ impl Driver {
             sheet.show_count("process_hub_instances", Some(("on", node)), count);
         }
         sheet.show_count("process_hub_moving_children", None, hub.migrations());
-        sheet.show_count("process_hub_open_requests", None, hub.open_requests());
+        let open = hub.open_requests() + self.shortcuts.open_calls(&hub.config().id);
+        sheet.show_count("process_hub_open_requests", None, open);
         let (bytes, messages) = hub.waiting();
         sheet.show_count("process_hub_unacknowledged_bytes", None, bytes);
         sheet.show_count("process_hub_waiting_messages", None, messages);

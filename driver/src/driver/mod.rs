@@ -25,6 +25,7 @@ mod restoring;
 mod saving;
 mod search;
 mod settings;
+mod shortcuts;
 mod spawn;
 mod start_cause;
 mod takeovers;
@@ -86,6 +87,7 @@ struct Driver {
     hub_options: HubOptions,
     children: Children,
     links: Links,
+    shortcuts: shortcuts::Shortcuts,
     dialler: Box<dyn Dial>,
     // Dropped to stop listening.
     listening: Option<Stop>,
@@ -172,6 +174,7 @@ impl Driver {
             hub_options: HubOptions::default(),
             children: Children::new(shared.runtime.clone()),
             links: Links::new(shared.member.node.clone()),
+            shortcuts: Default::default(),
             journal: Journal::new(shared.member.node.clone()),
             #[cfg(feature = "metrics")]
             meter: measure::Meter::new(),
@@ -212,7 +215,8 @@ impl Driver {
         while !self.stopping {
             let saves = self.saver.as_ref().and_then(Saver::next_due);
             let writes = self.persister.as_ref().and_then(Persister::next_due);
-            let due = [self.next_timeout(), self.children.next_deadline(), saves, writes].into_iter().flatten();
+            let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
+            let due = [self.next_timeout(), ends, recall, saves, writes].into_iter().flatten();
             let wake =
                 if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
@@ -253,6 +257,7 @@ impl Driver {
         }
         self.continue_restores(now);
         self.tick(now);
+        self.tend_shortcuts(now);
         self.links.flush();
         if let Some(recorder) = &mut self.recorder {
             recorder.flush();
@@ -354,9 +359,11 @@ impl Driver {
                     self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
                     drop(unapplied);
                 }
-                Report::Deferral(unread) => {
+                Report::Deferral(unread, hold) => {
                     self.handle(now, Input::DeferMove { hub, sequence, limit: unread.take().unwrap_or_default() });
+                    drop(hold);
                 }
+                Report::ShortcutUsed => self.shortcuts.used(now),
             }
         }
         for command in commands.drain(..) {
@@ -416,9 +423,10 @@ impl Driver {
             Command::Request { request: Request::Explain { hub, id }, answer } => {
                 self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
             }
-            Command::Message { request, ticket, answer } => {
+            Command::Message { request, ticket, hold, answer } => {
                 drop(ticket);
                 self.request(now, request, Caller::Handle(answer));
+                drop(hold);
             }
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
@@ -487,6 +495,7 @@ impl Driver {
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
         self.guard_search(now, &input);
+        self.recall_for(now, &input);
         self.shared.stats.inputs.one();
         let mut effects = take(&mut self.effects);
         if let Some(recorder) = &mut self.recorder {
@@ -537,6 +546,7 @@ impl Driver {
         // Kill the children, but keep the hubs listed for as long as the node counts as alive, so that a caller can
         // distinguish an ended hub from an unknown one.
         self.children.kill_all();
+        self.shortcuts.close_all();
         self.links.close_all();
         self.listening = None;
         let mut listening = true;

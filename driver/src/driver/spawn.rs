@@ -70,6 +70,7 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
         advertises,
         started: runtime.now(),
         has_cancelled: Default::default(),
+        is_recall_asked: Default::default(),
         failure: Default::default(),
         map_seed: runtime.random_u64(),
         mailbox_capacity: options.mailbox_capacity,

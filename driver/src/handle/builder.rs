@@ -14,6 +14,7 @@ use tokio::sync::{broadcast, oneshot};
 
 use crate::child::{Child, ChildError};
 use crate::direct::Routes;
+use crate::direct::remote::Remote;
 use crate::distributor::{AnyDistributor, Distributor};
 use crate::error::{Closed, OpenHubError};
 use crate::health_rules::HealthRules;
@@ -91,7 +92,7 @@ impl HubBuilder {
 
     /// Sets whether messages to children on this node may go straight to the mailbox, unencoded. Default: yes, unless
     /// the node has a flight recorder (which records its inputs for replay). Turn it off in a single-node test to find
-    /// messages that could not be sent to another node.
+    /// messages that could not be sent to another node. Calls between nodes then pass this node's loop too.
     pub fn direct_messages(mut self, direct: bool) -> Self {
         self.direct = direct;
         self
@@ -223,6 +224,7 @@ impl HubBuilder {
             #[cfg(feature = "streams")]
             streams: crate::streams::Streams::new(&resources),
             routes: Routes::new(node.map_seed),
+            remote: Remote::new(node.map_seed),
             watchdog: Default::default(),
             endings: Arc::default(),
             direct: self.direct,

@@ -26,7 +26,7 @@ use crate::spans::current_trace;
 pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Hub {
-    /// Calls a child with an encoded message, through the driver.
+    /// Calls a child with an encoded message.
     pub(crate) async fn call_bytes(&self, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let declared = cfg!(feature = "metrics").then(|| self.0.view.declared(to.id())).flatten();
         self.call_kind(declared.as_ref().map_or("", |(spec, _)| spec.kind.as_str()), to, payload, timeout).await
@@ -35,7 +35,7 @@ impl Hub {
     /// Like [`Hub::call_bytes`], but takes the `kind` under which the metrics count the call.
     async fn call_kind(&self, kind: &str, to: Target, payload: Bytes, timeout: Duration) -> Result<Bytes, CallError> {
         let (now, id) = (self.runtime().now(), to.id().clone());
-        let result = self.call_by_driver(to, payload, timeout, None).await;
+        let result = self.call_target(to, payload, timeout, None).await;
         self.0.timing.called(self.runtime(), now, kind, &id, result.as_ref().err());
         result
     }
@@ -157,7 +157,25 @@ impl Hub {
         ticket: Option<Ticket>,
     ) -> Result<C::Reply, CallError> {
         let (payload, timeout) = (codec::encode(&message, C::ENCODING)?, deadline.since(self.runtime().now()));
-        Ok(codec::decode(&self.call_by_driver(Target::Child(id.clone()), payload, timeout, ticket).await?)?)
+        Ok(codec::decode(&self.call_target(Target::Child(id.clone()), payload, timeout, ticket).await?)?)
+    }
+
+    /// Sends an encoded call straight to the link to its child's node if a route is open, and otherwise to the driver.
+    async fn call_target(
+        &self,
+        to: Target,
+        payload: Bytes,
+        timeout: Duration,
+        ticket: Option<Ticket>,
+    ) -> Result<Bytes, CallError> {
+        let Some(reply) = self.0.call_remote(&to, &payload, timeout) else {
+            return self.call_by_driver(to, payload, timeout, ticket).await;
+        };
+        drop(ticket);
+        match reply.await {
+            Ok(Reply::Call(reply)) => Ok(reply?),
+            _ => Err(Closed.into()),
+        }
     }
 
     pub(crate) async fn call_by_driver(
@@ -167,33 +185,33 @@ impl Hub {
         timeout: Duration,
         ticket: Option<Ticket>,
     ) -> Result<Bytes, CallError> {
-        let hub = self.id().clone();
+        let (hub, hold) = (self.id().clone(), self.0.remote.hold_calls(to.id()));
         let request = match current_trace() {
             Some(trace) => Request::TracedCall { hub, to, payload, timeout, trace },
             None => Request::Call { hub, to, payload, timeout },
         };
-        match self.ask_driver(request, ticket).await? {
+        match self.ask_driver(request, ticket, hold).await? {
             Reply::Call(reply) => Ok(reply?),
             _ => Err(Closed.into()),
         }
     }
 
     async fn cast_by_driver(&self, to: Target, payload: Bytes, ticket: Option<Ticket>) -> Result<(), CallError> {
-        let hub = self.id().clone();
+        let (hub, hold) = (self.id().clone(), self.0.remote.hold_calls(to.id()));
         let request = match current_trace() {
             Some(trace) => Request::TracedCast { hub, to, payload, trace },
             None => Request::Cast { hub, to, payload },
         };
-        match self.ask_driver(request, ticket).await? {
+        match self.ask_driver(request, ticket, hold).await? {
             Reply::Cast(sent) => Ok(sent?),
             _ => Err(Closed.into()),
         }
     }
 
-    async fn ask_driver(&self, request: Request, ticket: Option<Ticket>) -> Result<Reply, Closed> {
+    async fn ask_driver(&self, request: Request, ticket: Option<Ticket>, hold: Ticket) -> Result<Reply, Closed> {
         let (answer, reply) = oneshot::channel();
         let permit = self.commands().reserve().await.map_err(|_| Closed)?;
-        permit.send(Command::Message { request, ticket, answer });
+        permit.send(Command::Message { request, ticket, hold, answer });
         answered(self.commands(), reply).await
     }
 }

@@ -12,13 +12,14 @@ use process_hub_core::spec::Role;
 use process_hub_core::{CallKey, StateUse, StopReason, Time};
 
 use crate::direct::message::{AnyCall, AnyCast};
+use crate::direct::remote::SharedShortcut;
 use crate::instance::caught;
 
 /// After this many direct casts (one-way messages from the same node) to one mailbox, the sender yields, so that the
 /// child gets a chance to run even if both share a thread.
 const CASTS_IN_A_ROW: u8 = 32;
 
-/// An entry of the queue: an encoded message from the driver, or a [direct](crate::direct) call or cast.
+/// An entry of the queue: an encoded message from the driver or a link, or a [direct](crate::direct) call or cast.
 #[derive(Debug)]
 pub(crate) enum Letter {
     Encoded(Envelope),
@@ -32,6 +33,8 @@ pub(crate) struct Envelope {
     pub(crate) payload: Bytes,
     pub(crate) call: Option<CallKey>,
     pub(crate) trace: Option<Trace>,
+    /// The shortcut that has delivered the call, and may take its reply.
+    pub(crate) shortcut: Option<Arc<SharedShortcut>>,
 }
 
 /// The next action for an instance's task.
@@ -68,7 +71,7 @@ pub(crate) struct Take {
     pub(crate) until: Time,
 }
 
-/// An instance's queue, written by the driver and by local callers, and read by the instance's task. A tokio channel
+/// An instance's queue, written by the driver, links and local callers, and read by the instance's task. A tokio channel
 /// would preallocate room for messages that most children never get, which adds up with a hundred thousand children.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
@@ -322,7 +325,7 @@ impl Letter {
 
     fn forward(self) -> Option<QueuedMessage> {
         match self {
-            Letter::Encoded(Envelope { payload, call, trace }) => {
+            Letter::Encoded(Envelope { payload, call, trace, .. }) => {
                 return Some(QueuedMessage::new(call, payload, trace));
             }
             Letter::Call(call, _) => call.abort(),

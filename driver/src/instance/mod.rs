@@ -192,8 +192,8 @@ fn note_panic<C: Child>(ctx: &Context<C>) {
 enum Outcome {
     /// The instance continues with its next action.
     Done,
-    /// The callback has sent a reply through the driver, and so has woken it. The instance yields before it continues,
-    /// because the driver may need to run on this thread.
+    /// The callback has sent an encoded reply, and so has woken the driver or a link's writer. The instance yields
+    /// before it continues, because that task may need to run on this thread.
     Reported,
     /// The instance has ended for this reason.
     Ended(ExitReason),
@@ -364,7 +364,8 @@ fn open<C: Child>(ctx: &Context<C>, letter: Letter) -> Option<(C::Message, Optio
         Letter::Cast(cast, _) => Some(((cast as Box<dyn Any>).downcast::<Cast<C>>().ok()?.0, None)),
         Letter::Encoded(envelope) => match codec::decode(&envelope.payload) {
             Ok(message) => {
-                Some((message, envelope.call.map(|call| Caller::Encoded(call, Encoding::of(&envelope.payload)))))
+                let Envelope { payload, call, shortcut, .. } = envelope;
+                Some((message, call.map(|call| Caller::Encoded(call, Encoding::of(&payload), shortcut))))
             }
             Err(error) => {
                 refuse(ctx, envelope, &error);
@@ -385,7 +386,7 @@ async fn answer<C: Child>(
     if let Some(deferred) = ctx.deferred() {
         deferred.discard_unbound();
     }
-    let through_driver = matches!(caller, Some(Caller::Encoded(..)));
+    let is_encoded = matches!(caller, Some(Caller::Encoded(..)));
     // Pass the reply through a variable: as the future's output it would be moved through the layers of `guarded`,
     // which measurably slows a local call.
     let mut reply = None;
@@ -416,7 +417,7 @@ async fn answer<C: Child>(
         }
         Err(killed) => return outcome(ctx, Some(killed)),
     };
-    if through_driver {
+    if is_encoded {
         if matches!(outcome, Outcome::Done) && ctx.waits_only_for_messages() {
             return Outcome::Reported;
         }

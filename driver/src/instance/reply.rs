@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use crate::child::{Child, ChildError, shortened};
 use crate::codec::{self, Encoding};
 use crate::direct::message::{AnyCall, Call};
+use crate::direct::remote::SharedShortcut;
 use crate::shared::Hub;
 
 /// A reply, or why there is none.
@@ -69,8 +70,9 @@ impl<R> fmt::Debug for Responder<R> {
 
 /// The recipient of a reply.
 pub(crate) enum Caller<C: Child> {
-    /// A caller that is answered through the driver, in the encoding that it used for its message.
-    Encoded(CallKey, Encoding),
+    /// A caller that is answered in the encoding that it used for its message: through the shortcut that has delivered
+    /// the call, or else through the driver.
+    Encoded(CallKey, Encoding, Option<Arc<SharedShortcut>>),
     Direct(Arc<Call<C>>),
 }
 
@@ -78,7 +80,7 @@ impl<C: Child> Caller<C> {
     pub(crate) fn reply(self, hub: &Hub, sequence: u64, outcome: Outcome<C::Reply>) {
         match self {
             Caller::Direct(call) => call.reply(outcome),
-            Caller::Encoded(call, asked_in) => {
+            Caller::Encoded(call, asked_in, shortcut) => {
                 let unsent = |error| shortened(&format!("it was handled, but its reply cannot be sent: {error}"));
                 // Borrow the value, so that it is dropped after the report: a panic in its `drop` must not affect the
                 // caller.
@@ -86,6 +88,11 @@ impl<C: Child> Caller<C> {
                     Ok(value) => codec::encode_reply::<C>(value, asked_in).map_err(unsent),
                     Err(text) => Err(text.clone()),
                 };
+                if let (Some(shortcut), Ok(reply)) = (&shortcut, &reply)
+                    && hub.shared().reply_remote(shortcut, sequence, &call, reply)
+                {
+                    return;
+                }
                 hub.shared().report(sequence, ChildEvent::Replied { call, reply });
             }
         }

@@ -183,7 +183,7 @@ async fn undecodable_messages_are_refused_harmlessly() {
     assert_eq!(alone.event().await, Started);
     let call = Some(process_hub_core::CallKey { caller: crate::testing::member("n2", 1), number: 5 });
     mailbox
-        .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None }, 4)
+        .push(super::Envelope { payload: Bytes::from_static(&[250, 1]), call, trace: None, shortcut: None }, 4)
         .unwrap()
         .into_iter()
         .for_each(std::task::Waker::wake);
@@ -272,7 +272,7 @@ async fn a_drop_panic_still_counts_as_killed() {
 async fn a_full_mailbox_hands_the_message_back() {
     let alone = Alone::new();
     let mailbox = alone.run::<Puppet>(1, Begin::Never);
-    let envelope = || super::Envelope { payload: Bytes::new(), call: None, trace: None };
+    let envelope = || super::Envelope { payload: Bytes::new(), call: None, trace: None, shortcut: None };
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_ok());
     assert!(mailbox.push(envelope(), 2).is_err());

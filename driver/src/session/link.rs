@@ -18,7 +18,7 @@ use crate::runtime::Runtime;
 use crate::session::outbox::{Outbox, Work};
 use crate::session::urgent::Urgent;
 use crate::session::writer::Writer;
-use crate::session::{LinkId, SessionEvent, SessionEventSender};
+use crate::session::{LinkId, SessionEvent, SessionEventSender, shortcuts};
 use crate::shared::NodeShared;
 use crate::wait::{unless, within, write_all};
 
@@ -76,10 +76,11 @@ impl<R: Runtime> Link<R> {
     /// Reads until the stream ends or a frame is invalid. Returns the reason.
     async fn read<S: AsyncRead>(&self, mut stream: ReadHalf<S>, mut frames: FrameReader) -> SmolStr {
         let mut chunk = vec![0; CHUNK].into_boxed_slice();
+        let mut shortcuts = shortcuts::Receiver::new(&self.node, self.id);
         loop {
             match self.decode(&mut frames) {
                 Ok(messages) => {
-                    if !self.report(messages).await {
+                    if !self.report(messages, &mut shortcuts).await {
                         return SmolStr::new_static("the node has ended");
                     }
                 }
@@ -105,17 +106,19 @@ impl<R: Runtime> Link<R> {
         }
     }
 
-    /// Sends messages to the driver, and waits for room if necessary. Returns false if the driver has ended.
-    async fn report(&self, mut messages: Vec<Packet>) -> bool {
+    /// Sends the messages that no shortcut takes to the driver, and waits for room if necessary. Returns false if the
+    /// driver has ended.
+    async fn report(&self, mut messages: Vec<Packet>, shortcuts: &mut shortcuts::Receiver<'_>) -> bool {
         if self.urgent.extract_urgent(&mut messages) {
             self.node.urgent.add(&self.member);
             // If the channel is full, the driver is busy and checks for urgent messages anyway.
             let _ = self.news.try_send(SessionEvent::Urgent);
         }
+        let handled = shortcuts.take(&self.runtime, &mut messages).await;
         if messages.is_empty() {
             return true;
         }
-        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages };
+        let news = SessionEvent::Messages { link: self.id, from: self.member.clone(), messages, handled };
         let Err(refused) = self.news.try_send(news) else { return true };
         self.urgent.held_up(true);
         let taken = self.news.send(refused.into_inner()).await;

@@ -13,6 +13,7 @@ pub(crate) mod keepalive;
 mod leads;
 mod link;
 pub(crate) mod outbox;
+mod shortcuts;
 mod survey;
 pub(crate) mod urgent;
 mod writer;
@@ -40,8 +41,8 @@ pub(crate) use crate::session::survey::survey;
 pub(crate) enum SessionEvent {
     /// A link is authenticated, and waits for the driver to decide whether to keep it.
     Opened(Opened),
-    /// Messages arrived.
-    Messages { link: LinkId, from: Member, messages: Vec<Packet> },
+    /// Messages arrived. Until the driver drops `handled`, the link sends all later messages to the driver too.
+    Messages { link: LinkId, from: Member, messages: Vec<Packet>, handled: Option<oneshot::Sender<()>> },
     /// Urgent messages arrived, and wait in the link's [`Urgent`] queue.
     Urgent,
     /// The congested outbox of the link to this member has fallen below its low-water mark.

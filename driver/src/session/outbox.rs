@@ -1,16 +1,20 @@
-//! The send queue of a link, shared between the driver and the link's writer.
+//! The send queue of a link, shared between the driver, the link's shortcuts and its writer.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
-use process_hub_core::Lane;
 use process_hub_core::driver::Packet;
 use process_hub_core::links::{Pushed, SendQueue};
+use process_hub_core::{Lane, Time};
 
 use crate::session::writer::Writer;
 
 /// Up to this many queued bytes, the driver writes to the link itself instead of waking the writer's task.
 const FEW_BYTES: usize = 48 << 10;
+/// The writer is due when this many offered messages wait, or the first of them has waited this long. Without the
+/// count, the two nodes would alternate instead of working in parallel.
+const OFFERED: (usize, Duration) = (32, Duration::from_micros(250));
 
 /// A link's send queue. The driver fills it and the link's writer empties it. The driver wakes the writer once per
 /// batch of messages, not once per message.
@@ -24,6 +28,8 @@ pub(crate) struct Outbox {
 struct State {
     queue: SendQueue,
     closing: bool,
+    /// How many messages were offered since the writer last took any, and when the first was.
+    offered: Option<(usize, Time)>,
     waker: Option<Waker>,
 }
 
@@ -39,7 +45,7 @@ pub(crate) enum Work {
 impl Outbox {
     /// Creates an outbox that is congested when more than `high` bytes are queued.
     pub(crate) fn new(high: usize) -> Self {
-        let state = State { queue: SendQueue::new(high), closing: false, waker: None };
+        let state = State { queue: SendQueue::new(high), closing: false, offered: None, waker: None };
         Self { state: Mutex::new(state), writer: OnceLock::new() }
     }
 
@@ -48,6 +54,17 @@ impl Outbox {
     pub(crate) fn push(&self, lane: Lane, message: Packet) -> Pushed {
         let mut state = self.state();
         if state.closing { Pushed::Dropped } else { state.queue.enqueue(lane, message) }
+    }
+
+    /// Appends a shortcut's message, and returns whether the writer is due. `None` if the queue is closed or half full.
+    pub(crate) fn offer(&self, now: Time, message: Packet) -> Option<bool> {
+        let mut state = self.state();
+        if state.closing || !state.queue.offer(message) {
+            return None;
+        }
+        let (count, since) = state.offered.get_or_insert((0, now));
+        *count += 1;
+        Some(*count >= OFFERED.0 || now.since(*since) >= OFFERED.1)
     }
 
     /// Turns the splitting of large messages into parts on or off: see [`SendQueue::allow_parts`].
@@ -106,6 +123,7 @@ impl Outbox {
     pub(crate) fn poll_take(&self, cx: &mut Context<'_>, room: usize, into: &mut Vec<Packet>) -> Poll<Work> {
         let mut state = self.state();
         let drained = state.queue.dequeue(room, into);
+        state.offered = None;
         if !into.is_empty() || (drained && !state.closing) {
             return Poll::Ready(Work::Write { drained });
         }
@@ -122,6 +140,13 @@ impl Outbox {
     fn state(&self) -> MutexGuard<'_, State> {
         // Poisoning can be ignored: no code that can panic runs under the lock.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Waking an outbox flushes it.
+impl Wake for Outbox {
+    fn wake(self: Arc<Self>) {
+        self.flush();
     }
 }
 

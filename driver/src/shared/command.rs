@@ -16,8 +16,9 @@ use crate::wait::unless;
 pub(crate) enum Command {
     /// A request for the core.
     Request { request: Request, answer: oneshot::Sender<Reply> },
-    /// A message to a child: a call, or a cast (which gets no reply).
-    Message { request: Request, ticket: Option<Ticket>, answer: oneshot::Sender<Reply> },
+    /// A message to a child: a call, or a cast (which gets no reply). `ticket` holds back the local direct path, and
+    /// `hold` the remote one.
+    Message { request: Request, ticket: Option<Ticket>, hold: Ticket, answer: oneshot::Sender<Reply> },
     /// Save a hub now.
     Save { hub: HubId, answer: oneshot::Sender<Result<(), SaveError>> },
     /// Open a new hub on this node.

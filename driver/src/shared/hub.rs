@@ -12,6 +12,7 @@ use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, mpsc};
 
 use crate::direct::Routes;
+use crate::direct::remote::Remote;
 use crate::direct::watchdog::Watchdog;
 use crate::distributor::AnyDistributor;
 use crate::events::HubEvent;
@@ -44,12 +45,12 @@ pub(crate) struct HubShared {
     pub(crate) resources: Resources,
     pub(crate) view: ReadView,
     pub(crate) routes: Routes,
+    pub(crate) remote: Remote,
     pub(crate) watchdog: Watchdog,
     /// Tracks the [`Report::Ending`] reports that the driver has not applied yet. Each holds a clone of this `Arc`, so
     /// the reference count shows whether any is outstanding.
     pub(crate) endings: Arc<()>,
-    /// Whether local callers may put messages straight into the mailboxes of children on this node, bypassing the
-    /// driver.
+    /// Whether messages may bypass the driver.
     pub(crate) direct: bool,
     pub(crate) on_blocked: OnBlocked,
     /// For each kind of child, how long a takeover waits for a lost node to return.

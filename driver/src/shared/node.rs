@@ -33,6 +33,8 @@ pub(crate) struct NodeShared {
     pub(crate) started: Time,
     /// Whether a caller has dropped a get-or-start future since the driver last checked.
     pub(crate) has_cancelled: AtomicBool,
+    /// Whether a [`Report::ShortcutUsed`](crate::shared::Report::ShortcutUsed) was sent since the last periodic recall.
+    pub(crate) is_recall_asked: AtomicBool,
     /// The failure that made the node shut itself down, if any.
     pub(crate) failure: OnceLock<NodeFailure>,
     pub(crate) map_seed: u64,

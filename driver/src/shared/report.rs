@@ -6,6 +6,7 @@ use process_hub_core::driver::{ChildEvent, ExitReason};
 use process_hub_core::id::HubId;
 use tokio::sync::mpsc;
 
+use crate::direct::Ticket;
 use crate::instance::deferral::PendingLimit;
 
 /// A report from an instance's task to the driver.
@@ -21,7 +22,10 @@ pub(crate) enum Report {
     Event(ChildEvent),
     /// The reply of a service, which has no instance.
     Served(ChildEvent),
-    Deferral(PendingLimit),
+    /// The ticket keeps the instance's next reply behind this report.
+    Deferral(PendingLimit, Ticket),
+    /// A shortcut has taken a message. This report is about no instance.
+    ShortcutUsed,
     /// The instance is about to exit by itself. The `Arc` is a clone of `HubShared::endings`; the driver drops it once
     /// the read view (the copy of the registry that handles read) reflects the exit.
     Ending(ExitReason, Arc<()>),
@@ -33,12 +37,6 @@ impl From<ChildEvent> for Report {
     }
 }
 
-impl From<PendingLimit> for Report {
-    fn from(unread: PendingLimit) -> Self {
-        Self::Deferral(unread)
-    }
-}
-
 /// The channel from children to the driver. It needs no bound: an instance reports only its start, that it is ending,
-/// its end, one deferral at a time, and one reply per delivered message.
+/// its end, one deferral at a time, and one reply per delivered message. One `ShortcutUsed` is under way at a time.
 pub(crate) type ChildReports = mpsc::UnboundedSender<ChildReport>;

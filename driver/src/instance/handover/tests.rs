@@ -136,7 +136,7 @@ async fn frozen_instances_return_queued_messages_in_order() {
     // Abort the move: the instance resumes with a new fencing token, and can be frozen for another handover.
     for QueuedMessage { call, payload, trace, .. } in queued {
         mailbox
-            .push(crate::instance::Envelope { payload, call, trace }, 10)
+            .push(crate::instance::Envelope { payload, call, trace, shortcut: None }, 10)
             .unwrap()
             .into_iter()
             .for_each(std::task::Waker::wake);

@@ -1,0 +1,138 @@
+//! A link reader's end of the [direct path](crate::direct::remote): hands calls to mailboxes, and replies to callers.
+//!
+//! The link's order holds across both paths. Once a message other than a reply has gone to the driver, all later ones
+//! follow until the driver has handled it.
+
+use std::sync::{Arc, PoisonError};
+use std::time::Duration;
+
+use process_hub_core::Time;
+use process_hub_core::driver::{Packet, QueuedMessage};
+use process_hub_core::shortcut::{Taken, Traffic};
+use tokio::sync::oneshot::{self, error::TryRecvError};
+
+use crate::direct::remote::SharedShortcut;
+use crate::instance::mailbox::Envelope;
+use crate::runtime::Runtime;
+use crate::session::LinkId;
+use crate::shared::{Hub, NodeShared};
+use crate::wait::within;
+use crate::wakeups::{Alarm, Wakeups};
+
+/// The longest time for which the reader waits at once for the driver, or for the runtime to wake tasks.
+const WAIT: Duration = Duration::from_millis(5);
+/// After a wait for the driver, the reader goes without one for this many times as long. Urgent messages may be unread.
+const REST: u32 = 3;
+
+/// Takes the messages of one link that need no driver.
+pub(super) struct Receiver<'a> {
+    node: &'a NodeShared,
+    link: LinkId,
+    wakeups: Wakeups,
+    alarm: Alarm,
+    /// Closed when the driver has handled the last message that must not be overtaken.
+    handled: Option<oneshot::Receiver<()>>,
+    /// When the reader may wait for the driver again.
+    waits_from: Time,
+}
+
+/// A hub, and its shortcut on the link.
+type Found = (Hub, Arc<SharedShortcut>);
+
+impl<'a> Receiver<'a> {
+    pub(super) fn new(node: &'a NodeShared, link: LinkId) -> Self {
+        let wakeups = Wakeups::new(node.runtime.clone());
+        Self { node, link, wakeups, alarm: Alarm::default(), handled: None, waits_from: Time::ZERO }
+    }
+
+    /// Removes the messages that the shortcuts take. If later messages must stay behind the remaining ones, returns a
+    /// sender that the driver drops when it has handled these.
+    pub(super) async fn take(
+        &mut self,
+        runtime: &impl Runtime,
+        messages: &mut Vec<Packet>,
+    ) -> Option<oneshot::Sender<()>> {
+        let found = messages.iter().find_map(|message| self.find(message));
+        if let Some(mut found) = found
+            && self.is_driver_done(runtime, &found.1, messages).await
+        {
+            let (now, all, mut is_held) = (runtime.now(), messages.len(), false);
+            messages.retain(|message| {
+                let is_taken = !is_held && self.take_one(now, &mut found, message).is_some();
+                is_held |= !is_taken && holds_up(message);
+                !is_taken
+            });
+            if messages.is_empty() && all > 1 {
+                self.wakeups.release_together(&mut self.alarm, now + WAIT).await;
+            } else {
+                self.wakeups.release();
+            }
+        }
+        let (sender, handled) = messages.iter().any(holds_up).then(oneshot::channel::<()>)?;
+        self.handled = Some(handled);
+        Some(sender)
+    }
+
+    /// Whether the driver has handled the earlier messages. Waits a moment if that lets the shortcut take one of
+    /// `messages`. Without the wait, a link that keeps the driver busy would never return to the direct path.
+    async fn is_driver_done(&mut self, runtime: &impl Runtime, shortcut: &SharedShortcut, messages: &[Packet]) -> bool {
+        let Some(handled) = &mut self.handled else { return true };
+        if handled.try_recv() == Err(TryRecvError::Empty) {
+            let began = runtime.now();
+            if began < self.waits_from || !messages.iter().any(|message| shortcut.lock().expects(message)) {
+                return false;
+            }
+            let is_done = within(runtime, WAIT, handled).await.is_some();
+            let now = runtime.now();
+            self.waits_from = now + now.since(began).min(WAIT) * REST;
+            if !is_done {
+                return false;
+            }
+        }
+        self.handled = None;
+        true
+    }
+
+    /// The shortcut that may take a message.
+    fn find(&self, message: &Packet) -> Option<Found> {
+        let (Traffic::ToChild { hub, .. } | Traffic::Reply { hub, .. }) = message.traffic() else { return None };
+        let hubs = self.node.hubs.read().unwrap_or_else(PoisonError::into_inner);
+        let hub = hubs.get(hub)?;
+        let shortcut = hub.shared().remote.shortcut(self.link)?;
+        Some((hub.clone(), shortcut))
+    }
+
+    /// `None` if the message needs the driver. `found` is the shortcut of an earlier message.
+    fn take_one(&mut self, now: Time, found: &mut Found, message: &Packet) -> Option<()> {
+        let (Traffic::ToChild { hub, .. } | Traffic::Reply { hub, .. }) = message.traffic() else { return None };
+        if hub != found.0.id() {
+            *found = self.find(message)?;
+        }
+        let (node, shared, shortcut) = (self.node, found.0.shared(), &found.1);
+        let mut waker = None;
+        let taken = shortcut.lock().receive(message, |id, sequence, QueuedMessage { call, payload, trace, .. }| {
+            let seen = node.witness.as_ref().map(|witness| (witness, payload.clone()));
+            let envelope = Envelope { shortcut: call.as_ref().map(|_| shortcut.clone()), payload, call, trace };
+            let pushed = shared.routes.deliver(id, sequence, now, envelope, node.mailbox_capacity);
+            let Some(woken) = pushed else { return false };
+            if let Some((witness, payload)) = seen {
+                witness.delivered(hub, sequence, &payload);
+            }
+            waker = woken;
+            true
+        });
+        match taken? {
+            Taken::Delivered => {
+                shared.ask_for_recall();
+                self.wakeups.delivered(waker, node.mailbox_capacity);
+            }
+            Taken::Answered(answer, reply) => self.wakeups.reply(answer, reply),
+        }
+        Some(())
+    }
+}
+
+/// Whether later messages must stay behind this one. Replies have no order among themselves.
+fn holds_up(message: &Packet) -> bool {
+    !matches!(message.traffic(), Traffic::Reply { .. })
+}
