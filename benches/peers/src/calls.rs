@@ -21,8 +21,8 @@ const ROUND: Duration = Duration::from_millis(100);
 /// The latency of one caller is measured for this long.
 pub const SPAN: Duration = Duration::from_secs(1);
 pub const SMALL: usize = 8;
-const LARGE: usize = 500 << 10;
-const LARGE_CALLERS: usize = 8;
+pub const LARGE: usize = 500 << 10;
+pub const LARGE_CALLERS: usize = 8;
 
 pub async fn local() -> Result<()> {
     let node = Node::builder("caller").listen("127.0.0.1:0").start().await?;

@@ -30,7 +30,7 @@ pub fn draw(rows: &[Row], file: &str) -> Result<()> {
         .label_style(("sans-serif", 16))
         .y_labels(bars.len() + 2)
         .y_label_formatter(&label)
-        .x_desc("times as good: the median and the spread of the turns")
+        .x_desc("times as good: the medians, and the spread of the turns")
         .draw()?;
     chart.draw_series(LineSeries::new([(1.0, -1), (1.0, count)], BLACK))?;
     let style = RGBColor(0, 90, 170).filled().stroke_width(2);

@@ -23,6 +23,7 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("one of four is killed", "kill", "s", Beside::Before),
     ("memory a child, on each node", "memory", "bytes", Beside::Before),
     ("a start is visible on another node", "visible", "µs", Beside::Before),
+    ("a start is visible on another node", "visible", "µs", Beside::Figure("floor", "a round trip")),
     ("local calls, one caller", "local-1", "k/s", Beside::Before),
     ("local calls, one caller", "local-1", "k/s", Beside::Figure("kameo-1", "kameo")),
     ("local calls, one caller", "local-1", "k/s", Beside::Figure("ractor-1", "ractor")),
@@ -32,8 +33,11 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("a remote call, one caller", "remote-1", "µs", Beside::Before),
     ("a remote call, one caller", "remote-1", "µs", Beside::Figure("floor", "bare tokio")),
     ("remote calls, 64 callers", "remote-64", "k/s", Beside::Before),
+    ("remote calls, 64 callers", "remote-64", "k/s", Beside::Figure("floor-64", "bare tokio")),
     ("a remote call beside large ones", "beside-large", "µs", Beside::Before),
+    ("a remote call beside large ones", "beside-large", "µs", Beside::Figure("floor-beside-large", "bare tokio")),
     ("those large calls", "large", "/s", Beside::Before),
+    ("those large calls", "large", "/s", Beside::Figure("floor-large", "bare tokio")),
     ("a remote call in the caller's driver", "caller-driver", "µs", Beside::Before),
     ("a remote call in the host's driver", "host-driver", "µs", Beside::Before),
     ("a remote call in the caller's busier link task", "caller-link", "µs", Beside::Before),
@@ -59,7 +63,7 @@ pub struct Row {
 pub struct Comparison {
     pub label: String,
     value: f64,
-    /// The lowest, the median and the highest ratio across the repeated runs.
+    /// The lowest ratio of any turn, the ratio of the two medians, and the highest ratio of any turn.
     pub ratios: [f64; 3],
     /// Whether the comparison is with another library, bare tokio or an earlier commit, rather than with a different
     /// number of children or nodes.
@@ -77,25 +81,30 @@ pub fn rows(figures: &Figures, before: &str) -> Vec<Row> {
     let of = |side, name: &str| figures.get(&(side, name.to_owned()));
     let row = |&(label, name, unit, beside): &(_, &str, _, Beside)| {
         let ours = of(Side::Now, name)?;
+        let value = median(ours.iter().copied());
         let (other, theirs) = match beside {
             Beside::Before => (before, of(Side::Before, name)),
             Beside::Figure(name, label) => (label, of(Side::Now, name)),
         };
         let comparison = theirs.map(|theirs| {
             let ratios = || ours.iter().zip(theirs).map(|(ours, theirs)| ours / theirs);
-            let ratios = [ratios().fold(f64::MAX, f64::min), median(ratios()), ratios().fold(0.0, f64::max)];
+            let baseline = median(theirs.iter().copied());
+            let ratios = [ratios().fold(f64::MAX, f64::min), value / baseline, ratios().fold(0.0, f64::max)];
             let is_peer =
                 !matches!(beside, Beside::Figure(of, _) if of.starts_with("starts") || of.starts_with("rest"));
-            Comparison { label: other.to_owned(), value: median(theirs.iter().copied()), ratios, is_peer }
+            Comparison { label: other.to_owned(), value: baseline, ratios, is_peer }
         });
-        Some(Row { label, unit, value: median(ours.iter().copied()), comparison })
+        Some(Row { label, unit, value, comparison })
     };
     ROWS.iter().filter_map(row).collect()
 }
 
 pub fn print(rows: &[Row]) {
     println!("| what | figure | beside | ratio | spread |\n|---|---|---|---|---|");
-    for Row { label, unit, value, comparison } in rows {
+    // A figure that has a comparison needs no row without one.
+    let is_compared = |label: &str| rows.iter().any(|row| row.label == label && row.comparison.is_some());
+    let shown = rows.iter().filter(|row| row.comparison.is_some() || !is_compared(row.label));
+    for Row { label, unit, value, comparison } in shown {
         let beside = comparison.as_ref().map_or("| |".to_owned(), |Comparison { label, value, ratios, .. }| {
             format!("{label}: {} {unit} | {:.2} | {:.2} to {:.2}", rounded(*value), ratios[1], ratios[0], ratios[2])
         });
@@ -103,6 +112,8 @@ pub fn print(rows: &[Row]) {
     }
 }
 
+/// Keeps at least three digits, so that a reader can check a ratio.
 fn rounded(value: f64) -> String {
-    format!("{value:.*}", if value < 10.0 { 2 } else { 0 })
+    let decimals = [100.0, 10.0, 1.0, 0.1].iter().filter(|limit| value < **limit).count();
+    format!("{value:.decimals$}")
 }

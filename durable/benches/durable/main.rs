@@ -181,9 +181,16 @@ async fn run<F: Future<Output = ()> + Send>(
     latencies
 }
 
-async fn rate<F: Future<Output = ()> + Send>(operation: impl Fn(u64) -> F + Send + Sync + 'static) -> f64 {
+/// The operations a second of many callers, and their median and 99th percentile latency in microseconds.
+async fn under_load<F: Future<Output = ()> + Send>(operation: impl Fn(u64) -> F + Send + Sync + 'static) -> [f64; 3] {
     let began = Instant::now();
-    run(CALLERS, move |_| began.elapsed() < ROUND, operation).await.len() as f64 / began.elapsed().as_secs_f64()
+    let latencies = run(CALLERS, move |_| began.elapsed() < ROUND, operation).await;
+    let percentile = |share: usize| latencies[latencies.len() * share / 100].as_secs_f64() * 1e6;
+    [latencies.len() as f64 / began.elapsed().as_secs_f64(), percentile(50), percentile(99)]
+}
+
+async fn rate<F: Future<Output = ()> + Send>(operation: impl Fn(u64) -> F + Send + Sync + 'static) -> f64 {
+    under_load(operation).await[0]
 }
 
 /// The median latency in microseconds, with one caller.
@@ -195,11 +202,12 @@ async fn latency<F: Future<Output = ()> + Send>(
     latencies[latencies.len() / 2].as_secs_f64() * 1e6
 }
 
+/// Prints a row of a table: the two figures of the pair with the median ratio, that ratio, and the range of all ratios.
 fn report(what: &str, pairs: &mut [(f64, f64)]) {
     pairs.sort_by(|one, other| (one.0 / one.1).total_cmp(&(other.0 / other.1)));
     let [least, median, most] = [0, pairs.len() / 2, pairs.len() - 1].map(|at| pairs[at].0 / pairs[at].1);
     let (ours, plain) = pairs[pairs.len() / 2];
-    println!("{what}: {ours:.0} beside {plain:.0}, ratio {median:.2} ({least:.2} to {most:.2})");
+    println!("| {what} | {ours:.0} | {plain:.0} | {median:.2} | {least:.2} to {most:.2} |");
 }
 
 /// Makes an operation that owns a clone of `$shared`.
@@ -244,9 +252,9 @@ async fn calls() {
         )
         .await;
         let plain = || with!(pool, |number| plain_call(&pool, scatter(number, CHILDREN)).await);
-        let (mut rates, mut latencies, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut loads, mut latencies, mut wakes) = (Vec::new(), Vec::new(), Vec::new());
         for _ in 0..ROUNDS {
-            rates.push((rate(edit()).await, rate(plain()).await));
+            loads.push((under_load(edit()).await, under_load(plain()).await));
             latencies.push((latency(500, edit()).await, latency(500, plain()).await));
         }
         Arc::into_inner(cluster).unwrap().stop().await;
@@ -259,7 +267,11 @@ async fn calls() {
             wakes.push((wake, latency(2_000, with!(pool, |id| plain_read(&pool, first + id).await)).await));
         }
         Arc::into_inner(cluster).unwrap().stop().await;
-        report(&format!("{nodes} nodes, calls a second of {CALLERS} callers"), &mut rates);
+        for (at, what) in ["calls a second", "µs for the median call", "µs for the 99th percentile"].iter().enumerate()
+        {
+            let mut pairs: Vec<_> = loads.iter().map(|(ours, plain)| (ours[at], plain[at])).collect();
+            report(&format!("{nodes} nodes, {what} of {CALLERS} callers"), &mut pairs);
+        }
         report(&format!("{nodes} nodes, µs for a call of one caller"), &mut latencies);
         report(&format!("{nodes} nodes, µs for a query that wakes its child"), &mut wakes);
     }
