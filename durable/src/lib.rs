@@ -59,6 +59,8 @@ mod kind;
 #[deny(clippy::disallowed_types)]
 mod machine;
 mod messages;
+#[cfg(feature = "json")]
+mod outgoing;
 mod probe;
 mod record;
 #[cfg(feature = "json")]
@@ -68,6 +70,7 @@ mod rows;
 mod sabotage;
 #[doc(hidden)]
 pub mod simulation;
+mod status;
 pub mod store;
 pub mod testing;
 mod turn;
@@ -78,20 +81,24 @@ pub use driver::Workload;
 pub use driver::is_shard;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
-    ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, ExportPage, Imported, MessageBacklog, Reindexed,
-    SenderPage,
+    ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
+    MessageBacklog, Reindexed, SenderPage,
 };
 pub use index::{Hit, Index, IndexValue, Search, SearchPage};
 pub use kind::{Durable, OldState, Parked};
 pub use machine::Budget;
 pub use messages::{MessageTo, QueryTo};
+#[cfg(feature = "json")]
+pub use outgoing::Outgoing;
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
+pub use status::HttpStatus;
 pub use store::StateStore;
+pub use store::inbox::{InboxBacklog, InboxMessage};
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.
 pub mod prelude {
-    pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, Turn};
+    pub use crate::{Durable, DurableBuilder, DurableError, DurableHub, DurableRef, HttpStatus, Turn};
 }

@@ -3,7 +3,9 @@
 mod authority;
 mod doctor;
 mod durable;
+mod durable_data;
 mod durable_export;
+mod durable_inbox;
 mod durable_messages;
 mod durable_retries;
 mod durable_search;

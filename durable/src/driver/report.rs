@@ -36,7 +36,7 @@ pub(super) struct Reporter {
     /// The calls of each kind from this node.
     calls: Vec<Arc<Meter>>,
     vitals: Arc<Vitals>,
-    troubles: Mutex<[Trouble; 10]>,
+    troubles: Mutex<[Trouble; 11]>,
     /// One for each variant of [`Mishap`].
     mishaps: Mutex<[Trouble; 8]>,
 }
@@ -54,6 +54,7 @@ enum Problem {
     NearlyFull,
     KeyReused,
     RolledBack,
+    Inbox,
 }
 
 #[derive(Clone, Copy)]
@@ -87,6 +88,10 @@ impl Reporter {
     /// How often the problem has happened since its last log line; `None` if it is too early for another line.
     fn times(&self, problem: Problem, now: Time) -> Option<u64> {
         lock(&self.troubles)[problem as usize].happened(now)
+    }
+
+    pub(super) fn inbox_parked(&self, now: Time) -> Option<u64> {
+        self.times(Problem::Inbox, now)
     }
 
     pub(super) fn note(&self, now: Time, address: &Address, note: &Note) {
@@ -264,7 +269,8 @@ impl Metered<'_> {
         let (node, address, Some(began)) = (self.node, self.address, self.began.take()) else { return };
         let (now, Reporter { calls, vitals, names, .. }) = (node.layer.now(), &node.state.reporter);
         // These are the caller's mistakes.
-        let error = error.filter(|error| !matches!(error.kind(), ErrorKind::Invalid | ErrorKind::KeyReused));
+        let error =
+            error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));
         calls[address.kind].count(began, now, &address.id, error.map(|error| error as _));
         if let Some(text) = error.filter(|error| error.kind() == ErrorKind::Full).map(ToString::to_string) {
             let remedy = "make room in its record: until then it refuses calls";

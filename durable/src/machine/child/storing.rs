@@ -193,7 +193,7 @@ impl Child {
         while let Some(call) = self.queue.pop_front_if(|call| call.arrived < self.trips) {
             // Deleting the child is the operator's way to replace a damaged or half-imported record. The deletion must
             // run in this step, or the next call would find an empty child.
-            if matches!(call.op, Op::Delete { .. })
+            if matches!(call.op, Op::Delete { .. } | Op::Erase { .. })
                 && call.deadline > step.now.time
                 && step.is_hosted
                 && let Some(rows) = rows
@@ -323,7 +323,8 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     let index = Index::change(&draft.stored.index, &draft.record.index)
         .filter(|_| !(sabotaged!(step, IndexOnlyOnce) && expected.is_some()));
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };
-    Request::Write(Box::new((RowWrite { head, puts, removals, index }, stored, std::mem::take(&mut draft.events))))
+    let write = RowWrite { head, puts, removals, index, taken: draft.taken.begin_write(step) };
+    Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
 }
 
 /// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one

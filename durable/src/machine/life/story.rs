@@ -236,6 +236,7 @@ impl World {
             12 => return self.silent_receivers(&hot, &other),
             13 if may_spill => return self.drain_queues(&hot, &other),
             14 | 15 if may_spill => self.long_queues(hot, &other),
+            13..=15 if self.setting.has_requests => self.fill_record(hot),
             _ => self.mixed_work(hot),
         };
         self.bad_weather(span);
@@ -383,6 +384,7 @@ impl World {
         let faults = self.draw(0..=4);
         self.scatter(faults, span - 14 * SECOND, Self::fault);
         self.steer_activities(span - 14 * SECOND);
+        self.scatter(if self.has_erasures { 8 } else { 0 }, span - 14 * SECOND, Self::erase);
         self.pass(span);
         (self.weather.store_faults, self.weather.network_faults) = (0, 0);
         (self.weather.no_reads_until, self.weather.no_writes_until) = (0, 0);
