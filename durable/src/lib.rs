@@ -56,6 +56,7 @@ mod error;
 mod handle;
 mod index;
 mod kind;
+mod locks;
 #[deny(clippy::disallowed_types)]
 mod machine;
 mod messages;

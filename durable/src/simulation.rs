@@ -9,6 +9,7 @@ use smol_str::SmolStr;
 
 pub use crate::backup::simulated::{Content, open_archive};
 use crate::driver::{Node, Setup};
+pub use crate::locks::{Holds, time_locks};
 use crate::record::export::Part;
 pub use crate::record::rows::Layout;
 use crate::record::spill::Item;

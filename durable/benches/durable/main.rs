@@ -3,7 +3,8 @@
 //!     .ci/servers cargo bench -p process-hub-durable --features postgres -- [calls] [alarms] [scale]
 //!
 //! `rates`, `life`, `hot`, `overload` and `search` run only if they are named, on PostgreSQL or, with the argument `sqlite`,
-//! on SQLite. `benches/run --before COMMIT rates` also builds this file against that commit, without its modules.
+//! on SQLite. `serial` too runs only if it is named, and needs no server.
+//! `benches/run --before COMMIT rates` also builds this file against that commit, without its modules.
 
 #![expect(clippy::unwrap_used, reason = "a benchmark")]
 
@@ -215,6 +216,7 @@ macro_rules! with {
 
 mod life;
 mod search;
+mod serial;
 
 async fn calls() {
     let (url, pool) = database("calls", 32).await;
@@ -382,6 +384,7 @@ async fn main() {
         match name.as_str() {
             "rates" => rates(store).await,
             "life" => life::life(life::Store::new(store, name).await).await,
+            "serial" => serial::serial(),
             "search" => search::search(store).await,
             "hot" => life::hot(life::Store::new(store, name).await).await,
             "overload" => life::overload(life::Store::new(store, name).await).await,

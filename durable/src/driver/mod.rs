@@ -18,7 +18,7 @@ mod standing_in;
 mod work;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
 pub(crate) use control::stored_control;
@@ -46,6 +46,8 @@ use self::standing_in::StandIns;
 use self::work::{Sort, WorkMeters};
 use crate::error::DurableError;
 use crate::handle::Numbers;
+use crate::locks::Stopwatch;
+pub(crate) use crate::locks::lock;
 use crate::machine::{
     Address, CallId, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Note, Now, Page, Ran, Ticket,
     Work,
@@ -58,11 +60,6 @@ use crate::wire::{Answer, Request};
 
 /// How long one request to the store may take.
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-
-pub(crate) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    // Ignoring a poisoned lock is safe, because no user code runs under these locks.
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
 
 /// The durable layer of one hub on this node.
 #[derive(Clone)]
@@ -250,6 +247,12 @@ impl Node {
             for _ in 0..IN_A_ROW {
                 let Some(effect) = next.take() else { return };
                 let Some(input) = node.carry_out(effect).await else { return };
+                // A store may have one connection, whose next batch waits for this step.
+                let _held = match input {
+                    Input::Loaded(..) => Some(Stopwatch::start("the task that takes the results of reads", 0)),
+                    Input::Written(..) => Some(Stopwatch::start("the task that takes the results of writes", 0)),
+                    _ => None,
+                };
                 let mut effects = node.step(|_| input);
                 next = effects.pop();
                 effects.into_iter().for_each(|effect| node.spawn(effect));
