@@ -22,6 +22,7 @@ pub(super) const DURABLE: Groups = &[
     ("One kind", &["list", "search", "reindex", "keep-keys", "retire"]),
     ("Many children", &["call-each", "delete-each", "erase"]),
     ("Messages between children", &["messages", "redeliver", "drop-message"]),
+    ("Messages from applications", &["inbox"]),
     ("Activities and asks", &["limit", "retry", "fail-request", "drop-request"]),
     ("The store", &["backup", "restore", "move", "maintenance", "export", "import", "adopt-store"]),
 ];

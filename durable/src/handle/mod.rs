@@ -6,6 +6,7 @@ mod calling;
 mod catalog;
 mod child_ref;
 mod erasing;
+mod inbox;
 #[cfg(feature = "json")]
 mod json;
 mod limits;
