@@ -127,6 +127,8 @@ impl Outcome {
 pub struct Sizes {
     /// How many neighbouring shards one child of the hub hosts: a power of two.
     pub shards_together: u8,
+    /// Among how many locks a node divides its awake children: 1 to 64, however many cores it has.
+    pub stripes: usize,
     /// How many due records one page of a store scan holds, and how many rows one step of a clean-up removes.
     pub page: usize,
     /// How many children may handle scheduled work at a time. One kind gets at most half of these slots.
@@ -173,6 +175,7 @@ impl Sizes {
     /// The sizes outside simulations.
     pub const REAL: Self = Self {
         shards_together: 1,
+        stripes: 16,
         page: 1_000,
         alarms: 512,
         record: MAX_RECORD,

@@ -80,7 +80,7 @@ impl Node {
 
     /// The limits that an operator has set for an activity.
     pub(crate) fn overrides(&self, name: &str) -> Limits {
-        super::lock(&self.state.machine).host.settings().overrides(name)
+        self.state.host.settings().overrides(name)
     }
 
     fn activity(&self, kind: usize, name: &str) -> Option<AnyActivity> {
@@ -145,8 +145,7 @@ impl Node {
 
     pub(super) fn measure_permits(&self) {
         use process_hub::metrics::gauge;
-        let usage: Vec<_> = super::lock(&self.state.machine).host.permits().collect();
-        for (name, taken, queued) in usage {
+        for (name, taken, queued) in self.state.host.permits() {
             let labels = self.layer.metric_labels(&[("activity", name)]);
             gauge!("process_hub_durable_attempts_running", labels.iter()).set(taken as f64);
             gauge!("process_hub_durable_activity_queue", labels.iter()).set(queued as f64);

@@ -117,8 +117,7 @@ impl Node {
 
     /// The terms under which this node imports and exports children.
     pub(crate) fn terms(&self) -> Terms {
-        let (machine, now, config) = (lock(&self.state.machine), self.now(), &self.state.config);
-        let settings = machine.host.settings();
+        let (settings, now, config) = (self.state.host.settings(), self.now(), &self.state.config);
         Terms {
             wall_ms: now.wall_ms,
             expiry_ms: settings.expiry_ms(now),

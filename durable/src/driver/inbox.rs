@@ -8,7 +8,7 @@ use process_hub::layer::Symptom;
 use process_hub::{ChildId, Runtime};
 use tokio::sync::oneshot;
 
-use super::{AnyKind, Node, STORE_TIMEOUT, lock};
+use super::{AnyKind, Node, STORE_TIMEOUT, Waiter, lock};
 use crate::machine::relay::{Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
 use crate::machine::{CallId, Input, Mark};
 use crate::record::Origin;
@@ -75,7 +75,7 @@ impl Node {
         let (hub, Ok(inbox)) = (self.layer.hub(), self.inbox()) else { return };
         while hub.is_alive() {
             self.sleep(SURVEY_EVERY).await;
-            if !lock(&self.state.machine).host.is_hosted(0, 0) {
+            if !self.state.host.is_hosted(0, 0) {
                 continue;
             }
             let kinds = self.ask_store(inbox.backlog(hub.id().as_str())).await.unwrap_or_default();
@@ -131,15 +131,14 @@ impl Relaying {
     async fn poll(&self, inbox: &dyn InboxStore) -> Result<(), StoreError> {
         let Self { node, relay, .. } = self;
         let (hub, state) = (node.layer.hub().id().as_str(), &node.state);
-        if (0..state.kinds.len()).all(|kind| lock(&state.machine).host.hosted_shards(kind) == 0) {
+        if (0..state.kinds.len()).all(|kind| state.host.hosted_shards(kind) == 0) {
             return Ok(());
         }
         let cursors = lock(relay).cursors();
         let firsts = node.ask_store(inbox.firsts(hub, &cursors, state.config.sizes.page)).await?;
         // Any node parks the messages for an invalid id.
-        let hosts = |kind: usize, id: &str| {
-            ChildId::new(id).ok().is_none_or(|id| lock(&state.machine).host.is_hosted(kind, shard_of(&id)))
-        };
+        let hosts =
+            |kind: usize, id: &str| ChildId::new(id).ok().is_none_or(|id| state.host.is_hosted(kind, shard_of(&id)));
         let children = lock(relay).polled(node.now(), &firsts, hosts);
         if children.is_empty() {
             return Ok(());
@@ -208,20 +207,15 @@ impl Relaying {
         let (state, (sender, answer)) = (&self.node.state, oneshot::channel());
         let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
         let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None }));
-        let jobs = self.node.step(|machine| {
-            machine.next_call += 1;
-            let number = machine.next_call;
-            machine.posts.insert(number, sender);
-            let key = match &stored.key {
-                Some(name) => CallKey::Named(name.as_str().into()),
-                None => CallKey::Numbered { caller: self.caller, number, floor: number, is_send: false },
-            };
-            let wait_ms = if after.is_none() { WAITS_MS.0 } else { WAITS_MS.1 };
-            let post = Some(Post { number: stored.number, after: after.replace(number) });
-            let request = Request::new(id, Op::Call { key, message });
-            Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request })
-        });
-        jobs.into_iter().for_each(|job| self.node.spawn(job));
+        let number = self.node.register(shard_of(&id), Waiter::Post(sender));
+        let key = match &stored.key {
+            Some(name) => CallKey::Named(name.as_str().into()),
+            None => CallKey::Numbered { caller: self.caller, number, floor: number, is_send: false },
+        };
+        let wait_ms = if after.is_none() { WAITS_MS.0 } else { WAITS_MS.1 };
+        let post = Some(Post { number: stored.number, after: after.replace(number) });
+        let request = Request::new(id, Op::Call { key, message });
+        self.node.input(Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request }));
         answer
     }
 }

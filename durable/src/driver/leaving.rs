@@ -71,7 +71,7 @@ impl Node {
     }
 
     pub(super) fn is_stopping(&self, kind: usize) -> bool {
-        lock(&self.state.machine).host.runners().stopping.contains(&kind)
+        self.state.host.is_stopping(kind)
     }
 
     /// Waits until this node leaves or drains.
@@ -113,7 +113,7 @@ impl Node {
         let is_draining = hub.operator().steering().nodes.get(&hub.member().node).is_some_and(|it| it.draining);
         let (now, before) = (self.layer.now(), std::mem::take(&mut state.movable));
         for kind in self.kinds_with_activities().filter(|kind| (is_leaving || is_draining) && self.has_taker(*kind)) {
-            let shards = lock(&self.state.machine).host.hosted_shards(kind);
+            let shards = self.state.host.hosted_shards(kind);
             state.movable.insert(kind, Vacating::after(before.get(&kind).copied(), now, shards));
         }
         let me = members.iter().find(|it| it.member.node == hub.member().node).map(runner);
@@ -127,7 +127,7 @@ impl Node {
         };
         let runners = Runners { me, alive: alive.map(runner).chain(me).collect(), stopping };
         state.ceded = ceded;
-        if *lock(&self.state.machine).host.runners() != runners {
+        if !self.state.host.has_runners(&runners) {
             self.input(Input::Runners(runners));
             drop(state);
             self.state.leaving.changes.notify_waiters();
@@ -171,13 +171,13 @@ impl Node {
 
     /// How many attempts run here, or have results that are not stored yet.
     fn running_attempts(&self) -> usize {
-        lock(&self.state.machine).host.permits().map(|(_, taken, _)| taken).sum()
+        self.state.host.permits().map(|(_, taken, _)| taken).sum()
     }
 
     /// Waits until no attempt runs here, and the children of the kinds that can move have done so. False at `until`.
     async fn attempts_end(&self, until: Time) -> bool {
         loop {
-            let is_vacated = |kind| lock(&self.state.machine).host.is_vacated(kind);
+            let is_vacated = |kind| self.state.host.is_vacated(kind);
             // A paused or locked hub moves no shard for a dropped label.
             let is_frozen = self.layer.hub().is_locked() || self.layer.hub().operator().steering().paused;
             let stays = |kind| is_frozen || !self.has_taker(kind) || self.has_stalled(kind);

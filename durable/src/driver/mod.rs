@@ -1,6 +1,6 @@
 //! Drives the state machines on a hub's runtime: feeds them inputs, and carries out their effects as tasks.
 //!
-//! The [`Host`] has no task of its own. Whichever task has an input takes its lock for one step.
+//! The [`Host`] has no task of its own. Whichever task has an input runs the step, and several may do so at once.
 
 mod activities;
 mod checks;
@@ -16,9 +16,9 @@ mod routing;
 mod setup;
 mod shard;
 mod standing_in;
+mod waiters;
 mod work;
 
-use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
@@ -28,8 +28,6 @@ pub(crate) use keeper::{is_label_of, is_store_label};
 #[cfg(feature = "json")]
 pub(crate) use kinds::read_state;
 pub(crate) use kinds::{AnyKind, SHORTEST_KEYS, Typed, run};
-use process_hub::core::Time;
-use process_hub::core::driver::Trace;
 use process_hub::layer::{Callback, Layer, Scope, current_trace};
 use process_hub::{ChildId, Responder, Runtime};
 pub(crate) use reader::Reader;
@@ -44,18 +42,18 @@ use self::leaving::Leaving;
 use self::report::Reporter;
 use self::routing::Routes;
 use self::standing_in::StandIns;
+use self::waiters::{Waiter, Waiters};
 use self::work::{Sort, WorkMeters};
 use crate::error::DurableError;
 use crate::handle::Numbers;
 use crate::locks::Stopwatch;
 pub(crate) use crate::locks::lock;
 use crate::machine::{
-    Address, CallId, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Note, Now, Page, Ran, Ticket,
-    Work,
+    Address, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Note, Now, Page, Ran, Work,
 };
 use crate::simulation::Observer;
 use crate::store::{
-    AnyStore, RowPage, RowRead, RowStore, RowWrite, Select, StateStore, StoreError, StoreTrouble, Written,
+    AnyStore, RowPage, RowRead, RowStore, RowWrite, Select, StateStore, StoreError, StoreTrouble, Written, shard_of,
 };
 use crate::wire::{Answer, Request};
 
@@ -92,22 +90,9 @@ pub(crate) struct State {
     routes: Routes,
     reporter: Reporter,
     work: WorkMeters,
-    machine: Mutex<Machine>,
-}
-
-struct Machine {
     host: Host,
-    contact: Contact,
-    /// The call attempts that await an answer: the responder of each, and the trace in which it was sent.
-    responders: BTreeMap<CallId, (Responder<Answer>, Option<Trace>)>,
-    /// The messages from the inbox that await an answer.
-    posts: BTreeMap<CallId, oneshot::Sender<Answer>>,
-    /// The reads of callbacks that await an answer.
-    lookups: BTreeMap<Ticket, oneshot::Sender<Option<Page>>>,
-    /// The last number that a call or a lookup has got.
-    next_call: CallId,
-    /// The earliest time at which a task will tick the host.
-    tick_at: Option<Time>,
+    waiters: Vec<Mutex<Waiters>>,
+    contact: Mutex<Contact>,
 }
 
 impl Node {
@@ -124,20 +109,16 @@ impl Node {
 
     /// The gauges of each kind.
     pub(crate) fn gauges(&self) -> impl Iterator<Item = Gauges> {
-        (0..self.state.kinds.len()).map(|kind| lock(&self.state.machine).host.gauges(self.now(), kind))
+        (0..self.state.kinds.len()).map(|kind| self.state.host.gauges(self.now(), kind))
     }
 
     /// How long the children of a kind remember a named key.
     pub(crate) fn keep_keys(&self, kind: usize) -> Duration {
-        lock(&self.state.machine).host.settings().keep_keys(&self.state.config, kind)
+        self.state.host.settings().keep_keys(&self.state.config, kind)
     }
 
     pub(crate) fn has_many_senders(&self) -> bool {
-        lock(&self.state.machine).host.has_many_senders()
-    }
-
-    pub(crate) fn unanswered(&self) -> usize {
-        lock(&self.state.machine).responders.len()
+        self.state.host.has_many_senders()
     }
 
     pub(crate) async fn sleep(&self, span: Duration) {
@@ -149,30 +130,21 @@ impl Node {
     }
 
     fn call(&self, kind: usize, request: Request, responder: Responder<Answer>) {
-        let trace = current_trace();
-        let jobs = self.step(|machine| {
-            machine.next_call += 1;
-            machine.responders.insert(machine.next_call, (responder, trace));
-            Input::Call(kind, machine.next_call, request)
-        });
-        jobs.into_iter().for_each(|job| self.spawn(job));
+        let id = self.register(shard_of(&request.id), Waiter::Call(responder, current_trace()));
+        self.input(Input::Call(kind, id, request));
     }
 
     /// Asks the host for rows on behalf of a child's running callback. `None` if the callback must be dropped.
     async fn look_up(&self, address: Address, select: Select, limit: usize) -> Option<Page> {
         let (answer, page) = oneshot::channel();
-        let jobs = self.step(|machine| {
-            machine.next_call += 1;
-            machine.lookups.insert(machine.next_call, answer);
-            Input::Lookup(address, Lookup { ticket: machine.next_call, select, limit })
-        });
-        jobs.into_iter().for_each(|job| self.spawn(job));
+        let ticket = self.register(address.shard, Waiter::Lookup(answer));
+        self.input(Input::Lookup(address, Lookup { ticket, select, limit }));
         page.await.ok()?
     }
 
     /// The tracing span for a job's callback. Its parent is the caller's span.
     fn scope(&self, kind: &str, id: &ChildId, job: &Job) -> Scope {
-        let sender = job.call.and_then(|call| lock(&self.state.machine).responders.get(&call)?.1.clone());
+        let sender = job.call.and_then(|call| self.trace_of(call));
         let callback = match job.work {
             Work::Handle(_) | Work::Receive { .. } | Work::Result(_) => Callback::Handle,
             Work::Query(_) => Callback::Query,
@@ -186,42 +158,33 @@ impl Node {
     }
 
     fn input(&self, input: Input) {
-        self.step(|_| input).into_iter().for_each(|job| self.spawn(job));
+        self.step(input).into_iter().for_each(|job| self.spawn(job));
     }
 
     /// Passes one input to the `Host` state machine, and carries out the effects that need no waiting. Returns the
     /// remaining effects.
-    fn step(&self, input: impl FnOnce(&mut Machine) -> Input) -> Vec<Effect> {
-        let (mut effects, mut answers, mut pages) = (Vec::new(), Vec::new(), Vec::new());
-        let mut machine = lock(&self.state.machine);
-        let (now, input) = (self.now(), input(&mut machine));
-        if matches!(input, Input::Tick) {
-            machine.tick_at.take_if(|at| *at <= now.time);
-        }
+    fn step(&self, input: Input) -> Vec<Effect> {
         if input.shows_contact() {
-            machine.contact.answered();
+            lock(&self.state.contact).answered();
         }
-        machine.host.step(now, input, &mut effects);
-        let tick_at = machine.host.deadline(now).filter(|at| machine.tick_at.is_none_or(|planned| *at < planned));
-        machine.tick_at = tick_at.or(machine.tick_at);
-        let needs_lock = |effect: &mut _| matches!(effect, Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..));
-        for effect in effects.extract_if(.., needs_lock) {
-            match effect {
-                // Without the lock, another thread could publish the child's next events first, which causes a gap.
-                Effect::Publish(address, before, events) => {
-                    self.layer.publish(self.state.names[address.kind], address.id, before, events);
+        // Without the child's lock, another thread could publish its next events first, which causes a gap.
+        let publish = |effects: &mut [Effect]| {
+            for effect in effects {
+                if let Effect::Publish(Address { kind, id, .. }, before, events) = effect {
+                    self.layer.publish(self.state.names[*kind], id.clone(), *before, std::mem::take(events));
                 }
-                Effect::Answer(id, answer) => match machine.posts.remove(&id) {
-                    Some(relay) => _ = relay.send(answer),
-                    None => answers.extend(machine.responders.remove(&id).zip(Some(answer))),
-                },
-                Effect::Rows(ticket, page) => pages.extend(machine.lookups.remove(&ticket).zip(Some(page))),
+            }
+        };
+        let (now, mut effects) = (self.now(), Vec::new());
+        let tick_at = self.state.host.step(now, input, &mut effects, &publish);
+        let is_reply = |effect: &mut _| matches!(effect, Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..));
+        for effect in effects.extract_if(.., is_reply) {
+            match effect {
+                Effect::Answer(id, answer) => self.send_answer(id, answer),
+                Effect::Rows(ticket, page) => self.send_page(ticket, page),
                 _ => {}
             }
         }
-        drop(machine);
-        answers.into_iter().for_each(|((responder, _), answer)| responder.send(answer));
-        pages.into_iter().for_each(|(reader, page)| _ = reader.send(page));
         if let Some(at) = tick_at {
             let node = self.clone();
             self.layer.spawn(async move {
@@ -259,7 +222,7 @@ impl Node {
                     Input::Written(..) => Some(Stopwatch::start("the task that takes the results of writes", 0)),
                     _ => None,
                 };
-                let mut effects = node.step(|_| input);
+                let mut effects = node.step(input);
                 next = effects.pop();
                 effects.into_iter().for_each(|effect| node.spawn(effect));
             }

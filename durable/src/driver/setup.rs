@@ -11,7 +11,7 @@ use super::checks::Checks;
 use super::control::Probing;
 use super::report::Reporter;
 use super::work::WorkMeters;
-use super::{AnyKind, Machine, Node, State, lock};
+use super::{AnyKind, Node, State, lock};
 use crate::handle::Numbers;
 use crate::machine::{Budget, Config, Host};
 use crate::simulation::{Observer, Sizes};
@@ -161,10 +161,10 @@ impl Setup {
         layer.fill(&mut seed);
         layer.fill(&mut caller);
         let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
-        let host = Host::new(config.clone(), seed);
-        let (responders, posts, lookups, contact) = Default::default();
         Ok(State {
             work: WorkMeters::new(layer, &config),
+            host: Host::new(config.clone(), seed),
+            waiters: (0..config.sizes.stripes).map(|_| Mutex::default()).collect(),
             config,
             kinds: self.kinds.clone(),
             fingerprints: vec![OnceLock::new(); self.kinds.len()],
@@ -182,7 +182,7 @@ impl Setup {
             numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
             health: Mutex::default(),
             other_store: Mutex::default(),
-            machine: Mutex::new(Machine { host, contact, responders, posts, lookups, next_call: 0, tick_at: None }),
+            contact: Mutex::default(),
         })
     }
 }

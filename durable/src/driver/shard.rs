@@ -10,7 +10,7 @@ use process_hub::{Child, ChildError, ChildId, Context, IdError, Needs, Runtime, 
 use serde::{Deserialize, Serialize};
 use smol_str::format_smolstr;
 
-use super::{Node, lock};
+use super::Node;
 use crate::kind::Durable;
 use crate::machine::Input;
 use crate::wire::{Answer, Refusal, Request, Why};
@@ -54,7 +54,7 @@ impl Node {
 
     /// Waits a moment for the calls and writes of shards that have ended here.
     pub(super) async fn finish(&self, kind: usize, shards: RangeInclusive<u8>, ended: Time) {
-        while !lock(&self.state.machine).host.is_settled(kind, shards.clone()) && self.layer.now() < ended + FINISH {
+        while !self.state.host.is_settled(kind, shards.clone()) && self.layer.now() < ended + FINISH {
             self.sleep(CHECK_EVERY).await;
         }
     }

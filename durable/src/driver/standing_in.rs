@@ -193,14 +193,14 @@ impl Node {
                 let health = lock(&self.state.health);
                 health.failure().is_some() || !health.has_lease(self.layer.now())
             };
-            let is_in_doubt = !probe_fails && lock(&self.state.machine).contact.is_in_doubt(calls_wait);
+            let is_in_doubt = !probe_fails && lock(&self.state.contact).is_in_doubt(calls_wait);
             let tested = is_in_doubt.then(|| self.layer.now());
             if is_in_doubt
                 && matches!(self.layer.guard(SILENCE, async { self.state.store.load(&test).await }).await, Ok(Ok(_)))
             {
-                lock(&self.state.machine).contact.answered();
+                lock(&self.state.contact).answered();
             }
-            let is_lost = lock(&self.state.machine).contact.is_lost(self.layer.now(), tested, probe_fails);
+            let is_lost = lock(&self.state.contact).is_lost(self.layer.now(), tested, probe_fails);
             if is_lost != is_announced
                 && self.layer.offer_labels([FAILING].into_iter().collect(), is_lost).await.is_ok()
             {

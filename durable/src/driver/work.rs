@@ -10,7 +10,7 @@ use process_hub::core::Time;
 use process_hub::layer::{Layer, Meter, Traffic, Vitals};
 use serde::{Deserialize, Serialize};
 
-use super::{Node, lock};
+use super::Node;
 use crate::handle::Durables;
 use crate::machine::{Address, Config, Ran};
 use crate::record::millis;
@@ -101,7 +101,7 @@ impl Node {
 
     /// For how long the oldest activity of this kind and name has waited for a permit.
     pub(super) fn queued_for(&self, kind: usize, name: &str) -> Duration {
-        let since_ms = lock(&self.state.machine).host.queued_since_ms(kind, name);
+        let since_ms = self.state.host.queued_since_ms(kind, name);
         self.age(since_ms)
     }
 

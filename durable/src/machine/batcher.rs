@@ -20,6 +20,11 @@ impl<T> Batcher<T> {
         self.queue.push_back((address, request, bytes));
     }
 
+    /// Takes over the requests that a stripe has gathered.
+    pub(super) fn append(&mut self, stripe: &mut Self) {
+        self.queue.append(&mut stripe.queue);
+    }
+
     pub(super) fn len(&self) -> usize {
         self.queue.len()
     }
@@ -29,9 +34,15 @@ impl<T> Batcher<T> {
         self.queue.range(from..).map(|(_, request, _)| request)
     }
 
+    /// Whether the store has room for another batch.
+    pub(super) fn may_send(&self, config: &Config) -> bool {
+        self.under_way < config.profile.batches.max(1)
+    }
+
     /// The next batch to send, unless the queue is empty or too many batches are under way.
-    pub(super) fn next(&mut self, Config { profile, sizes, .. }: &Config) -> Option<(Vec<Address>, Vec<T>)> {
-        if self.queue.is_empty() || self.under_way >= profile.batches.max(1) {
+    pub(super) fn next(&mut self, config: &Config) -> Option<(Vec<Address>, Vec<T>)> {
+        let Config { profile, sizes, .. } = config;
+        if self.queue.is_empty() || !self.may_send(config) {
             return None;
         }
         self.under_way += 1;

@@ -17,7 +17,8 @@ use crate::store::{Key, Profile};
 /// How much memory the durable children of one hub may take on a node. Begin with the default, and change fields.
 ///
 /// One child gets at most half of `waiting_bytes`. Among several kinds, one gets at most three quarters of each limit
-/// for children that are at work.
+/// for children that are at work. A busy node may exceed a limit by a 64th for a moment, and by one call or turn for
+/// each thread.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Budget {
@@ -62,9 +63,28 @@ impl Config {
         self.broken_rule == by as u8
     }
 
+    /// The stripe of a shard's children.
+    pub(crate) fn stripe(&self, shard: u8) -> usize {
+        scatter(shard) / self.shards_of_stripe()
+    }
+
+    pub(super) fn place_in_stripe(&self, shard: u8) -> usize {
+        scatter(shard) % self.shards_of_stripe()
+    }
+
+    /// How many shards of one kind a stripe has.
+    pub(super) fn shards_of_stripe(&self) -> usize {
+        (1_usize << u8::BITS).div_ceil(self.sizes.stripes)
+    }
+
     pub(crate) fn key(&self, address: &Address) -> Key {
         Key { space: self.kinds[address.kind].space.clone(), id: address.id.clone() }
     }
+}
+
+/// Permutes the shards, so that a node uses many stripes whether it has neighbouring shards or every 16th.
+fn scatter(shard: u8) -> usize {
+    shard.wrapping_mul(167).into()
 }
 
 /// The constants of a [`Durable`](crate::Durable).

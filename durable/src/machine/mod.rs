@@ -4,7 +4,7 @@
 //! | machine | decides |
 //! |---|---|
 //! | `child` | for one child: when to run, read, write, answer and deliver |
-//! | `host` | for a node's shards: which children are awake, and how they share the node |
+//! | `host` | for a node's shards: which children are awake, and how they share the node and its cores |
 //! | `batcher` | which reads and writes travel together |
 //! | `permits` | which activities may run now |
 //! | `throttle` | when the rate of an activity allows its next attempt |
@@ -75,6 +75,13 @@ pub(crate) struct Now {
 }
 
 impl Now {
+    const EARLIEST: Self = Self { time: Time::ZERO, wall_ms: 0 };
+
+    /// This time, unless the other is later.
+    fn or_later(self, other: Self) -> Self {
+        if other.time > self.time { other } else { self }
+    }
+
     /// The time at which the wall clock will show `wall_ms`.
     fn reaches(self, wall_ms: u64) -> Time {
         self.time + Duration::from_millis(wall_ms.saturating_sub(self.wall_ms))

@@ -6,11 +6,13 @@
 //! A waiting child may sleep. Its record is due again after a while, so the queue can be bounded, or lost in a crash.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Mutex;
 
 use process_hub::core::Time;
 
 use super::throttle::Throttle;
 use super::{Address, Config, Settings};
+use crate::locks::{Guard, lock};
 use crate::record::{AttemptId, RunnerId};
 use crate::requests::Limits;
 
@@ -121,9 +123,11 @@ impl Permits {
         Self { activities, ..Self::default() }
     }
 
-    /// Lets time pass. It must come before every other change at this time.
-    pub(super) fn advance(&mut self, now: Time) {
-        self.activities.values_mut().for_each(|pool| pool.throttle.advance(now));
+    /// Locks the permits for a change, and lets time pass first.
+    pub(super) fn at(permits: &Mutex<Self>, now: Time) -> Guard<'_, Self> {
+        let mut permits = lock(permits);
+        permits.activities.values_mut().for_each(|pool| pool.throttle.advance(now));
+        permits
     }
 
     /// When a rate next allows a waiting child its attempt.

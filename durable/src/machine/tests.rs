@@ -5,6 +5,7 @@ mod erasing;
 mod moves;
 mod sending;
 mod spilling;
+mod stripes;
 
 use super::*;
 use crate::record::{Outcome, Pending, Record, Stage, Target};
@@ -21,6 +22,8 @@ struct Bench {
     now: Now,
     /// The effects that the test has not taken yet.
     effects: Vec<Effect>,
+    /// The times for which the host has asked for a tick.
+    ticks: Vec<Time>,
 }
 
 fn address(id: &str) -> Address {
@@ -62,14 +65,14 @@ impl Bench {
             kinds: vec![kind],
             budget: Budget::default(),
             profile,
-            sizes: Sizes::default(),
+            sizes: Sizes { stripes: 1, ..Sizes::REAL },
             is_observed: false,
             skips_audit: false,
             broken_rule: 0,
         };
         change(&mut config);
-        let mut bench =
-            Self { host: Host::new(config, [0; 32]), now: Now { time: Time::ZERO, wall_ms: 0 }, effects: Vec::new() };
+        let host = Host::new(config, [0; 32]);
+        let mut bench = Self { host, now: Now::EARLIEST, effects: Vec::new(), ticks: Vec::new() };
         bench.input(Input::Started(0, 0..=255));
         bench.wait(50);
         assert_eq!(bench.take(), ["scan"]);
@@ -78,7 +81,7 @@ impl Bench {
     }
 
     fn input(&mut self, input: Input) {
-        self.host.step(self.now, input, &mut self.effects);
+        self.ticks.extend(self.host.step(self.now, input, &mut self.effects, &|_| {}));
     }
 
     fn wait(&mut self, millis: u64) {

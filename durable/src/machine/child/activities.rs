@@ -57,11 +57,11 @@ impl Claims {
         let permit = match self.granted.iter().position(|permit| permit.name() == name) {
             _ if step.is_stopping() => None,
             Some(at) => Some(self.granted.swap_remove(at)),
-            None => step.shared.permits.take(name),
+            None => step.permits_mut().take(name),
         };
         if permit.is_none() {
             let most = step.shared.config.budget.children;
-            step.shared.permits.queue(name, step.address, step.now.wall_ms, ready_ms, most);
+            step.permits_mut().queue(name, step.address, step.now.wall_ms, ready_ms, most);
         }
         permit
     }
@@ -77,7 +77,7 @@ impl Claim {
     /// running, and may win against any write from here. A host of protocol 5 would count the report as a failure.
     fn give_up(self, step: &mut Step<'_>) {
         if step.is_hosted && !step.is_stopping() || step.shared.settings.mark < Mark::Six {
-            return step.shared.permits.release(self.permit);
+            return step.permits_mut().release(self.permit);
         }
         let attempted = Box::new(Attempted::unstarted(self.request, self.attempt));
         step.effects.push(Effect::Refer(step.address.clone(), self.permit, attempted));
@@ -91,7 +91,7 @@ impl Step<'_> {
 
     /// Rule 76: a node that leaves or drains begins no attempt.
     fn is_stopping(&self) -> bool {
-        self.shared.permits.runners.stopping.contains(&self.address.kind) && !sabotaged!(self, AttemptWhileStopping)
+        self.shared.runners.stopping.contains(&self.address.kind) && !sabotaged!(self, AttemptWhileStopping)
     }
 }
 
@@ -101,7 +101,7 @@ impl Child {
         let Some(draft) = self.draft.as_mut().filter(|draft| !draft.is_stale) else {
             if self.trip.is_none() && !self.wants_room() {
                 let Claims { granted, written } = std::mem::take(&mut self.claims);
-                granted.into_iter().for_each(|permit| step.shared.permits.release(permit));
+                granted.into_iter().for_each(|permit| step.permits_mut().release(permit));
                 written.into_iter().for_each(|claim| claim.give_up(step));
             }
             return;
@@ -115,7 +115,7 @@ impl Child {
             match draft.record.pending.get_mut(&claim.request).filter(|it| it.stage == Stage::Running(claim.attempt)) {
                 Some(pending) => draft.changes += u64::from(!pending.launch(claim, step)),
                 None if is_unread => claim.give_up(step),
-                None => step.shared.permits.release(claim.permit),
+                None => step.permits_mut().release(claim.permit),
             }
         }
         let is_current = draft.advanced.0 == draft.changes && step.now.wall_ms < draft.advanced.1;
@@ -123,7 +123,7 @@ impl Child {
             draft.advance_activities(&mut self.claims, step);
         }
         if !(step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {
-            self.claims.granted.drain(..).for_each(|permit| step.shared.permits.release(permit));
+            self.claims.granted.drain(..).for_each(|permit| step.permits_mut().release(permit));
         }
     }
 
@@ -188,7 +188,7 @@ impl Draft {
         ready.sort_by_key(|(_, pending, _)| pending.since_ms);
         for (request, pending, policy) in ready {
             let running = running.entry(pending.name.clone()).or_insert(0);
-            let may_begin = !is_behind && *running < step.shared.permits.for_one_child(policy.name, policy.at_once);
+            let may_begin = !is_behind && *running < step.permits().for_one_child(policy.name, policy.at_once);
             // The record does not keep the end of a back-off, so a retry counts as ready from now.
             let ready_ms = if pending.retry.attempts == 0 { pending.since_ms } else { wall_ms };
             match may_begin.then(|| claims.take_permit(policy.name, ready_ms, step)).flatten() {
@@ -230,7 +230,7 @@ impl Pending {
                 return None;
             }
             // Under overload this node's own result may be late. Another attempt would add to the load.
-            if step.shared.permits.under_way.contains(&attempt) || sabotaged!(step, AwaitAttemptForEver) {
+            if step.permits().under_way.contains(&attempt) || sabotaged!(step, AwaitAttemptForEver) {
                 self.retry.at_ms = wall_ms + millis(GRACE);
                 return None;
             }
@@ -257,7 +257,7 @@ impl Pending {
     fn check_runner(&mut self, step: &mut Step<'_>) {
         let wall_ms = step.now.wall_ms;
         let Some(Runner { id, .. }) = self.runner.filter(|runner| runner.check_ms <= wall_ms) else { return };
-        let is_dead = !step.shared.permits.runners.alive.contains(&id) || sabotaged!(step, AbandonLiveAttempt);
+        let is_dead = !step.shared.runners.alive.contains(&id) || sabotaged!(step, AbandonLiveAttempt);
         let policy = step.policy(&self.name);
         let is_last = policy.is_some_and(|policy| self.retry.attempts >= policy.attempts);
         if is_last || self.must_stop(step) || wall_ms >= self.until_ms.min(self.retry.at_ms) {
@@ -292,7 +292,7 @@ impl Pending {
         let attempt = step.random() as AttemptId;
         (self.stage, self.retry.at_ms) = (Stage::Running(attempt), step.now.wall_ms + millis(policy.timeout + GRACE));
         self.retry.attempts += 1;
-        let me = step.shared.permits.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
+        let me = step.shared.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
         self.runner = me.map(|id| self.runner_from(id, step));
         attempt
     }
@@ -320,7 +320,7 @@ impl Pending {
         // Rule 62: an attempt must end by its deadline, since the child may then undo the activity.
         let ends_ms = step.policy(&self.name).map_or(u64::MAX, |policy| step.now.wall_ms + millis(policy.timeout));
         let is_late = ends_ms > self.retry.at_ms && !sabotaged!(step, AttemptLate);
-        let is_paused = step.shared.permits.is_paused(permit.name());
+        let is_paused = step.permits().is_paused(permit.name());
         if is_late || is_paused || self.must_stop(step) || !step.is_hosted || step.is_stopping() {
             self.wait_until(step.now.wall_ms);
             self.retry.attempts -= 1;
@@ -331,8 +331,8 @@ impl Pending {
         let key = self.key().cloned().unwrap_or_default();
         let key = if sabotaged!(step, KeyForEachAttempt) { format_smolstr!("{attempt}") } else { key };
         let (activity, number) = (self.request.clone(), self.retry.attempts);
-        step.shared.permits.under_way.insert(attempt);
-        step.shared.permits.spend(&mut permit);
+        step.permits_mut().under_way.insert(attempt);
+        step.permits_mut().spend(&mut permit);
         let launch = Launch { request, attempt, permit, activity, key, number };
         step.effects.push(Effect::Attempt(step.address.clone(), Box::new(launch)));
         true

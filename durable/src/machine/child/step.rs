@@ -1,28 +1,33 @@
 //! The context of one step of a child: the time, the settings, and where its effects go.
 
+use std::sync::Mutex;
+
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
 use super::Call;
+use crate::locks::{Guard, lock};
 use crate::machine::batcher::Batcher;
 use crate::machine::permits::Permits;
-use crate::machine::{Address, Config, Effect, KindConfig, Note, Now, Settings};
+use crate::machine::{Address, Config, Effect, KindConfig, Note, Now, Runners, Settings};
 use crate::record::millis;
 use crate::sabotage::Sabotage;
 use crate::simulation::{Applied, Sizes};
 use crate::store::{Read, RowRead, RowWrite};
 use crate::wire::{Answer, Refusal};
 
-/// The state that all children of a node share.
+/// The state that all children of a stripe share.
 #[derive(Debug)]
 pub(in crate::machine) struct Shared {
     pub(in crate::machine) config: Config,
     pub(in crate::machine) settings: Settings,
-    pub(in crate::machine) permits: Permits,
+    pub(in crate::machine) runners: Runners,
     pub(in crate::machine) random: ChaCha12Rng,
     pub(in crate::machine) reads: Batcher<Read>,
     pub(in crate::machine) fetches: Batcher<RowRead>,
     pub(in crate::machine) writes: Batcher<RowWrite>,
+    /// Whether a step may have freed a permit, or let a child wait for one.
+    pub(in crate::machine) needs_coordinator: bool,
 }
 
 pub(in crate::machine) struct Step<'a> {
@@ -35,6 +40,7 @@ pub(in crate::machine) struct Step<'a> {
     /// Whether the node's children take more memory than its budget.
     pub(in crate::machine) is_over_budget: bool,
     pub(in crate::machine) shared: &'a mut Shared,
+    pub(in crate::machine) permits: &'a Mutex<Permits>,
     pub(in crate::machine) effects: &'a mut Vec<Effect>,
     /// The size of the calls that were answered in this step.
     pub(in crate::machine) answered_bytes: usize,
@@ -42,7 +48,17 @@ pub(in crate::machine) struct Step<'a> {
     pub(in crate::machine) turns: Vec<Applied>,
 }
 
-impl Step<'_> {
+impl<'a> Step<'a> {
+    /// The node's permits. Only children with activities may take this lock, since all stripes share it.
+    pub(super) fn permits(&self) -> Guard<'a, Permits> {
+        lock(self.permits)
+    }
+
+    pub(super) fn permits_mut(&mut self) -> Guard<'a, Permits> {
+        self.shared.needs_coordinator = true;
+        Permits::at(self.permits, self.now.time)
+    }
+
     pub(super) fn is_sabotaged(&self, by: Sabotage) -> bool {
         self.shared.config.is_sabotaged(by)
     }

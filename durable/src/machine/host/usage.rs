@@ -45,7 +45,7 @@ impl Usage {
         }
     }
 
-    /// Accounts for a child whose usage has changed.
+    /// Accounts for a child or a stripe whose usage has changed.
     pub(super) fn change(&mut self, before: Self, after: Self) {
         self.awake = self.awake + after.awake - before.awake;
         self.bytes = self.bytes + after.bytes - before.bytes;
@@ -58,6 +58,30 @@ impl Usage {
         self.waking_bytes = self.waking_bytes + after.waking_bytes - before.waking_bytes;
         self.sending = self.sending + after.sending - before.sending;
         self.sending_bytes = self.sending_bytes + after.sending_bytes - before.sending_bytes;
+    }
+
+    /// Whether the busy children of a node with this usage take more than a quarter of a limit. Up to there, and with the
+    /// growth that [`Usage::has_outgrown`] allows, the node takes every call, and only slots limit its wake-ups.
+    pub(super) fn is_tight(&self, Config { budget, .. }: &Config) -> bool {
+        self.busy > budget.children / 4
+            || self.busy_bytes > budget.bytes / 4
+            || self.waiting_bytes > budget.waiting_bytes / 4
+    }
+
+    /// Whether a stripe must report its growth. All stripes together hold back at most a 64th of each limit.
+    pub(super) fn has_outgrown(&self, reported: &Self, Config { budget, sizes, .. }: &Config) -> bool {
+        let exceeds = |own: usize, known: usize, limit: usize| {
+            own.saturating_sub(known).saturating_mul(64 * sizes.stripes) > limit
+        };
+        exceeds(self.busy, reported.busy, budget.children)
+            || exceeds(self.bytes, reported.bytes, budget.bytes)
+            || exceeds(self.busy_bytes, reported.busy_bytes, budget.bytes)
+            || exceeds(self.waiting_bytes, reported.waiting_bytes, budget.waiting_bytes)
+    }
+
+    /// Whether children have taken or freed slots for which others may wait, however far the node is from its budget.
+    pub(super) fn has_other_slots(&self, reported: &Self) -> bool {
+        (self.awake, self.waking, self.reserved) != (reported.awake, reported.waking, reported.reserved)
     }
 
     /// Whether a node with this usage takes another call for a child whose calls have `child_waiting` bytes.

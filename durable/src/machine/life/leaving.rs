@@ -13,7 +13,7 @@ impl World {
         let is_seen = |other: &Boot| *other == boot || cut_off.is_none_or(|node| node != boot && node != *other);
         let stopping = (0..self.setting.config.kinds.len()).filter(|_| node.is_stopping).collect();
         let runners = Runners { me: Some(boot), alive: self.nodes.keys().copied().filter(is_seen).collect(), stopping };
-        if *node.host.runners() != runners {
+        if !node.host.has_runners(&runners) {
             self.input(boot, Input::Runners(runners));
         }
     }

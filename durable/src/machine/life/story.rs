@@ -73,6 +73,7 @@ impl Setting {
         let kinds: Vec<_> = kinds.collect();
         let sizes = Sizes {
             shards_together: 64,
+            stripes: 1,
             page: pick(&[1, 2, 4, 16]),
             alarms: pick(&[2, 4, 8]),
             record: pick(&[3_000, 6_000]),

@@ -79,7 +79,11 @@ pub(super) struct World {
 impl World {
     pub(super) fn new(seed: u64, broken_rule: u8, has_requests: bool) -> Self {
         let mut random = ChaCha12Rng::seed_from_u64(seed);
-        let setting = Setting::draw(&mut random, seed % 4 == 3, has_requests, broken_rule);
+        let mut setting = Setting::draw(&mut random, seed % 4 == 3, has_requests, broken_rule);
+        // The known seeds of the defects are for one stripe.
+        if broken_rule == 0 {
+            setting.config.sizes.stripes = [4, 1, 2][(seed % 3) as usize];
+        }
         Self {
             now: 0,
             random,
@@ -266,13 +270,13 @@ impl World {
             Input::Scanned(_, page) => page.as_ref().is_ok_and(Vec::is_empty),
             input => matches!(input, Input::Tick | Input::Settings(_) | Input::Runners(_)),
         };
-        node.host.step(now, input, &mut effects);
+        let tick_at = node.host.step(now, input, &mut effects, &|_| {});
         if !is_routine || effects.iter().any(|effect| !matches!(effect, Effect::Scan(..))) {
             self.busy_until = self.busy_until.max(self.now);
         }
         node.memory.check(&node.host, now, &effects, &self.setting.config);
         let whole_ms = |span: Duration| span.as_nanos().div_ceil(1_000_000) as u64;
-        let deadline = node.host.deadline(now).map(|at| self.now + whole_ms(at.since(now.time)));
+        let deadline = tick_at.map(|at| self.now + whole_ms(at.since(now.time)));
         if let Some(at) = deadline.filter(|at| node.tick_at.is_none_or(|planned| *at < planned)) {
             node.tick_at = Some(at);
             self.after(at - self.now, move |world| {

@@ -346,7 +346,7 @@ impl Audit {
         rule!(53, stored.is_some() && is_first_start, "{launch:?} is not stored, or has started before");
         let Some((pending, policy)) = stored.zip(step.policy(launch.permit.name())) else { return };
         rule!(54, pending.name == policy.name, "{launch:?} has the permit of another activity");
-        let runners = &step.shared.permits.runners;
+        let runners = &step.shared.runners;
         rule!(76, !runners.stopping.contains(&step.address.kind), "{launch:?} begins on a stopping node");
         rule!(60, !pending.is_cancelled, "{launch:?} is cancelled");
         rule!(

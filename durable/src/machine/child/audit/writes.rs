@@ -141,7 +141,7 @@ impl Changes {
         clocks.expired_ms = clocks.expired_ms.max(expired_ms);
         clocks.shortened_ms = clocks.shortened_ms.min(step.key_expiry_ms());
         self.lacks_mark |= step.shared.settings.mark < Mark::Six;
-        self.alive.retain(|runner| step.shared.permits.runners.alive.contains(runner));
+        self.alive.retain(|runner| step.shared.runners.alive.contains(runner));
     }
 
     pub(super) fn add(&mut self, turn: &Applied, kept_until_ms: u64) {
