@@ -108,11 +108,15 @@ impl Node {
 
     fn apply_control(&self, probing: &Probing) {
         let settings = probing.controller.settings(&self.state.config, probing.rows == Some(Ok(())));
-        settings.into_iter().for_each(|settings| self.input(Input::Settings(settings)));
+        if let Some(settings) = settings {
+            self.state.key_settings.replace(settings.keep_keys.iter().any(Option::is_some).then(|| settings.clone()));
+            self.input(Input::Settings(settings));
+        }
         // Rule 42: a node that has read a maintenance hosts no shard.
         let maintenance = probing.controller.maintenance(self.now());
-        lock(&self.state.health).maintenance =
-            maintenance.filter(|_| !sabotaged!(self.state.config, HostInMaintenance));
+        let maintenance = maintenance.filter(|_| !sabotaged!(self.state.config, HostInMaintenance));
+        self.state.maintenance.replace(maintenance);
+        lock(&self.state.health).maintenance = maintenance;
     }
 
     /// The terms under which this node imports and exports children.

@@ -145,7 +145,7 @@ impl Node {
             }
             let is_done = has_declared && sabotaged!(self.state.config, DeclareShardsOnce);
             let may_declare = refusal.is_none() && !has_moved && !hub.is_locked() && !is_done;
-            *lock(&self.state.other_store) = refusal;
+            self.state.other_store.replace(refusal);
             if may_declare && !missing.is_empty() {
                 // If the hub rejects the start, the next round tries again.
                 let _ = hub.start_children(missing).check_existing(false).initiate().await;
@@ -182,7 +182,7 @@ impl Node {
         let count = foreign.len();
         if count > 0 {
             hub.stop_children(foreign).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
-            *lock(&self.state.other_store) = None;
+            self.state.other_store.replace(None);
         }
         Ok(count)
     }

@@ -9,6 +9,7 @@ mod inbox;
 mod keeper;
 mod kinds;
 mod leaving;
+mod rare;
 mod reader;
 mod reindexing;
 mod report;
@@ -39,6 +40,7 @@ pub use work::Workload;
 use self::checks::Checks;
 use self::control::Probing;
 use self::leaving::Leaving;
+use self::rare::Rare;
 use self::report::Reporter;
 use self::routing::Routes;
 use self::standing_in::StandIns;
@@ -49,7 +51,8 @@ use crate::handle::Numbers;
 use crate::locks::Stopwatch;
 pub(crate) use crate::locks::lock;
 use crate::machine::{
-    Address, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Note, Now, Page, Ran, Work,
+    Address, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Maintenance, Note, Now, Page, Ran,
+    Settings, Work,
 };
 use crate::simulation::Observer;
 use crate::store::{
@@ -77,10 +80,15 @@ pub(crate) struct State {
     pub(crate) store: AnyStore,
     pub(crate) rows: Option<Arc<dyn RowStore>>,
     pub(crate) observer: Option<Arc<dyn Observer>>,
-    pub(crate) numbers: Mutex<Numbers>,
+    /// The numbers of the calls to each stripe.
+    pub(crate) numbers: Vec<Mutex<Numbers>>,
     pub(crate) health: Mutex<Health>,
     /// Why calls are refused, while the hub's shards belong to another store.
-    pub(crate) other_store: Mutex<Option<DurableError>>,
+    pub(crate) other_store: Rare<DurableError>,
+    /// A copy of the maintenance in `health`, for calls.
+    pub(crate) maintenance: Rare<Maintenance>,
+    /// A copy of the host's settings, while an operator has set the retention of keys.
+    key_settings: Rare<Settings>,
     probing: tokio::sync::Mutex<Probing>,
     checks: Checks,
     /// Limits the store's connections that searches take, so that they cannot crowd out calls.
@@ -114,7 +122,8 @@ impl Node {
 
     /// How long the children of a kind remember a named key.
     pub(crate) fn keep_keys(&self, kind: usize) -> Duration {
-        self.state.host.settings().keep_keys(&self.state.config, kind)
+        let State { config, key_settings, .. } = &*self.state;
+        key_settings.map(|settings| settings.keep_keys(config, kind)).unwrap_or(config.kinds[kind].keep_keys)
     }
 
     pub(crate) fn has_many_senders(&self) -> bool {

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
-use std::sync::{PoisonError, RwLock};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -14,6 +13,7 @@ use smol_str::SmolStr;
 use tokio::sync::Notify;
 
 use super::Node;
+use super::rare::Rare;
 use super::shard::Range;
 use crate::store::shard_of;
 use crate::wire::{Answer, Refusal, Request, Why};
@@ -21,24 +21,31 @@ use crate::wire::{Answer, Refusal, Request, Why};
 /// The service that takes a kind's name and a [`Request`], and replies with an [`Answer`].
 const SERVICE: &str = "durable.call";
 
-#[derive(Default)]
 pub(super) struct Routes {
-    /// The shards, by kind, whose calls go to a node. Empty while all is well.
-    detours: RwLock<BTreeMap<(usize, Range), NodeId>>,
-    changes: Notify,
+    /// The shards, by kind, whose calls go to a node. Absent while all is well.
+    detours: Rare<BTreeMap<(usize, Range), NodeId>>,
+    /// One for each stripe, because each attempt takes the lock of its list of waiters.
+    changes: Vec<Changes>,
 }
 
+#[derive(Default)]
+#[repr(align(128))]
+struct Changes(Notify);
+
 impl Routes {
+    pub(super) fn new(stripes: usize) -> Self {
+        Self { detours: Rare::default(), changes: (0..stripes).map(|_| Changes::default()).collect() }
+    }
+
     pub(super) fn set(&self, detours: BTreeMap<(usize, Range), NodeId>) {
-        let mut current = self.detours.write().unwrap_or_else(PoisonError::into_inner);
-        if std::mem::replace(&mut *current, detours) != *current {
-            drop(current);
-            self.changes.notify_waiters();
+        let detours = (!detours.is_empty()).then_some(detours);
+        if self.detours.replace(detours.clone()) != detours {
+            self.changes.iter().for_each(|changes| changes.0.notify_waiters());
         }
     }
 
     fn detour(&self, shard: (usize, Range)) -> Option<NodeId> {
-        self.detours.read().unwrap_or_else(PoisonError::into_inner).get(&shard).cloned()
+        self.detours.map(|detours| detours.get(&shard).cloned())?
     }
 }
 
@@ -46,6 +53,7 @@ impl Routes {
 pub(crate) struct Route<'a> {
     node: &'a Node,
     shard: (usize, Range),
+    changes: &'a Notify,
     pub(crate) detour: Option<NodeId>,
 }
 
@@ -68,7 +76,7 @@ impl Route<'_> {
 
     pub(crate) async fn changed(&self) {
         loop {
-            let change = self.node.state.routes.changes.notified();
+            let change = self.changes.notified();
             if self.node.state.routes.detour(self.shard) != self.detour {
                 return;
             }
@@ -92,8 +100,9 @@ impl Route<'_> {
 
 impl Node {
     pub(crate) fn route(&self, kind: usize, id: &ChildId) -> Route<'_> {
-        let shard = (kind, Range::around(shard_of(id), self.state.config.sizes.shards_together));
-        Route { node: self, shard, detour: self.state.routes.detour(shard) }
+        let (config, routes, number) = (&self.state.config, &self.state.routes, shard_of(id));
+        let shard = (kind, Range::around(number, config.sizes.shards_together));
+        Route { node: self, shard, changes: &routes.changes[config.stripe(number)].0, detour: routes.detour(shard) }
     }
 
     pub(super) fn take_node_calls(&self) {

@@ -10,6 +10,7 @@ use process_hub::{Distribution, NotReady, Redundancy, Runtime};
 use super::checks::Checks;
 use super::control::Probing;
 use super::report::Reporter;
+use super::routing::Routes;
 use super::work::WorkMeters;
 use super::{AnyKind, Node, State, lock};
 use crate::handle::Numbers;
@@ -161,6 +162,9 @@ impl Setup {
         layer.fill(&mut seed);
         layer.fill(&mut caller);
         let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
+        // A child belongs to one stripe, so it sees one caller for this node.
+        let numbers =
+            |stripe: usize| Mutex::new(Numbers::new(u128::from_le_bytes(caller).wrapping_add(stripe as u128)));
         Ok(State {
             work: WorkMeters::new(layer, &config),
             host: Host::new(config.clone(), seed),
@@ -176,12 +180,14 @@ impl Setup {
             searches: tokio::sync::Semaphore::new(2),
             stand_ins: Mutex::default(),
             leaving: Default::default(),
-            routes: Default::default(),
+            routes: Routes::new(self.sizes.stripes),
             probing: Probing::new(layer.hub())?.into(),
             observer: self.observer.clone(),
-            numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
+            numbers: (0..self.sizes.stripes).map(numbers).collect(),
             health: Mutex::default(),
-            other_store: Mutex::default(),
+            other_store: Default::default(),
+            maintenance: Default::default(),
+            key_settings: Default::default(),
             contact: Mutex::default(),
         })
     }

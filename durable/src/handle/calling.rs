@@ -1,6 +1,7 @@
 //! The caller's side of a request: gives it a key, and repeats it under that key until it has an outcome.
 
 use std::collections::BTreeSet;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -33,8 +34,9 @@ pub(super) enum Ask<'a> {
     Query { query: Bytes, is_cached: bool },
 }
 
-/// Numbers this node's calls, and tracks which of them still await an answer.
+/// Numbers this node's calls to one stripe, and tracks which of them still await an answer.
 #[derive(Debug)]
+#[repr(align(128))]
 pub(crate) struct Numbers {
     caller: u128,
     next: u64,
@@ -49,19 +51,20 @@ impl Numbers {
 
 /// A guard that marks a call's number as awaited until it is dropped.
 struct Awaited<'a> {
-    node: &'a Node,
+    table: &'a Mutex<Numbers>,
     entry: (Address, u64),
 }
 
 impl<'a> Awaited<'a> {
     fn new(node: &'a Node, address: &Address) -> (Self, CallKey) {
-        let mut numbers = lock(&node.state.numbers);
+        let table = &node.state.numbers[node.state.config.stripe(address.shard)];
+        let mut numbers = lock(table);
         let number = numbers.next;
         numbers.next += 1;
         numbers.awaited.insert((address.clone(), number));
         let floor = numbers.awaited.range((address.clone(), 0)..).next().map_or(number, |(_, lowest)| *lowest);
         (
-            Self { node, entry: (address.clone(), number) },
+            Self { table, entry: (address.clone(), number) },
             CallKey::Numbered { caller: numbers.caller, number, floor, is_send: false },
         )
     }
@@ -69,7 +72,7 @@ impl<'a> Awaited<'a> {
 
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
-        lock(&self.node.state.numbers).awaited.remove(&self.entry);
+        lock(self.table).awaited.remove(&self.entry);
     }
 }
 
@@ -172,12 +175,11 @@ impl Node {
         let (mut pause, mut perhaps, mut cause) = (FIRST_PAUSE, false, None::<DurableError>);
         let mut longest = LONGEST_ATTEMPT;
         loop {
-            if let Some(error) = lock(&self.state.other_store).clone() {
+            if let Some(error) = self.state.other_store.map(DurableError::clone) {
                 return Err(error.perhaps(perhaps));
             }
             // A delivery ends at once, so that it cannot reach its receiver after a restore.
-            let maintenance = lock(&self.state.health).maintenance;
-            if let Some(reason) = maintenance {
+            if let Some(reason) = self.state.maintenance.map(|reason| *reason) {
                 if is_send || self.layer.now() + MAINTENANCE_PAUSE >= deadline {
                     return Err(reason.error().perhaps(perhaps));
                 }

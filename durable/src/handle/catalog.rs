@@ -299,7 +299,7 @@ fn require_open(node: &Node) -> Result<(), DurableError> {
 
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
 pub(crate) fn require_own_store(node: &Node) -> Result<(), DurableError> {
-    lock(&node.state.other_store).clone().map_or(Ok(()), Err)
+    node.state.other_store.map(DurableError::clone).map_or(Ok(()), Err)
 }
 
 /// Decodes a stored head. One that is being imported does not describe its child yet.
