@@ -8,6 +8,8 @@ mod bad_days;
 mod children;
 mod erasing;
 mod events;
+#[cfg(feature = "json")]
+mod inbox;
 mod index;
 mod messages;
 #[cfg(feature = "postgres")]
