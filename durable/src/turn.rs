@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use process_hub::layer::{self, MAX_EVENT};
-use process_hub::{ChildId, MissingResource, Publisher};
+use process_hub::{ChildError, ChildId, MissingResource, Publisher};
+use smol_str::SmolStr;
 
 use crate::env::Env;
 use crate::error::{DurableError, ErrorKind};
@@ -25,16 +26,18 @@ pub struct Turn<D> {
     id: ChildId,
     pub(crate) env: Env,
     sender: Option<Receiver>,
+    pub(crate) principal: Option<SmolStr>,
     /// The sequence number of the last event that the child has published.
     published: u64,
     pub(crate) orders: Vec<Order>,
     pub(crate) rows: Rows,
+    pub(crate) failure: Option<ChildError>,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
-        Self { id, env, sender, published, orders: Vec::new(), rows, kind: PhantomData }
+        Self { id, env, sender, principal: None, published, orders: Vec::new(), rows, failure: None, kind: PhantomData }
     }
 
     /// The child's id.
@@ -48,6 +51,16 @@ impl<D: Durable> Turn<D> {
     #[must_use]
     pub fn sender(&self) -> Option<(&str, &ChildId)> {
         self.sender.as_ref().map(|sender| (sender.kind.as_str(), &sender.id))
+    }
+
+    /// The principal of the gateway's token that has made this call, or the one that a program has named with
+    /// [`DurableRef::on_behalf_of`](crate::DurableRef::on_behalf_of). No part of an HTTP request can set it.
+    ///
+    /// `None` if it is unknown: for an operator's call, a program's plain call, a call through a gateway of protocol 5,
+    /// a message from another child, a result and an alarm. So do not take `None` as a sign of a trusted caller.
+    #[must_use]
+    pub fn principal(&self) -> Option<&str> {
+        self.principal.as_deref()
     }
 
     /// This node's wall clock; virtual in a simulation.
@@ -217,6 +230,12 @@ impl<D: Durable> Turn<D> {
         self.orders.push(Order::Publish { event, kept_until_ms });
         self.published = self.published.saturating_add(1);
         Ok(self.published)
+    }
+
+    /// Makes this turn fail when its callback returns, as a panic would. Nothing of the turn is stored. A caller gets
+    /// [`ErrorKind::Failed`] with this text, and a result, an alarm or another child's message is retried.
+    pub fn fail(&mut self, error: impl Into<ChildError>) {
+        self.failure = Some(error.into());
     }
 
     /// Discards the state, maps, logs and stored events at the end of this turn, and cancels the alarms set so far.

@@ -206,7 +206,7 @@ impl Relaying {
     ) -> oneshot::Receiver<Answer> {
         let (state, (sender, answer)) = (&self.node.state, oneshot::channel());
         let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
-        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None }));
+        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
         let number = self.node.register(shard_of(&id), Waiter::Post(sender));
         let key = match &stored.key {
             Some(name) => CallKey::Named(name.as_str().into()),

@@ -11,7 +11,7 @@ mod inbox;
 mod json;
 mod limits;
 mod messages;
-mod older_keys;
+mod older_builds;
 mod prefixes;
 mod requests;
 mod searching;

@@ -2,6 +2,7 @@
 //! under faults.
 
 mod erasing;
+mod existing;
 mod moves;
 mod sending;
 mod spilling;

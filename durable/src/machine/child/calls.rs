@@ -58,6 +58,12 @@ impl Child {
 
     /// Answers a call whose key has an outcome.
     pub(super) fn repeat(&mut self, call: Call, outcome: Outcome, first: Option<Identity>, step: &mut Step<'_>) {
+        let (owner, caller) = (first.and_then(|it| it.1?.principal), call.origin.as_ref().and_then(|it| it.principal));
+        if owner.zip(caller).is_some_and(|(owner, caller)| owner != caller) {
+            let text = "its key was used for another principal: give each principal keys of its own";
+            let answer = Answer::Refused { refusal: Refusal::new(Why::KeyReused, text), perhaps: false };
+            return self.hold(call, answer, Needs::Write, step);
+        }
         if let Some(CallKey::Named(name)) = call.op.key()
             && first
                 .is_some_and(|first| is_another_call(first, (digest(&call.message()), call.origin.as_deref().copied())))
@@ -83,7 +89,10 @@ impl Child {
             return Some(call);
         };
         let done = |orders, reply| Ran::Done { state: None, orders, reply };
+        let state = if is_cached(&call.op, step) { &draft.stored.state } else { &draft.record.state };
         let ran = match &call.op {
+            // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
+            _ if call.must_exist && state.is_none() => Ran::Refused(Refusal::not_found()),
             Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
             Op::Erase { rows, .. } => match draft.erasure(rows) {
                 Some(orders) => done(orders, Bytes::new()),
@@ -118,7 +127,6 @@ impl Child {
                 return None;
             }
             op => {
-                let state = if is_cached(op, step) { &draft.stored.state } else { &draft.record.state };
                 let work = if let Op::Query { query, .. } = op {
                     Work::Query(query.clone())
                 } else if call.sender().is_some() || call.post.is_some() {
@@ -127,7 +135,8 @@ impl Child {
                 } else {
                     Work::Handle(call.message())
                 };
-                let job = Job { state: state.clone(), call: Some(call.id), ..Job::new(&draft.record, work) };
+                let (state, principal) = (state.clone(), call.principal.clone());
+                let job = Job { state, principal, call: Some(call.id), ..Job::new(&draft.record, work) };
                 step.effects.push(Effect::Run(step.address.clone(), job));
                 self.running = Some(Running::new(Some(call), step));
                 return None;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use process_hub::core::Time;
+use smol_str::SmolStr;
 
 use super::{Child, Retry, Step};
 use crate::machine::CallId;
@@ -19,6 +20,8 @@ pub(in crate::machine) struct Call {
     pub(super) post: Option<Post>,
     pub(super) is_strict: bool,
     pub(super) origin: Option<Box<Origin>>,
+    pub(super) principal: Option<SmolStr>,
+    pub(super) must_exist: bool,
     pub(super) size: usize,
     pub(super) deadline: Time,
     /// When the caller stops repeating the call.
@@ -38,7 +41,7 @@ impl Call {
     pub(in crate::machine) fn new(id: CallId, request: Request, now: Time) -> Self {
         let (size, deadline) = (request.size(), now + Duration::from_millis(request.wait_ms.into()));
         let last_deadline = deadline + Duration::from_millis(request.spare_ms.into());
-        let Request { op, batch, post, is_strict, origin, .. } = request;
+        let Request { op, batch, post, is_strict, origin, principal, must_exist, .. } = request;
         let (has_queued, arrived, has_run, applied) = Default::default();
         Self {
             id,
@@ -47,6 +50,8 @@ impl Call {
             post,
             is_strict,
             origin,
+            principal,
+            must_exist,
             size,
             deadline,
             last_deadline,
