@@ -10,8 +10,9 @@ use process_hub::{Distribution, NotReady, Redundancy, Runtime};
 use super::checks::Checks;
 use super::control::Probing;
 use super::report::Reporter;
+use super::routing::Routes;
 use super::work::WorkMeters;
-use super::{AnyKind, Machine, Node, State, lock};
+use super::{AnyKind, Node, State, lock};
 use crate::handle::Numbers;
 use crate::machine::{Budget, Config, Host};
 use crate::simulation::{Observer, Sizes};
@@ -161,10 +162,13 @@ impl Setup {
         layer.fill(&mut seed);
         layer.fill(&mut caller);
         let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
-        let host = Host::new(config.clone(), seed);
-        let (responders, posts, lookups, contact) = Default::default();
+        // A child belongs to one stripe, so it sees one caller for this node.
+        let numbers =
+            |stripe: usize| Mutex::new(Numbers::new(u128::from_le_bytes(caller).wrapping_add(stripe as u128)));
         Ok(State {
             work: WorkMeters::new(layer, &config),
+            host: Host::new(config.clone(), seed),
+            waiters: (0..config.sizes.stripes).map(|_| Mutex::default()).collect(),
             config,
             kinds: self.kinds.clone(),
             fingerprints: vec![OnceLock::new(); self.kinds.len()],
@@ -176,13 +180,15 @@ impl Setup {
             searches: tokio::sync::Semaphore::new(2),
             stand_ins: Mutex::default(),
             leaving: Default::default(),
-            routes: Default::default(),
+            routes: Routes::new(self.sizes.stripes),
             probing: Probing::new(layer.hub())?.into(),
             observer: self.observer.clone(),
-            numbers: Mutex::new(Numbers::new(u128::from_le_bytes(caller))),
+            numbers: (0..self.sizes.stripes).map(numbers).collect(),
             health: Mutex::default(),
-            other_store: Mutex::default(),
-            machine: Mutex::new(Machine { host, contact, responders, posts, lookups, next_call: 0, tick_at: None }),
+            other_store: Default::default(),
+            maintenance: Default::default(),
+            key_settings: Default::default(),
+            contact: Mutex::default(),
         })
     }
 }
