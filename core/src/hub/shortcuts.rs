@@ -7,7 +7,8 @@ use crate::time::Time;
 
 impl Hub {
     pub(crate) fn lend<T>(&mut self, shortcut: &mut Shortcut<T>) -> bool {
-        !self.presence.incarnations().is_past(shortcut.peer()) && self.calls.lend(routes!(self), shortcut)
+        let routes = routes!(self);
+        !self.presence.incarnations().is_past(shortcut.peer()) && self.calls.lend(routes, shortcut)
     }
 
     pub(crate) fn recall<T>(&mut self, now: Time, shortcut: &mut Shortcut<T>, request: impl FnMut(T) -> RequestId) {
