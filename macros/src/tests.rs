@@ -93,7 +93,13 @@ fn a_wrong_method_gets_one_error() {
         (Durable, "#[call(untagged)] fn a(&self) {} #[call(untagged)] fn b(&self) {}", "remove one `untagged`"),
         (Durable, "#[alarm] fn a(&self, a: &str) {} #[alarm] fn b(&self, b: &str) {}", "only one method"),
         (Durable, "#[alarm] fn a(&self) {} fn alarm(&self) {}", "mark this method too"),
+        (Durable, "#[call] fn a(&self) {} #[cfg(unix)] #[call(name = \"a\")] fn b(&self) {}", "change one `name`"),
+        (Durable, "#[call(untagged)] fn a(&self, a: String) {} #[call] fn b(&self) {}", "`fields` to `b`"),
+        (Durable, "#[query] fn a(&self) {} #[query(untagged)] fn b(&self, b: Option<String>) {}", "`fields` to `a`"),
+        (Child, "#[call(untagged)] fn a(&self, a: HashMap<K, V>) {} #[call] fn b(&self, b: B) {}", "remove `untagged`"),
+        (Durable, "#[cfg(unix)] fn rolls_back(reply: &R) -> bool {}", "would undo no turn"),
         (Child, "fn start(&mut self) {}", "takes no `self`"),
+        (Child, "fn start(#[serde(default)] score: u8) -> Self {}", "take a struct"),
         (Child, "#[call(public)] fn add(&mut self) {}", "unknown option"),
         (Child, "#[call] fn add(&mut self, reply: Responder<u8>) -> u8 {}", "remove the return type"),
     ] {

@@ -263,7 +263,11 @@ impl Method {
         } else if form == Form::Fields && !matches!(*parameter.pat, Pat::Ident(_)) {
             Err(Error::new_spanned(&parameter.pat, "the message has a field for this argument: give it a name"))
         } else if let (Form::Tuple, Some(attribute)) = (form, attributes.first()) {
-            Err(Error::new_spanned(attribute, "this argument is written without its name: add the option `fields`"))
+            let remedy = match self.role {
+                Role::Call | Role::Query => "add the option `fields`",
+                _ => "take a struct, and put this attribute on its field",
+            };
+            Err(Error::new_spanned(attribute, format!("this argument is written without its name: {remedy}")))
         } else {
             Ok(())
         }

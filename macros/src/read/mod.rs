@@ -1,16 +1,16 @@
 //! Reads the user's `impl` block into a [`Kind`], and finds the mistakes that need no knowledge of types.
 
+mod clashes;
 mod method;
 mod options;
 mod types;
 
-use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, format_ident, quote};
 use syn::ext::IdentExt;
-use syn::{Error, ImplItem, Item, ItemImpl};
+use syn::{Attribute, Error, ImplItem, Item, ItemImpl};
 
 pub(crate) use self::method::{Argument, Form, Method, Role};
 use self::options::KindOptions;
@@ -54,11 +54,11 @@ impl Sort {
 
 /// The compile errors of one expansion.
 #[derive(Default)]
-pub(crate) struct Mistakes(Vec<Error>);
+pub(crate) struct Mistakes(Vec<TokenStream>);
 
 impl Mistakes {
     fn record(&mut self, error: Error) {
-        self.0.push(error);
+        self.0.push(error.into_compile_error());
     }
 
     fn add(&mut self, place: impl ToTokens, text: impl Display) {
@@ -68,7 +68,7 @@ impl Mistakes {
 
 impl ToTokens for Mistakes {
     fn to_tokens(&self, tokens: &mut TokenStream) {
-        tokens.extend(self.0.iter().map(Error::to_compile_error));
+        tokens.extend(self.0.iter().cloned());
     }
 }
 
@@ -82,8 +82,8 @@ pub(crate) struct Kind {
     pub(crate) block: ItemImpl,
     pub(crate) methods: Vec<Method>,
     pub(crate) overrides: Vec<ImplItem>,
-    /// The item `type Event`.
-    pub(crate) event: Option<ImplItem>,
+    /// The item `type Event`, or several under `cfg`.
+    pub(crate) events: Vec<ImplItem>,
 }
 
 impl Kind {
@@ -115,11 +115,12 @@ impl Kind {
             }
         };
         let (options, items) = (KindOptions::read(sort, options, mistakes), std::mem::take(&mut block.items));
-        let mut kind = Self { sort, options, ident, block, methods: Vec::new(), overrides: Vec::new(), event: None };
+        let mut kind =
+            Self { sort, options, ident, block, methods: Vec::new(), overrides: Vec::new(), events: Vec::new() };
         kind.options.reply = kind.options.reply.as_ref().map(|reply| kind.outside(reply));
         items.into_iter().for_each(|item| kind.place(item, mistakes));
-        kind.check_names(mistakes);
-        kind.check_single_uses(mistakes);
+        kind.check_pairs(mistakes);
+        kind.check_overrides(mistakes);
         Ok(kind)
     }
 
@@ -127,40 +128,33 @@ impl Kind {
         let method = if let ImplItem::Fn(function) = &mut item { Method::read(self, function, mistakes) } else { None };
         match (method, name_of(&item)) {
             (Some(method), _) => self.methods.push(method),
-            (None, Some(name)) if name == "Event" => return self.event = Some(item),
+            (None, Some(name)) if name == "Event" => return self.events.push(item),
             (None, Some(name)) if self.sort.overridable().any(|it| name == it) => return self.overrides.push(item),
             (None, _) => {}
         }
         self.block.items.push(item);
     }
 
-    /// Calls, queries and results share the enum of replies, and so their names. Alarms have names of their own.
-    fn check_names(&self, mistakes: &mut Mistakes) {
-        let mut owners = BTreeMap::new();
-        for method in self.methods.iter().filter(|method| method.conditions.is_empty()) {
-            for name in [&method.name].into_iter().chain(&method.aliases) {
-                if let Some(owner) = owners.insert((method.role == Role::Alarm, name), &method.ident) {
-                    let text = format!("`{owner}` has the written name \"{name}\" too: change one `name` or `alias`");
-                    mistakes.add(&method.ident, text);
+    /// Two methods under `cfg` clash only in a build that has both.
+    fn check_pairs(&self, mistakes: &mut Mistakes) {
+        for (place, second) in self.methods.iter().enumerate() {
+            for first in &self.methods[..place] {
+                if let Some(text) = clashes::between(first, second) {
+                    let conditions = first.conditions.iter().chain(&second.conditions);
+                    let error = Error::new_spanned(&second.ident, text).to_compile_error();
+                    mistakes.0.push(quote!(#(#conditions)* #error));
                 }
             }
         }
     }
 
-    fn check_single_uses(&self, mistakes: &mut Mistakes) {
-        let mut only_one = |is_one: &dyn Fn(&Method) -> bool, text: &str| {
-            if let Some(second) = self.methods.iter().filter(|it| it.conditions.is_empty() && is_one(it)).nth(1) {
-                mistakes.add(&second.ident, text);
-            }
-        };
-        for role in [Role::Call, Role::Query] {
-            let text = "a second `untagged` method could get the messages of the first: remove one `untagged`";
-            only_one(&|it| it.role == role && it.is_untagged, text);
-        }
-        let text = "only one method can take the names of all other alarms: remove this method's parameter";
-        only_one(&|it| it.role == Role::Alarm && !it.arguments.is_empty(), text);
+    fn check_overrides(&self, mistakes: &mut Mistakes) {
         if let (Some(alarm), Some(_)) = (self.overridden("alarm"), self.with_role(Role::Alarm).next()) {
             mistakes.add(alarm, "the block has methods marked `#[alarm]`: mark this method too, for all other alarms");
+        }
+        let overrides = self.overrides.iter().filter(|item| name_of(item).is_some_and(|name| name == "rolls_back"));
+        if let Some(condition) = overrides.flat_map(conditions_of).next() {
+            mistakes.add(condition, "a build without `rolls_back` would undo no turn: move this `cfg` into the method");
         }
     }
 
@@ -206,4 +200,14 @@ fn name_of(item: &ImplItem) -> Option<&Ident> {
         ImplItem::Type(ty) => Some(&ty.ident),
         _ => None,
     }
+}
+
+/// The item's `#[cfg(…)]`.
+pub(crate) fn conditions_of(item: &ImplItem) -> impl Iterator<Item = &Attribute> {
+    let attributes: &[Attribute] = match item {
+        ImplItem::Fn(function) => &function.attrs,
+        ImplItem::Type(ty) => &ty.attrs,
+        _ => &[],
+    };
+    attributes.iter().filter(|it| it.path().is_ident("cfg"))
 }

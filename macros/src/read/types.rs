@@ -19,6 +19,12 @@ pub(super) fn content<'a>(ty: &'a Type, name: &str) -> Option<&'a Type> {
     if let GenericArgument::Type(content) = list.args.first()? { Some(content) } else { None }
 }
 
+/// The last word of `T` or of `Option<T>`, which is written like `T`.
+pub(super) fn name_without_option(ty: &TokenStream) -> Option<String> {
+    let ty: Type = syn::parse2(ty.clone()).ok()?;
+    Some(last_segment(content(&ty, "Option").unwrap_or(&ty))?.ident.to_string())
+}
+
 pub(super) fn replace_self(tokens: TokenStream, kind: &TokenStream) -> TokenStream {
     let replace = |token| match token {
         TokenTree::Ident(word) if word == "Self" => {

@@ -32,7 +32,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
 
             #allow
             async fn start(
-                #pattern: Self::Args,
+                #pattern: <Self as ::process_hub::Child>::Args,
                 __context: &mut ::process_hub::Context<Self>,
             ) -> ::core::result::Result<Self, ::process_hub::ChildError> {
                 #started

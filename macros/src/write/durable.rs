@@ -1,4 +1,5 @@
-//! The implementation of `Durable`.
+//! The implementation of `Durable`. It names the trait's types in full, because the state may be an enum with a variant
+//! such as `Reply`.
 
 use proc_macro2::TokenStream;
 use quote::{quote, quote_spanned};
@@ -48,7 +49,7 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 let error = quote_spanned!(method.output=> error());
                 quote!({
                     use ::process_hub::__private::NoResult as _;
-                    let __reply: Self::Reply = #value;
+                    let __reply: <Self as ::process_hub::durable::Durable>::Reply = #value;
                     if let ::core::option::Option::Some(__error) = ::process_hub::__private::Returned(&__reply).#error {
                         __context.fail(__error);
                     }
@@ -70,9 +71,9 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     quote! {
         async fn handle(
             &mut self,
-            __message: Self::Message,
+            __message: <Self as ::process_hub::durable::Durable>::Message,
             __context: &mut ::process_hub::durable::Turn<Self>,
-        ) -> Self::Reply {
+        ) -> <Self as ::process_hub::durable::Durable>::Reply {
             let __state = self;
             match __message { #(#arms)* }
         }
@@ -94,7 +95,7 @@ fn rolls_back(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let body =
         if kind.options.reply.is_some() { is_err.clone() } else { quote!(match __reply { #(#arms)* _ => false }) };
     quote! {
-        fn rolls_back(__reply: &Self::Reply) -> bool {
+        fn rolls_back(__reply: &<Self as ::process_hub::durable::Durable>::Reply) -> bool {
             use ::process_hub::__private::NoResult as _;
             #body
         }
@@ -146,7 +147,10 @@ fn query(enums: &Enums<'_>) -> TokenStream {
         query_arm(enums, method, &reply)
     });
     quote! {
-        fn query(&self, __query: Self::Query) -> Self::Reply {
+        fn query(
+            &self,
+            __query: <Self as ::process_hub::durable::Durable>::Query,
+        ) -> <Self as ::process_hub::durable::Durable>::Reply {
             let __state = self;
             match __query { #(#arms)* }
         }
@@ -157,7 +161,11 @@ fn query_rows(enums: &Enums<'_>) -> TokenStream {
     let methods = enums.queries.methods.iter().filter(|method| needs_query_rows(method));
     let arms = methods.map(|method| query_arm(enums, method, &enums.reply(method, &invoke(method))));
     quote! {
-        async fn query_rows(self, __query: Self::Query, __context: &::process_hub::durable::Rows) -> Self::Reply {
+        async fn query_rows(
+            self,
+            __query: <Self as ::process_hub::durable::Durable>::Query,
+            __context: &::process_hub::durable::Rows,
+        ) -> <Self as ::process_hub::durable::Durable>::Reply {
             let __state = &self;
             match __query {
                 #(#arms)*

@@ -13,12 +13,15 @@ use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};
 
 use self::enums::Enums;
-use crate::read::{Kind, Method, Role, Sort};
+use crate::read::{Kind, Method, Role, Sort, conditions_of};
 
 pub(crate) fn all(kind: &Kind) -> TokenStream {
     let (enums, block, ty) = (Enums::of(kind), &kind.block, kind.ty());
     let (aliases, definitions) = (checks::aliases(kind), enums.definitions());
-    let publisher = kind.event.iter().map(|event| quote!(impl ::process_hub::Publisher for #ty { #event }));
+    let publisher = kind.events.iter().map(|event| {
+        let conditions = conditions_of(event);
+        quote!(#(#conditions)* impl ::process_hub::Publisher for #ty { #event })
+    });
     let implementation = match kind.sort {
         Sort::Child => child::implementation(kind, &enums),
         Sort::Durable => durable::implementation(kind, &enums),

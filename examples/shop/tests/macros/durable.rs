@@ -272,3 +272,42 @@ fn an_error_from_a_result_fails_its_turn_under_a_shared_reply() {
     shared.post().unwrap();
     drop(shared.finish::<Mail>(Ok(())));
 }
+
+/// The variants have the names of the trait's types.
+#[derive(Debug, Default, PartialEq, Serialize, Deserialize)]
+enum Ticket {
+    #[default]
+    Query,
+    Message(String),
+    Reply,
+}
+
+#[process_hub::durable(kind = "ticket")]
+impl Ticket {
+    #[cfg(any())]
+    type Event = Unknown;
+
+    #[call(untagged)]
+    fn write(&mut self, text: String) {
+        *self = Self::Message(text);
+    }
+
+    #[call(fields)]
+    fn close(&mut self) {
+        *self = Self::Reply;
+    }
+
+    /// No build has this method, so its name clashes with no other.
+    #[cfg(any())]
+    #[call(name = "close")]
+    fn absent(&mut self) {}
+}
+
+#[test]
+fn an_untagged_text_is_not_read_as_the_name_of_a_method() {
+    let mut ticket = TestChild::<Ticket>::new("t");
+    ticket.write("close".into());
+    assert_eq!(ticket.state(), Some(Ticket::Message("close".into())));
+    ticket.close();
+    assert_eq!(ticket.state(), Some(Ticket::Reply));
+}
