@@ -1,6 +1,7 @@
 //! The caller's side of a request: gives it a key, and repeats it under that key until it has an outcome.
 
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -54,39 +55,45 @@ impl Extras {
 pub(crate) struct Numbers {
     caller: u128,
     next: u64,
-    awaited: BTreeSet<(Address, u64)>,
+    /// A set for each child, so that the many calls to one child compare only numbers. No set is empty.
+    awaited: BTreeMap<Address, BTreeSet<u64>>,
 }
 
 impl Numbers {
     pub(crate) fn new(caller: u128) -> Self {
-        Self { caller, next: 0, awaited: BTreeSet::new() }
+        Self { caller, next: 0, awaited: BTreeMap::new() }
     }
 }
 
 /// A guard that marks a call's number as awaited until it is dropped.
 struct Awaited<'a> {
     table: &'a Mutex<Numbers>,
-    entry: (Address, u64),
+    address: &'a Address,
+    number: u64,
 }
 
 impl<'a> Awaited<'a> {
-    fn new(node: &'a Node, address: &Address) -> (Self, CallKey) {
+    fn new(node: &'a Node, address: &'a Address) -> (Self, CallKey) {
         let table = &node.state.numbers[node.state.config.stripe(address.shard)];
         let mut numbers = lock(table);
         let number = numbers.next;
         numbers.next += 1;
-        numbers.awaited.insert((address.clone(), number));
-        let floor = numbers.awaited.range((address.clone(), 0)..).next().map_or(number, |(_, lowest)| *lowest);
-        (
-            Self { table, entry: (address.clone(), number) },
-            CallKey::Numbered { caller: numbers.caller, number, floor, is_send: false },
-        )
+        let awaited = numbers.awaited.entry(address.clone()).or_default();
+        let floor = awaited.first().copied().unwrap_or(number);
+        awaited.insert(number);
+        (Self { table, address, number }, CallKey::Numbered { caller: numbers.caller, number, floor, is_send: false })
     }
 }
 
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
-        lock(self.table).awaited.remove(&self.entry);
+        let mut numbers = lock(self.table);
+        if let Entry::Occupied(mut awaited) = numbers.awaited.entry(self.address.clone()) {
+            awaited.get_mut().remove(&self.number);
+            if awaited.get().is_empty() {
+                awaited.remove();
+            }
+        }
     }
 }
 
