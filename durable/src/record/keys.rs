@@ -174,8 +174,8 @@ impl Keys {
     /// Takes out the keys that may move, if they have more than `room` bytes, and returns their rows. All move together,
     /// so that most writes have no rows, and the rows of the others share pages of the store.
     pub(crate) fn move_out(&mut self, room: usize, must_stay: impl Fn(&u128) -> bool) -> Vec<Entry> {
-        let staying = self.callers.iter().filter(|(id, _)| must_stay(id)).map(|(_, caller)| caller.size());
-        if self.size() - staying.sum::<usize>() <= room {
+        let moving = self.callers.iter().filter(|(id, _)| !must_stay(id)).map(|(_, caller)| caller.size());
+        if moving.sum::<usize>() + self.named_size() <= room {
             return Vec::new();
         }
         let callers = self.callers.extract_if(.., |id, _| !must_stay(id));
@@ -236,8 +236,11 @@ impl Keys {
     }
 
     pub(crate) fn size(&self) -> usize {
-        let named = self.named.iter().map(|(name, named)| named.size(name));
-        self.callers.values().map(Caller::size).chain(named).sum()
+        self.callers.values().map(Caller::size).sum::<usize>() + self.named_size()
+    }
+
+    fn named_size(&self) -> usize {
+        self.named.iter().map(|(name, named)| named.size(name)).sum()
     }
 
     /// Whether the keys have at most `room` bytes. A busy child has hundreds, so they are only measured near that limit.

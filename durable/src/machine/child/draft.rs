@@ -221,7 +221,7 @@ impl Draft {
     /// With no room, these move too. Rule 29: the caller whose call may be running stays, since its entry is about to
     /// change.
     pub(super) fn move_keys_out(&mut self, room: usize, step: &mut Step<'_>) {
-        if !self.may_use_rows(step) || self.record.keys.size() <= room || sabotaged!(step, KeepKeysInHead) {
+        if !self.may_use_rows(step) || sabotaged!(step, KeepKeysInHead) {
             return;
         }
         let current = self.current.filter(|_| !sabotaged!(step, MoveRunningCaller));
