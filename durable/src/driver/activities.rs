@@ -74,7 +74,7 @@ impl Node {
         let timeout = if attempted.is_unstarted() { ONE_OFFER } else { REFER_FOR };
         let request = Request::new(address.id, Op::Settle(attempted));
         // After a failure the child wakes when its record is due.
-        let _ = self.repeat(address.kind, request, timeout).await;
+        let _ = self.repeat(address.kind, &request, timeout).await;
         Input::Referred(permit)
     }
 
@@ -119,7 +119,7 @@ impl Node {
         let request = Request::new(address.id.clone(), Op::Settle(Box::new(attempted)));
         let deadline = self.layer.now() + OFFER_FOR;
         loop {
-            match self.repeat(address.kind, request.clone(), ONE_OFFER).await {
+            match self.repeat(address.kind, &request, ONE_OFFER).await {
                 Ok(Answer::Done(Outcome::Reply(found))) if !found.is_empty() => return Ok(()),
                 Ok(_) => return Err("the child has handled a result already, or was deleted".to_owned()),
                 Err(error) => {

@@ -63,14 +63,17 @@ fn moved(text: impl ToString, perhaps: bool) -> Answer {
 
 impl Route<'_> {
     /// Sends one attempt. It ends early if the route changes, since the former server may never answer.
-    pub(crate) async fn call(&self, request: Request, timeout: Duration) -> Result<Answer, CallError> {
+    pub(crate) fn call(&self, request: Request, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
+        // Outside the future, which would otherwise have room for a second copy of the request.
         let attempt = match &self.detour {
             None => self.node.state.kinds[self.shard.0].call(self.node, request, timeout),
             Some(to) => Box::pin(self.call_node(to, request, timeout)),
         };
-        match select(attempt, pin!(self.changed())).await {
-            Either::Left((answer, _)) => answer,
-            Either::Right(_) => Ok(moved("another node has just taken over its shard: try again", true)),
+        async move {
+            match select(attempt, pin!(self.changed())).await {
+                Either::Left((answer, _)) => answer,
+                Either::Right(_) => Ok(moved("another node has just taken over its shard: try again", true)),
+            }
         }
     }
 

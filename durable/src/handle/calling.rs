@@ -151,7 +151,7 @@ impl Node {
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
         let request =
             Request { is_strict, is_brief, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
-        let result = self.repeat(address.kind, request, timeout).await.and_then(|answer| match answer {
+        let result = self.repeat(address.kind, &request, timeout).await.and_then(|answer| match answer {
             Answer::Done(outcome) => Ok(outcome),
             _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
         });
@@ -167,7 +167,7 @@ impl Node {
 
     /// Delivers messages from one durable child to another.
     pub(crate) async fn deliver(&self, delivery: &Delivery) -> Receipt {
-        let answer = async { self.repeat(self.kind(&delivery.to.kind)?, delivery.request(), TIMEOUT).await };
+        let answer = async { self.repeat(self.kind(&delivery.to.kind)?, &delivery.request(), TIMEOUT).await };
         let stopped = |stop, text| Receipt { applied: 0, stop: Some((stop, text)), reply: None };
         match answer.await {
             Ok(Answer::Delivered(receipt)) => receipt,
@@ -187,7 +187,7 @@ impl Node {
     pub(crate) async fn repeat(
         &self,
         kind: usize,
-        request: Request,
+        request: &Request,
         timeout: Duration,
     ) -> Result<Answer, DurableError> {
         let (op, is_send) = (&request.op, request.batch.is_some());
