@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use process_hub::{CallError, ChildSpec, CodecError, HubId, SpecError, SpecExt, layer};
+use process_hub::{CallError, ChildId, ChildSpec, CodecError, HubId, SpecError, SpecExt, layer};
 #[cfg(feature = "json")]
 use serde_json::Value;
 
@@ -39,8 +39,13 @@ pub(crate) trait AnyKind: Send + Sync {
     fn check(&self) -> Result<(), String>;
     fn spec(&self, range: Range) -> Result<ChildSpec, SpecError>;
     /// Sends one attempt of a request to the shard that hosts the durable child.
-    fn call<'a>(&self, node: &'a Node, request: Request, timeout: Duration)
-    -> BoxFuture<'a, Result<Answer, CallError>>;
+    fn call<'a>(
+        &self,
+        node: &'a Node,
+        shard: &'a ChildId,
+        request: Request,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Answer, CallError>>;
     fn run<'a>(&self, node: &'a Node, address: &'a Address, job: Job) -> BoxFuture<'a, Ran>;
     /// The index of a stored state. It runs the user's code, which may panic.
     fn index(&self, state: State) -> Result<Option<Arc<Index>>, String>;
@@ -121,13 +126,13 @@ impl<D: Durable> AnyKind for Typed<D> {
     fn call<'a>(
         &self,
         node: &'a Node,
+        shard: &'a ChildId,
         request: Request,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
-            let shard = node.shard_id(D::KIND, &request.id);
-            let shard = shard.map_err(|error| CodecError::Encode(error.to_string()))?;
-            node.layer.hub().child(&shard).typed::<Shard<D>>().with_timeout(timeout).call(request).await
+            let shard = node.layer.hub().child(shard).typed::<Shard<D>>();
+            shard.with_timeout(timeout).call(request).await
         })
     }
 

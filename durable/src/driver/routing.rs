@@ -8,13 +8,14 @@ use bytes::Bytes;
 use futures_util::future::{Either, select};
 use process_hub::core::config::limits;
 use process_hub::layer::{decode, encode};
-use process_hub::{CallError, CallRefusal, ChildError, ChildId, NodeId, Responder};
+use process_hub::{CallError, CallRefusal, ChildError, ChildId, IdError, NodeId, Responder};
 use smol_str::SmolStr;
 use tokio::sync::Notify;
 
 use super::Node;
 use super::rare::Rare;
 use super::shard::Range;
+use crate::machine::Config;
 use crate::store::shard_of;
 use crate::wire::{Answer, Refusal, Request, Why};
 
@@ -26,6 +27,8 @@ pub(super) struct Routes {
     detours: Rare<BTreeMap<(usize, Range), NodeId>>,
     /// One for each stripe, because each attempt takes the lock of its list of waiters.
     changes: Vec<Changes>,
+    /// For each kind and shard, the id of the ordinary child that hosts the shard.
+    ids: Vec<Vec<ChildId>>,
 }
 
 #[derive(Default)]
@@ -33,8 +36,15 @@ pub(super) struct Routes {
 struct Changes(Notify);
 
 impl Routes {
-    pub(super) fn new(stripes: usize) -> Self {
-        Self { detours: Rare::default(), changes: (0..stripes).map(|_| Changes::default()).collect() }
+    pub(super) fn new(Config { kinds, sizes, .. }: &Config) -> Result<Self, IdError> {
+        let ids = |kind: &str| -> Result<Vec<ChildId>, IdError> {
+            (0..=u8::MAX).map(|shard| Range::around(shard, sizes.shards_together).id(kind)).collect()
+        };
+        Ok(Self {
+            detours: Rare::default(),
+            changes: (0..sizes.stripes).map(|_| Changes::default()).collect(),
+            ids: kinds.iter().map(|kind| ids(kind.name)).collect::<Result<_, IdError>>()?,
+        })
     }
 
     pub(super) fn set(&self, detours: BTreeMap<(usize, Range), NodeId>) {
@@ -53,6 +63,7 @@ impl Routes {
 pub(crate) struct Route<'a> {
     node: &'a Node,
     shard: (usize, Range),
+    shard_id: &'a ChildId,
     changes: &'a Notify,
     pub(crate) detour: Option<NodeId>,
 }
@@ -66,7 +77,7 @@ impl Route<'_> {
     pub(crate) fn call(&self, request: Request, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
         // Outside the future, which would otherwise have room for a second copy of the request.
         let attempt = match &self.detour {
-            None => self.node.state.kinds[self.shard.0].call(self.node, request, timeout),
+            None => self.node.state.kinds[self.shard.0].call(self.node, self.shard_id, request, timeout),
             Some(to) => Box::pin(self.call_node(to, request, timeout)),
         };
         async move {
@@ -105,7 +116,8 @@ impl Node {
     pub(crate) fn route(&self, kind: usize, id: &ChildId) -> Route<'_> {
         let (config, routes, number) = (&self.state.config, &self.state.routes, shard_of(id));
         let shard = (kind, Range::around(number, config.sizes.shards_together));
-        Route { node: self, shard, changes: &routes.changes[config.stripe(number)].0, detour: routes.detour(shard) }
+        let (shard_id, changes) = (&routes.ids[kind][usize::from(number)], &routes.changes[config.stripe(number)].0);
+        Route { node: self, shard, shard_id, changes, detour: routes.detour(shard) }
     }
 
     pub(super) fn take_node_calls(&self) {

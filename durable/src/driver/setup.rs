@@ -167,6 +167,7 @@ impl Setup {
             |stripe: usize| Mutex::new(Numbers::new(u128::from_le_bytes(caller).wrapping_add(stripe as u128)));
         Ok(State {
             work: WorkMeters::new(layer, &config),
+            routes: Routes::new(&config).map_err(|error| error.to_string())?,
             host: Host::new(config.clone(), seed),
             waiters: (0..config.sizes.stripes).map(|_| Mutex::default()).collect(),
             config,
@@ -180,7 +181,6 @@ impl Setup {
             searches: tokio::sync::Semaphore::new(2),
             stand_ins: Mutex::default(),
             leaving: Default::default(),
-            routes: Routes::new(self.sizes.stripes),
             probing: Probing::new(layer.hub())?.into(),
             observer: self.observer.clone(),
             numbers: (0..self.sizes.stripes).map(numbers).collect(),
