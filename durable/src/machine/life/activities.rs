@@ -34,8 +34,9 @@ impl World {
     }
 
     /// The order that makes a message to this child an ask.
-    pub(super) fn ask(&mut self, to: &Address, wall_ms: u64) -> Order {
-        let (name, until_ms) = (self.setting.config.kinds[to.kind].name, wall_ms + self.pick(&[SECOND, 2 * MINUTE]));
+    pub(super) fn ask(&mut self, to: &Address, wall_ms: u64, waits_long: bool) -> Order {
+        let span = if waits_long { 2 * MINUTE } else { self.pick(&[SECOND, 2 * MINUTE]) };
+        let (name, until_ms) = (self.setting.config.kinds[to.kind].name, wall_ms + span);
         let (mut script, target) = (self.draw_script(to, 0), Target::Child(to.id.clone(), 0));
         // Replies pile up behind one whose handler fails.
         script.panics += u32::from(self.chance(30));

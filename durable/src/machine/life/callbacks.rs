@@ -48,6 +48,8 @@ pub(super) struct Script {
     pub(super) sends: Vec<(Address, Script)>,
     /// Whether half of those are asks.
     pub(super) asks: bool,
+    /// Whether all of those are asks, with long deadlines.
+    pub(super) awaits_all: bool,
     /// The handlers of the activities that it starts.
     pub(super) runs: Vec<Script>,
     /// Whether it cancels the child's earlier activities.
@@ -203,8 +205,8 @@ impl World {
         for (to, handler) in script.sends {
             let kind = self.setting.config.kinds[to.kind].name.into();
             orders.push(Order::Send { kind, id: to.id.clone(), message: self.message(handler) });
-            if script.asks && self.chance(50) {
-                orders.push(self.ask(&to, wall_ms));
+            if script.awaits_all || script.asks && self.chance(50) {
+                orders.push(self.ask(&to, wall_ms, script.awaits_all));
             }
         }
         if script.cancels {

@@ -46,6 +46,20 @@ impl World {
         10 * SECOND
     }
 
+    /// A child asks seven others. Their large replies arrive while its writes fail, so only the first few find room.
+    pub(super) fn gather_replies(&mut self) -> u64 {
+        self.weather.store_latency = self.pick(&[2, 20]);
+        let (asker, reply_bytes) = (self.any_child(), self.setting.config.sizes.record / 5 * 4);
+        let others: Vec<_> = self.setting.children.iter().filter(|it| **it != asker).take(7).cloned().collect();
+        for to in others {
+            let sends = vec![(to, Script { takes: 3 * SECOND, reply_bytes, ..Script::default() })];
+            self.run_script(&asker, None, Script { sends, awaits_all: true, ..Script::default() });
+        }
+        self.after(2 * SECOND, move |world| world.weather.unwritable = Some(asker));
+        self.after(12 * SECOND, |world| world.weather.unwritable = None);
+        12 * SECOND
+    }
+
     /// A child passes messages on to receivers whose handlers fail, until the room for messages and errors is spent.
     pub(super) fn jam_outbox(&mut self, hot: Address) -> u64 {
         let bytes = self.setting.config.sizes.record / 12;

@@ -129,12 +129,18 @@ impl World {
         self.trace(|| format!("{:?}", self.setting.config));
         self.restart(10 * SECOND);
         let mut backup = None;
-        for _ in 0..self.draw(2..=4) {
+        let chapters = self.draw(2..=4);
+        for chapter in 0..chapters + u64::from(self.gathers_replies) {
             if !self.setting.is_held_back && self.chance(25) {
                 self.begin_work();
                 backup = Some(self.back_up());
             }
-            self.burst();
+            if chapter < chapters || self.setting.is_held_back {
+                self.burst();
+            } else {
+                let span = self.gather_replies();
+                self.bad_weather(span);
+            }
             self.operate(50, 10);
             self.pass(20 * SECOND);
             match &backup {

@@ -60,6 +60,8 @@ pub(super) struct World {
     is_traced: bool,
     /// Whether an operator erases children.
     pub(super) has_erasures: bool,
+    /// Whether the run ends with a further chapter, in which a child gets more replies than it has room for.
+    pub(super) gathers_replies: bool,
     /// The nodes have had nothing to do since this time.
     pub(super) busy_until: u64,
     pub(super) setting: Setting,
@@ -91,6 +93,7 @@ impl World {
             events: 0,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
             has_erasures: matches!(seed % 16, 11 | 14),
+            gathers_replies: has_requests && setting.has_rows && setting.children.len() >= 8 && seed % 8 >= 6,
             busy_until: 0,
             ledger: Ledger::new(&setting),
             setting,
