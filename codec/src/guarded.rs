@@ -68,17 +68,29 @@ impl Guard {
     /// against the limit.
     #[inline]
     fn nested<T, E: Error>(&self, elements: Option<usize>, visit: impl FnOnce() -> Result<T, E>) -> Result<T, E> {
-        let depth = self.depth.get();
-        if !self.stack.has_room(depth) {
-            return Err(E::custom("it is nested too deeply"));
+        if let Err(problem) = self.enter(elements) {
+            return Err(E::custom(problem));
         }
-        let left = self.elements.get().checked_sub(elements.unwrap_or(0));
-        self.elements.set(left.ok_or_else(|| E::custom("it has too many elements"))?);
-        self.depth.set(depth + 1);
         let value = visit();
-        self.depth.set(depth);
-        self.note("end", &[]);
+        self.leave();
         value
+    }
+
+    /// Holds the checks of [`Guard::nested`], which is compiled again for each visitor.
+    #[inline]
+    fn enter(&self, elements: Option<usize>) -> Result<(), &'static str> {
+        if !self.stack.has_room(self.depth.get()) {
+            return Err("it is nested too deeply");
+        }
+        self.elements.set(self.elements.get().checked_sub(elements.unwrap_or(0)).ok_or("it has too many elements")?);
+        self.depth.set(self.depth.get() + 1);
+        Ok(())
+    }
+
+    #[inline]
+    fn leave(&self) {
+        self.depth.set(self.depth.get() - 1);
+        self.note("end", &[]);
     }
 }
 

@@ -2,6 +2,7 @@
 //! declares a greater length.
 
 use std::ops::Range;
+use std::slice;
 
 use rmp::Marker;
 use serde::de::value::{BorrowedStrDeserializer, MapAccessDeserializer};
@@ -60,10 +61,6 @@ enum Token<'de> {
 
 fn cut_short() -> Error {
     Error::new("the value is cut short")
-}
-
-fn all_read(len: usize, left: usize) -> Read<()> {
-    if left == 0 { Ok(()) } else { Err(Error::new(format_args!("{len} elements, expected {}", len - left))) }
 }
 
 impl<'de> Reader<'de> {
@@ -177,6 +174,7 @@ impl<'de> Reader<'de> {
         })
     }
 
+    /// This function is compiled again for each visitor, so the checks are in functions without type parameters.
     fn visit<V: Visitor<'de>>(&mut self, token: Token<'de>, visitor: V) -> Read<V::Value> {
         match token {
             Token::Nil(nil) => nil.deserialize_any(visitor),
@@ -189,21 +187,31 @@ impl<'de> Reader<'de> {
             Token::F64(value) => visitor.visit_f64(value),
             Token::Text(text) => visitor.visit_borrowed_str(text),
             Token::Bytes(bytes) => visitor.visit_borrowed_bytes(bytes),
-            Token::Array(len) => self.items(len, |items| visitor.visit_seq(items)),
-            Token::Map(len) => self.items(len, |items| visitor.visit_map(items)),
-            Token::Named(keys) => self.items(keys.len(), |items| visitor.visit_map(items.named(keys))),
-            Token::ByteArray(bytes) => self.visit_byte_array(bytes, visitor),
+            Token::ByteArray(bytes) => {
+                let mut reader = Reader::new(&[], self.stack);
+                let mut items = Items::of_bytes(&mut reader, bytes);
+                let value = visitor.visit_seq(&mut items);
+                items.close(value)
+            }
+            Token::Array(_) | Token::Map(_) | Token::Named(_) => {
+                let mut items = self.open(&token)?;
+                let value = match token {
+                    Token::Array(_) => visitor.visit_seq(&mut items),
+                    _ => visitor.visit_map(&mut items),
+                };
+                items.close(value)
+            }
         }
     }
 
-    fn visit_byte_array<V: Visitor<'de>>(&self, bytes: &[u8], visitor: V) -> Read<V::Value> {
-        let mut items = ByteItems { bytes: bytes.iter(), reader: Reader::new(&[], self.stack) };
-        let value = visitor.visit_seq(&mut items)?;
-        all_read(bytes.len(), items.bytes.len()).map(|()| value)
-    }
-
-    /// Lets `visit` read the `len` items of an array or a map. Fails if it leaves any unread.
-    fn items<T>(&mut self, len: usize, visit: impl FnOnce(&mut Items<'_, 'de>) -> Read<T>) -> Read<T> {
+    /// Begins to read the items of the array or the map whose header is `token`.
+    #[inline]
+    fn open(&mut self, token: &Token<'de>) -> Read<Items<'_, 'de>> {
+        let (len, keys) = match token {
+            Token::Array(len) | Token::Map(len) => (*len, 0..0),
+            Token::Named(keys) => (keys.len(), keys.clone()),
+            _ => (0, 0..0),
+        };
         if self.depth == self.deepest || !self.stack.has_room(self.depth) {
             return Err(Error::too_deep(self.depth));
         }
@@ -211,11 +219,7 @@ impl<'de> Reader<'de> {
             return Err(cut_short());
         }
         self.depth += 1;
-        let mut items = Items { reader: self, left: len, keys: 0..0 };
-        let value = visit(&mut items)?;
-        all_read(len, items.left)?;
-        self.depth -= 1;
-        Ok(value)
+        Ok(Items { reader: self, len, left: len, keys, bytes: [].iter() })
     }
 }
 
@@ -274,10 +278,11 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
 
     /// Also reads a blob as an array, so that a type can change between `Vec<u8>` and `Bytes`.
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Read<V::Value> {
-        match self.token()? {
-            Token::Bytes(bytes) => self.visit_byte_array(bytes, visitor),
-            other => self.visit(other, visitor),
-        }
+        let token = match self.token()? {
+            Token::Bytes(bytes) => Token::ByteArray(bytes),
+            other => other,
+        };
+        self.visit(token, visitor)
     }
 
     fn deserialize_tuple<V: Visitor<'de>>(self, _: usize, visitor: V) -> Read<V::Value> {
@@ -285,14 +290,15 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 
     fn deserialize_enum<V: Visitor<'de>>(self, _: &str, _: &[&str], visitor: V) -> Read<V::Value> {
-        match self.token()? {
-            Token::Text(name) => visitor.visit_enum(BorrowedStrDeserializer::new(name)),
-            Token::Map(1) => self.items(1, |entry| visitor.visit_enum(MapAccessDeserializer::new(entry))),
-            Token::Named(keys) if keys.len() == 1 => {
-                self.items(1, |entry| visitor.visit_enum(MapAccessDeserializer::new(entry.named(keys))))
-            }
-            other => self.visit(other, visitor),
-        }
+        let token = self.token()?;
+        let mut entry = match &token {
+            Token::Text(name) => return visitor.visit_enum(BorrowedStrDeserializer::new(name)),
+            Token::Map(1) => self.open(&token)?,
+            Token::Named(keys) if keys.len() == 1 => self.open(&token)?,
+            _ => return self.visit(token, visitor),
+        };
+        let value = visitor.visit_enum(MapAccessDeserializer::new(&mut entry));
+        entry.close(value)
     }
 
     integers! {
@@ -313,19 +319,70 @@ impl<'de> Deserializer<'de> for &mut Reader<'de> {
     }
 }
 
-/// An array or a map that is being read.
+/// An array or a map that is being read. One type serves all sorts, because each further type would compile every
+/// visitor again.
 struct Items<'a, 'de> {
     reader: &'a mut Reader<'de>,
+    len: usize,
+    /// How many items remain in the reader's input.
     left: usize,
     /// The remaining keys, as a range of the reader's `names`. Empty unless the map's keys come from the table of
     /// names.
     keys: Range<usize>,
+    /// The remaining items of an array of bytes. Each byte goes through the reader, because the element type may be a
+    /// newtype or an option.
+    bytes: slice::Iter<'de, u8>,
 }
 
-impl Items<'_, '_> {
-    fn named(&mut self, keys: Range<usize>) -> &mut Self {
-        self.keys = keys;
-        self
+/// The MessagePack encoding of each byte value.
+static ENCODED: [[u8; 2]; 256] = {
+    let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
+    while byte > 0 {
+        all[byte as usize][1] = byte;
+        byte -= 1;
+    }
+    all
+};
+
+impl<'a, 'de> Items<'a, 'de> {
+    /// Begins to read an array of bytes, with a `reader` that has no input of its own.
+    #[inline]
+    fn of_bytes(reader: &'a mut Reader<'de>, bytes: &'de [u8]) -> Self {
+        reader.depth += 1;
+        Self { reader, len: bytes.len(), left: 0, keys: 0..0, bytes: bytes.iter() }
+    }
+
+    /// Moves the reader to the next item. Returns false after the last item.
+    #[inline]
+    fn advance(&mut self) -> bool {
+        if let Some(byte) = self.bytes.next() {
+            self.reader.rest = &ENCODED[usize::from(*byte)];
+            return true;
+        }
+        let Some(left) = self.left.checked_sub(1) else { return false };
+        self.left = left;
+        true
+    }
+
+    #[inline]
+    fn unread(&self) -> usize {
+        self.left + self.bytes.len()
+    }
+
+    /// Returns the `value` that a visitor has made of the items. Fails if the visitor has left an item unread.
+    #[inline]
+    fn close<T>(self, value: Read<T>) -> Read<T> {
+        if value.is_ok() {
+            if self.unread() > 0 {
+                return Err(self.too_many());
+            }
+            self.reader.depth -= 1;
+        }
+        value
+    }
+
+    fn too_many(&self) -> Error {
+        Error::new(format_args!("{} elements, expected {}", self.len, self.len - self.unread()))
     }
 }
 
@@ -334,13 +391,11 @@ impl<'de> SeqAccess<'de> for Items<'_, 'de> {
 
     #[inline]
     fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
-        let Some(left) = self.left.checked_sub(1) else { return Ok(None) };
-        self.left = left;
-        seed.deserialize(&mut *self.reader).map(Some)
+        if self.advance() { seed.deserialize(&mut *self.reader).map(Some) } else { Ok(None) }
     }
 
     fn size_hint(&self) -> Option<usize> {
-        Some(self.left)
+        Some(self.unread())
     }
 }
 
@@ -359,38 +414,6 @@ impl<'de> MapAccess<'de> for Items<'_, 'de> {
 
     fn size_hint(&self) -> Option<usize> {
         Some(self.left)
-    }
-}
-
-/// An array of bytes that is being read. Each byte goes through a `Reader`, because the element type may be a newtype
-/// or an option.
-struct ByteItems<'a, 'de> {
-    bytes: std::slice::Iter<'a, u8>,
-    reader: Reader<'de>,
-}
-
-/// The MessagePack encoding of each byte value.
-static ENCODED: [[u8; 2]; 256] = {
-    let (mut all, mut byte) = ([[0xcc, 0]; 256], u8::MAX);
-    while byte > 0 {
-        all[byte as usize][1] = byte;
-        byte -= 1;
-    }
-    all
-};
-
-impl<'de> SeqAccess<'de> for ByteItems<'_, 'de> {
-    type Error = Error;
-
-    #[inline]
-    fn next_element_seed<S: DeserializeSeed<'de>>(&mut self, seed: S) -> Read<Option<S::Value>> {
-        let Some(byte) = self.bytes.next() else { return Ok(None) };
-        self.reader.rest = &ENCODED[usize::from(*byte)];
-        seed.deserialize(&mut self.reader).map(Some)
-    }
-
-    fn size_hint(&self) -> Option<usize> {
-        Some(self.bytes.len())
     }
 }
 
