@@ -170,6 +170,10 @@ impl Child {
     }
 
     fn handle_audited(&mut self, event: Event, step: &mut Step<'_>) {
+        // With the constant in this place, a build without invariants compiles no code of the audit.
+        if !process_hub_core::CHECKS_INVARIANTS {
+            return self.handle(event, step);
+        }
         let Some(mut audit) = self.audit.take_if(|_| step.shared.config.is_audited()) else {
             return self.handle(event, step);
         };
