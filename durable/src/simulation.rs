@@ -316,7 +316,8 @@ pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
     let (Some(node), mut done) = (Node::of(Layer::of(hub)), 0) else { return 0 };
     for request in process_hub::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
         let request = Request { id: id.clone(), ..request };
-        let send = || node.state.kinds[0].call(&node, request.clone(), std::time::Duration::from_secs(60));
+        let route = node.route(0, id);
+        let send = || route.call(request.clone(), std::time::Duration::from_secs(60));
         let answers = (send().await, send().await);
         assert!(answers.0.is_ok() && answers.1.is_ok(), "{request:?} gets {answers:?}");
         if let (Ok(Answer::Done(first)), Ok(Answer::Done(second))) = answers {
