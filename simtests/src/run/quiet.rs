@@ -43,11 +43,13 @@ impl Run {
     /// Returns the hosts that serve in each part.
     fn await_rest(&mut self) -> Vec<Vec<HostId>> {
         let until = self.world.now + UNDER_WAY + self.converges_within(&self.world.up());
+        // A slow link has recovered only once its slow frames have arrived, because later frames wait behind them.
+        let recovered = self.world.net.last_arrival();
         let mut at_rest = 0;
         while !self.world.parts().is_empty() && self.pass(POLL).is_some() {
             let parts = self.world.parts();
             match parts.iter().map(|part| self.world.judge_part(part)).collect() {
-                Ok(serving) if at_rest + 1 == AT_REST => return serving,
+                Ok(serving) if at_rest + 1 >= AT_REST && self.world.now >= recovered => return serving,
                 Ok(_) => at_rest += 1,
                 Err(violation) if self.world.now >= until => self.world.watch.report(violation),
                 Err(_) => at_rest = 0,

@@ -180,6 +180,11 @@ impl Net {
         self.delay[at].saturating_mul(self.slow[at])
     }
 
+    /// When the last of the frames that were sent so far arrives, unless a cut holds it back.
+    pub(crate) fn last_arrival(&self) -> u64 {
+        self.links.values().flat_map(|link| &link.dirs).flat_map(|dir| dir.last).max().unwrap_or(0)
+    }
+
     /// Increments the number of random latencies drawn for frames from `from` to `to`, and returns the previous number.
     pub(crate) fn count_way(&mut self, from: HostId, to: HostId) -> u64 {
         let at = self.at(from, to);
