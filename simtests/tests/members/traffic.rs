@@ -3,7 +3,8 @@
 use process_hub_core::config::Partition;
 use process_hub_simtests::scenario::{Cluster, Cost};
 
-const NODES: usize = 16;
+/// In a smaller hub, a newcomer's hold can end before the newcomer has met all members.
+const NODES: usize = 20;
 
 /// A round is a mark from each node to each other, with its acknowledgement.
 fn rounds(cost: &Cost) -> u64 {
@@ -19,8 +20,8 @@ fn a_join_costs_one_round_of_marks_and_the_greetings() {
     let mut c = cluster();
     c.cost_of(|c| c.boot_in_turn(NODES - 1));
     c.run_for_secs(2);
-    c.joins("n16", &["n1"]);
-    let cost = c.cost_of(|c| c.boot("n16"));
+    c.joins("n20", &["n1"]);
+    let cost = c.cost_of(|c| c.boot("n20"));
     assert!(rounds(&cost) < 3, "{cost:?}");
 }
 
