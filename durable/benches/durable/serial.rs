@@ -60,6 +60,8 @@ struct Share {
     holds: f64,
     /// How many locks or tasks of the name were used.
     instances: usize,
+    /// The call's time in all of them together.
+    sum: f64,
 }
 
 fn shares(holds: &Holds, calls: usize) -> BTreeMap<&'static str, Share> {
@@ -69,7 +71,7 @@ fn shares(holds: &Holds, calls: usize) -> BTreeMap<&'static str, Share> {
         if micros > share.micros {
             (share.micros, share.holds) = (micros, *count as f64 / calls as f64);
         }
-        share.instances += 1;
+        (share.instances, share.sum) = (share.instances + 1, share.sum + micros);
     }
     shares
 }
@@ -104,7 +106,10 @@ fn measure(title: &str, children: u64, budget: Budget) {
     rounds.sort_by(|one, other| longest(one).total_cmp(&longest(other)));
     let [most, median, least] = [0, ROUNDS / 2, ROUNDS - 1].map(|at| 1e3 / longest(&rounds[at]));
     println!("{title}: at most {median:.0} k calls a second ({least:.0} to {most:.0})");
-    for (name, Share { micros, holds, instances }) in rounds[ROUNDS / 2].iter().filter(|(_, it)| it.micros >= 0.005) {
+    let host = rounds[ROUNDS / 2].iter().filter(|(name, _)| name.ends_with("::Stripe"));
+    println!("  one lock for all stripes would allow {:.0} k", 1e3 / host.map(|(_, share)| share.sum).sum::<f64>());
+    for (name, Share { micros, holds, instances, .. }) in rounds[ROUNDS / 2].iter().filter(|(_, it)| it.micros >= 0.005)
+    {
         let name = name.replace("process_hub_durable::", "");
         println!("  {micros:6.3} µs and {holds:.3} holds a call, busiest of {instances:2}: {name}");
     }
