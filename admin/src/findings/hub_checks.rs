@@ -1,5 +1,6 @@
 //! The checks of one hub, as one node sees it.
 
+use process_hub_core::MemberState;
 use process_hub_core::config::{Migration, Partition};
 
 use super::Level::{Error, Note, Warning};
@@ -86,6 +87,9 @@ fn view(all: &[Report], node: &Report, row: &HubRow, about: &mut About<'_>) {
             || row.quorum.as_ref().is_some_and(|quorum| quorum.waiting.contains(&node.health.node))
     };
     let names = in_hub.filter(|other| !is_passing(node) && !is_passing(other)).map(|other| &other.health.node);
+    // The nodes of a locked hub may be linked, and still wait to enter each other's views.
+    let waits = |name: &str| row.locked && node.members.iter().any(|it| it.name == name && it.state == MemberState::Up);
+    let names = names.filter(|name| !waits(name.as_str()));
     let unseen = list(names.filter(|name| !row.nodes.contains(name) && !row.other_settings.contains_key(*name)));
     if !unseen.is_empty() {
         about.add(

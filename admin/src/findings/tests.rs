@@ -173,6 +173,23 @@ fn hubs_are_checked() {
 }
 
 #[test]
+fn linked_nodes_that_wait_for_more_report_only_the_lock() {
+    let waiting = |state: &str| {
+        [("n1", "n2"), ("n2", "n1")].map(|(name, other)| {
+            let changes = json!({
+                "members": [{"name": name, "boot": "1", "state": "up"}, {"name": other, "boot": "1", "state": state}],
+                "hub.nodes": [name], "hub.locked": true, "hub.quorum": null,
+                "checkup.hubs.h.not_ready": {"code": "locked", "message": "m", "hint": "h"},
+                "checkup.hubs.h.rows_held_by": [other],
+            });
+            node(name, &changes)
+        })
+    };
+    assert_eq!(names(&check(&waiting("up"), &[], &[])), "error locked");
+    assert!(names(&check(&waiting("down"), &[], &[])).contains("error split"));
+}
+
+#[test]
 fn real_work_is_checked() {
     let symptoms = |all: &[(&str, &str)]| {
         let one = |&(check, cause)| json!({"check": check, "cause": cause, "message": "m", "remedy": "r"});

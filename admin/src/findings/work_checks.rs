@@ -114,9 +114,12 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
         };
         about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
     }
-    if !own.rows_held_by.is_empty() {
+    // A node that is not ready may not know the protocols of the others yet.
+    if !own.rows_held_by.is_empty() && own.not_ready.is_none() {
+        let nodes = list(&own.rows_held_by);
         let message =
-            format!("durable children get no rows and park no message because of {}", list(&own.rows_held_by));
-        about.add(Warning, "rows_held_back", message, "upgrade or `forget` those nodes, and remove --max-protocol");
+            format!("durable children get no rows and park no message while these are down or older: {nodes}");
+        let remedy = "start or `forget` the nodes that are down; upgrade older ones, and remove --max-protocol";
+        about.add(Warning, "rows_held_back", message, remedy);
     }
 }

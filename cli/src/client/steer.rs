@@ -60,6 +60,9 @@ pub(crate) fn hubs(args: &ClientArgs) -> Outcome {
         }
         line(format_args!("at most {} at a time move away from a node", steering.concurrent_moves));
         table::print(&nodes(hub, steering, counts.as_ref()));
+        if hub.locked {
+            line(format_args!("the table omits nodes that wait to join: `process-hub members` lists them"));
+        }
         for (node, differs) in &hub.other_settings {
             line(format_args!("{node} has other settings and does not share it: {}", table::differences(differs)));
         }
