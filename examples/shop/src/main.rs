@@ -44,6 +44,9 @@ struct Options {
     /// The addresses of other nodes
     #[arg(long, value_delimiter = ',')]
     join: Vec<String>,
+    /// The highest protocol version to speak: that of the previous release, for as long as you may go back to it
+    #[arg(long)]
+    max_protocol: Option<u16>,
 }
 
 #[tokio::main]
@@ -57,6 +60,7 @@ async fn main() -> Result<()> {
     let mut config = HubConfig::new("shop".parse()?);
     config.first_start = options.join.is_empty();
     let node = Node::builder(options.name).listen(options.listen).join(options.join);
+    let node = options.max_protocol.into_iter().fold(node, |node, version| node.max_protocol(version));
     let node = options.advertise.into_iter().fold(node, |node, address| node.advertise(address)).start().await?;
     let payments: Payments = Arc::new(provider::Client::new(options.provider.unwrap_or(format!("{url}/provider")))?);
     let hub = kinds::register(node.hub(config)).state_store(AnyStore::from_url(&options.store)?).resource(payments);

@@ -35,7 +35,10 @@ async fn main() -> Result<()> {
     });
 
     let name = variable("NAME")?;
-    let node = Node::builder(&name).listen(variable("LISTEN")?).join(variable("JOIN").ok());
+    let mut node = Node::builder(&name).listen(variable("LISTEN")?).join(variable("JOIN").ok());
+    if let Ok(version) = variable("MAX_PROTOCOL") {
+        node = node.max_protocol(version.parse::<u16>().context("set MAX_PROTOCOL to a number")?);
+    }
     let node = node.cookie(file("cookie")?).tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
     let hub = node.hub(HubConfig::new("shop".parse()?)).state_store(AnyStore::from_url(&file("store")?)?);
     let hub = hub.durable::<Item>().start().await?;
