@@ -184,7 +184,7 @@ pub(crate) fn unknown_child(hub: &Hub, id: &ChildId) -> ApiError {
         return write::closed();
     }
     let hint = if hub.is_locked() {
-        "the hub is locked on this node, which may be out of date: ask one that has its quorum"
+        "the hub is locked on this node, which may be out of date: ask a ready node; `process-hub hubs` names the cause"
     } else if !hub.operator().mismatches().is_empty() {
         "start it first; nodes with other settings of the hub may run it: see process-hub hubs"
     } else {

@@ -229,7 +229,7 @@ async fn start_children(node: NodeHandle, hub: Hub, manifest: Manifest, limit: O
         return;
     }
     if hub.is_locked() {
-        tracing::info!(hub = %hub.id(), "the manifest's children wait until the hub has its quorum");
+        tracing::info!(hub = %hub.id(), "the manifest's children wait until the hub is unlocked");
     }
     let mapping = manifest.mapping.as_ref().map(admin::mapping).transpose();
     let mapping = mapping.map(|mapping| mapping.map(BTreeMap::from_iter));

@@ -31,8 +31,11 @@ pub(crate) async fn announce(node: NodeHandle, admin: String) {
         tracing::info!("the node is ready");
         notify(Word::Ready("ready"));
     } else {
-        tracing::info!(hubs = locked, "the node is up and waits for more nodes: too few are up for a quorum");
-        notify(Word::Ready("waits for more nodes to make a quorum"));
+        tracing::info!(
+            hubs = locked,
+            "the node is up and waits for more nodes: too few are up for a quorum, or for `startup_nodes`"
+        );
+        notify(Word::Ready("waits for more nodes to unlock its hub"));
     }
     crate::systemd::follow(node, locked.is_empty()).await;
 }

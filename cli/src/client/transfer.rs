@@ -36,7 +36,7 @@ pub(crate) fn export(args: &HubArgs) -> Outcome {
     let hubs: Vec<HubRow> = hub.client.get("/v1/hubs")?;
     match hubs.iter().find(|row| row.name == hub.name) {
         Some(row) if row.locked => {
-            warn(format_args!("hub {} has no quorum on this node, so the export may be out of date", hub.name));
+            warn(format_args!("hub {} is locked on this node, so the export may be out of date", hub.name));
         }
         Some(row) if row.nodes.len() <= 1 => warn(format_args!(
             "this node is alone in hub {}, and knows {} children: if the cluster has other nodes, export from one of them",
