@@ -113,7 +113,17 @@ fn versions(nodes: &[Report], about: &mut About<'_>) {
     let versions = grouped(nodes, |node| Some(node.checkup.as_ref().map_or("an older release", |it| &it.version)));
     if versions.len() > 1 {
         let message = format!("the nodes run different versions: {}", describe(&versions));
-        about.add(Warning, "mixed_versions", message, "finish the upgrade, or go back, node by node");
+        let checkups = || nodes.iter().filter_map(|node| node.checkup.as_ref());
+        let protocols: BTreeSet<u16> = checkups().map(|it| it.protocol).collect();
+        let has_durables = checkups().flat_map(|it| it.hubs.values()).any(|hub| hub.shards > 0);
+        // The reports do not show whether the store already holds records of the newer protocol.
+        let remedy = if protocols.len() > 1 && has_durables {
+            "finish the upgrade node by node. Go back only if there was no time when all nodes spoke the newer \
+             protocol: after such a time, older nodes cannot load some durable children"
+        } else {
+            "finish the upgrade, or go back, node by node"
+        };
+        about.add(Warning, "mixed_versions", message, remedy);
     }
     let Some(highest) = nodes.iter().filter_map(|node| Some(node.checkup.as_ref()?.protocol)).max() else { return };
     let members = nodes.iter().flat_map(|node| &node.members);

@@ -102,6 +102,16 @@ fn nodes_are_checked() {
 }
 
 #[test]
+fn durable_children_limit_the_way_back_to_an_older_protocol() {
+    for (protocol, shards, is_limited) in [(5, 256, true), (5, 0, false), (4, 256, false)] {
+        let newer = json!({"checkup.version": "1.1.0", "checkup.protocol": protocol, "checkup.hubs.h.shards": shards});
+        let findings = check(&[node("n1", &newer), node("n2", &json!({}))], &[], &[]);
+        let mixed = findings.iter().find(|it| it.check == "mixed_versions").unwrap();
+        assert_eq!(mixed.remedy.contains("Go back only if"), is_limited, "{findings:#?}");
+    }
+}
+
+#[test]
 fn strategies_are_checked() {
     let partition = |text| json!({ "settings.effective.partition": text });
     let grown = |size, has_disk| json!({"hub.nodes": Vec::from_iter((1..=size).map(|n| format!("n{n}"))), "checkup.data_dir": has_disk});
