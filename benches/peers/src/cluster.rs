@@ -95,7 +95,9 @@ pub fn starts_only(count: usize) -> Result<()> {
 
 /// Reports the mean share of a core, in percent, that each node of an idle cluster of `size` nodes uses.
 pub fn rest(size: usize) -> Result<()> {
+    let began = Instant::now();
     let mut cluster = Cluster::start(size)?;
+    report(&format!("agree-{size}"), began.elapsed().as_secs_f64());
     cluster.start_children(100 * size)?;
     std::thread::sleep(REST);
     let (began, before) = (Instant::now(), ask(&mut cluster.nodes, "processor")?);

@@ -46,6 +46,8 @@ const ROWS: &[(&str, &str, &str, Beside)] = &[
     ("ceiling of calls from one peer", "host-link-ceiling", "k/s", Beside::Before),
     ("ceiling of calls to all peers", "caller-ceiling", "k/s", Beside::Before),
     ("ceiling of calls from all peers", "host-ceiling", "k/s", Beside::Before),
+    ("40 new processes agree", "agree-40", "s", Beside::Before),
+    ("100 new processes agree", "agree-100", "s", Beside::Before),
     ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Before),
     ("a core, at rest among 40 nodes", "rest-40", "%", Beside::Figure("rest-4", "4 nodes")),
     ("a core, at rest among 100 nodes", "rest-100", "%", Beside::Figure("rest-40", "40 nodes")),

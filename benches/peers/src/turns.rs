@@ -36,7 +36,7 @@ const MEASUREMENTS: &[(&str, &str, &[Side])] = &[
     ("rest", "rest 4", NOW),
     ("rest", "rest 40", BOTH),
     ("sweep", "sweep", BOTH),
-    ("hundred", "rest 100", NOW),
+    ("hundred", "rest 100", BOTH),
 ];
 
 pub fn run(mut options: &[&str]) -> Result<()> {
