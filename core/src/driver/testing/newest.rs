@@ -4,6 +4,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
+use core::panic::AssertUnwindSafe;
 
 use crate::config::Partition;
 use crate::driver::{Input, Packet, Request};
@@ -20,8 +21,8 @@ pub struct Newest {
     honest: BTreeSet<NodeId>,
     views: BTreeMap<HubId, u64>,
     rows: BTreeMap<(HubId, ChildId, NodeId), (Boot, u64)>,
-    /// Each hub's partition rule, and the cluster size under that rule.
-    sizes: BTreeMap<HubId, (Partition, u32)>,
+    /// Each hub's partition rule, and the cluster size under that rule. A custom rule is only compared, never run.
+    sizes: AssertUnwindSafe<BTreeMap<HubId, (Partition, u32)>>,
 }
 
 /// The nodes that a relayed or gossiped message names as its original sender.
