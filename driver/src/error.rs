@@ -264,7 +264,7 @@ pub enum GetOrStartError {
     #[error("child `{0}` did not come up in time: try again, or ask `explain` why")]
     Timeout(ChildId),
     /// The hub has no quorum. The child may have been registered in the hub all the same.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
     /// The node was shut down or has left the hub. The child may have been registered in the hub all the same.
     #[error(transparent)]

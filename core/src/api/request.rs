@@ -158,8 +158,8 @@ pub enum StartError {
     /// The hub is not open on this node.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// The hub has lost its quorum.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    /// The hub has no quorum.
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
     /// The deadline passed while the node was still joining. Nothing changed.
     #[error("this node is still joining hub `{0}`: try again once it is ready")]
@@ -187,8 +187,8 @@ pub enum StopError {
     /// The hub is not open on this node.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// The hub has lost its quorum.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    /// The hub has no quorum.
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
     /// The deadline passed while the node was still joining. Nothing changed.
     #[error("this node is still joining hub `{0}`: try again once it is ready")]
@@ -222,8 +222,8 @@ pub enum GetOrStartError {
     /// The hub is not open on this node, or was closed while the request waited.
     #[error("this node is not in hub `{0}`: name one that it runs")]
     UnknownHub(HubId),
-    /// The hub has lost its quorum.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    /// The hub has no quorum.
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
     /// A child with this name already exists, but is of another kind.
     #[error("child `{0}` exists with the kind `{1}`: stop it first, or choose another name")]
@@ -295,8 +295,8 @@ pub enum CallError {
     /// The instance could not decode the message, panicked, or sent no usable reply. The text has the reason.
     #[error("child `{0}` failed on the message: {1}")]
     Failed(ChildId, SmolStr),
-    /// The hub has lost its quorum. The message was not handled.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    /// The hub has no quorum. The message was not handled.
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
 }
 

@@ -152,8 +152,8 @@ pub enum SteerError {
     /// There is no other node that could take the children. Nothing changed.
     #[error("no other node can take this one's children: start or undrain one first")]
     NoTargetNodes,
-    /// The hub has lost its quorum. Nothing changed.
-    #[error("hub `{0}` is locked: it has lost its quorum; try again when enough nodes are back")]
+    /// The hub has no quorum. Nothing changed.
+    #[error("hub `{0}` is locked: it has no quorum; try again when enough nodes are up")]
     Locked(HubId),
     /// The move did not finish in time, and continues.
     #[error("child `{0}` does not run there yet: it is still moving; look it up later")]
@@ -248,7 +248,7 @@ pub enum Hindrance {
     /// These members speak a protocol version in which settings cannot change while the hub runs.
     #[error("an older protocol version is spoken by {}: finish the upgrade first", names(.0))]
     OlderRelease(Vec<NodeId>),
-    /// The hub has lost its quorum.
+    /// The hub has no quorum.
     #[error("the hub is locked: bring enough nodes back first")]
     Locked,
     /// The members would have no quorum under the new partition strategy.
