@@ -23,8 +23,6 @@ use crate::wire::{CallKey, Refusal};
 
 /// The pause after each turn that lengthens full queues.
 const REST: Duration = Duration::from_millis(100);
-/// The bytes that the rows of a spilled item add to a write, besides the item.
-const ITEM_ROWS: usize = 8 * ENTRY;
 
 #[derive(Debug)]
 pub(super) struct Draft {
@@ -172,7 +170,7 @@ impl Draft {
 
     /// Whether another call may run. Rule 39: while the store fails or lags, a child stops adding changes.
     pub(super) fn may_run(&self, step: &Step<'_>) -> bool {
-        let pending = self.pending_bytes();
+        let pending = self.pending_bytes() + self.window.changed_bytes;
         let has_room = pending == 0 || pending < step.sizes().unwritten && !step.is_over_budget;
         reached!(Unwritten, if !has_room);
         !self.is_stale && self.rests_until.is_none() && (has_room || sabotaged!(step, UnboundedDraft))
@@ -354,10 +352,8 @@ impl Draft {
             *kept_until_ms = step.kept_until_ms(millis(keep)).max(*kept_until_ms);
         }
         self.unwritten.0 += order.size();
-        if self.record.spilled.is_some()
-            && matches!(order, Order::Send { .. } | Order::SetAlarm { .. } | Order::Request(..))
-        {
-            self.unwritten.0 += ITEM_ROWS;
+        if self.record.spilled.is_some() {
+            self.count_rows(&order);
         }
         let rows_before =
             (order == Order::Delete && sabotaged!(step, DeleteKeepsRows)).then(|| self.record.rows.clone());

@@ -14,8 +14,11 @@ use super::slots::Deliveries;
 use crate::machine::{Mark, Mishap, Note};
 use crate::record::rows::Area;
 use crate::record::spill::{Agenda, Item, Lane, Place, Spilled, message_name, more_names, request_name};
-use crate::record::{ENTRY, Pending, Receiver, Record, Schedule, encode_value};
+use crate::record::{ENTRY, Order, Pending, Receiver, Record, Schedule, encode_value};
 use crate::store::Entry;
+
+/// The bytes that the rows of a spilled item add to a write, besides the item.
+const ITEM_ROWS: usize = 8 * ENTRY;
 
 #[derive(Debug, Default)]
 pub(super) struct Window {
@@ -23,6 +26,8 @@ pub(super) struct Window {
     pub(super) rows: BTreeMap<Bytes, Option<Item>>,
     pub(super) lanes: BTreeMap<Receiver, Lane>,
     pub(super) bytes: usize,
+    /// The size of the requests that turns have changed since the last write began. They count in `bytes` too.
+    pub(super) changed_bytes: usize,
     /// Whether nothing has happened that could call for a read ahead.
     pub(super) is_filled: bool,
     /// Whether the last read of rows was a read ahead, and whether the last read of messages was for first attempts.
@@ -69,6 +74,22 @@ impl Draft {
     /// Whether a message that a lane lists has left the outbox.
     pub(super) fn is_gone(&self, number: u64) -> bool {
         !self.record.outbox.messages.contains_key(&number) && self.knows(&message_name(number))
+    }
+
+    /// Counts the rows that an order adds to the next write. Rule 39: a small order may change large requests.
+    pub(super) fn count_rows(&mut self, order: &Order) {
+        let (pending, rewritten) = (&self.record.pending, |request: &Pending| ITEM_ROWS + request.size());
+        match order {
+            Order::Send { .. } | Order::SetAlarm { .. } | Order::Request(..) => self.unwritten.0 += ITEM_ROWS,
+            Order::Cancel(key) => {
+                let cancelled = pending.values().filter(|request| request.key() == Some(key));
+                self.window.changed_bytes += cancelled.map(rewritten).sum::<usize>();
+            }
+            Order::Dismiss { request, .. } | Order::Retry(request) => {
+                self.window.changed_bytes += pending.get(request).map_or(0, rewritten);
+            }
+            _ => {}
+        }
     }
 
     /// Prepares a deletion, which makes the rows of all alarms and requests garbage.
@@ -156,7 +177,7 @@ impl Draft {
             self.replace_rows(old.as_ref(), None, step);
             self.window.rows.insert(name, None);
         }
-        self.unwritten.0 = self.unwritten.0.max(bytes);
+        (self.unwritten.0, self.window.changed_bytes) = (self.unwritten.0.max(bytes), 0);
     }
 
     /// Returns the size of the new value.

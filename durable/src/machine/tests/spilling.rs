@@ -10,6 +10,8 @@ struct Desk {
     /// The orders of the next callback, and the work of all earlier ones.
     orders: Vec<Order>,
     works: Vec<Work>,
+    /// Whether writes get no answer.
+    is_stuck: bool,
 }
 
 fn alarm(name: &str, at_ms: u64) -> Order {
@@ -20,6 +22,14 @@ fn ten_alarms() -> Vec<Order> {
     (0..10).map(|number| alarm(&number.to_string(), 100_000 + number)).collect()
 }
 
+fn five_payments(bytes: usize) -> Vec<Order> {
+    let run = |id: u64| {
+        let key = Target::Outside(id.to_string().into());
+        Order::Request(id.into(), Pending::new("pay", vec![0; bytes].into(), key, id, 900_000).into())
+    };
+    (1..=5).map(run).collect()
+}
+
 impl Desk {
     fn new(change: impl FnOnce(&mut Config)) -> Self {
         let mut bench = Bench::new(|config| {
@@ -27,7 +37,7 @@ impl Desk {
             change(config);
         });
         bench.enable_rows();
-        Self { bench, store: Tables::default(), orders: Vec::new(), works: Vec::new() }
+        Self { bench, store: Tables::default(), orders: Vec::new(), works: Vec::new(), is_stuck: false }
     }
 
     /// Runs callbacks and answers requests to the store, until only other effects remain.
@@ -37,7 +47,9 @@ impl Desk {
             let input = match self.bench.effects.remove(0) {
                 Effect::Load(to, reads) => Input::Loaded(to, Ok(reads.iter().map(|it| store.load(it)).collect())),
                 Effect::Fetch(to, reads) => Input::Fetched(to, Ok(reads.iter().map(|it| store.read(it)).collect())),
-                Effect::Write(to, writes) => Input::Written(to, writes.iter().map(|it| store.write(it)).collect()),
+                Effect::Write(to, writes) if !self.is_stuck => {
+                    Input::Written(to, writes.iter().map(|it| store.write(it)).collect())
+                }
                 Effect::Scan(kind, scan) => Input::Scanned(kind, Ok(store.due(&scan))),
                 Effect::Run(address, job) => {
                     self.works.push(job.work);
@@ -117,16 +129,27 @@ fn a_message_does_not_wait_behind_a_long_queue_to_another_receiver() {
 fn a_cancellation_reaches_an_activity_in_a_row() {
     let policy = Policy::for_test("pay", 30, 1, 1);
     let mut desk = Desk::new(|config| config.kinds[0].activities.push(policy));
-    let run = |id: u64| {
-        let key = Target::Outside(id.to_string().into());
-        Order::Request(id.into(), Pending::new("pay", Bytes::new(), key, id, 900_000).into())
-    };
-    desk.call(1, (1..=5).map(run).collect());
+    desk.call(1, five_payments(0));
     desk.wait(3_000);
     desk.call(2, vec![Order::Cancel("4".into())]);
     let Some(Work::Result(result)) = desk.works.last() else { panic!("{:?}", desk.works) };
     assert_eq!(result.stage, Stage::Ended(Err(crate::FailureKind::Cancelled)));
     assert_eq!((result.key().unwrap().as_str(), desk.head().queued()), ("4", 4));
+}
+
+#[test]
+fn a_large_cancelled_activity_holds_up_further_turns_until_its_write() {
+    let mut desk = Desk::new(|config| {
+        config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 1));
+        config.sizes.unwritten = 2_000;
+    });
+    desk.call(1, five_payments(2_000));
+    desk.is_stuck = true;
+    (2..=5).for_each(|call| desk.call(call, vec![Order::Cancel(call.to_string().into())]));
+    assert_eq!(desk.works.iter().filter(|work| matches!(work, Work::Handle(_))).count(), 2);
+    desk.is_stuck = false;
+    desk.settle();
+    assert_eq!(desk.works.iter().filter(|work| matches!(work, Work::Handle(_))).count(), 5);
 }
 
 #[test]
