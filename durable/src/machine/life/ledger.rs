@@ -323,7 +323,9 @@ impl Ledger {
         check!("growth", !has_rows || keys <= most_keys, "{address:?} writes {keys} keys with each call");
         check!("growth", head.size() <= 2 * sizes.record, "{address:?} has a head of {} bytes", head.size());
         check!("growth", !has_rows || head.queues_size() <= sizes.queues, "{address:?} writes long queues each time");
-        let most = 6 * sizes.record + 2 * sizes.unwritten;
+        // The last turn may cancel activities of twice a record's size, and each of those has two rows.
+        let cancels = turns.iter().flat_map(|turn| &turn.orders).any(|order| matches!(order, Order::Cancel(_)));
+        let most = if cancels { 10 } else { 6 } * sizes.record + 2 * sizes.unwritten;
         check!("growth", write.size() <= most, "{address:?} writes {} bytes at once", write.size());
         let trimmed = write.removals.iter().filter(|key| key[PREFIX] == b'l');
         let trimmed = trimmed.filter(|key| record.rows.key(&key[PREFIX..]).as_ref() == Some(key)).count();
