@@ -112,6 +112,7 @@ impl World {
             if !refusal.why.is_lasting() && !yields && self.now + pause < errand.deadline {
                 // The pauses grow faster than a real caller's, which saves events.
                 errand.pause = (pause * 4).min(4 * LONGEST_PAUSE);
+                self.busy_until = self.busy_until.max(self.now + pause);
                 return self.after(pause, |world| world.attempt(errand));
             }
         }

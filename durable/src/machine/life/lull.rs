@@ -11,7 +11,7 @@ use super::callbacks::TURN_TIMEOUT;
 use super::world::{EPOCH_MS, World, stands_in};
 use crate::record::millis;
 
-/// A lull is longer than a request to the store, and than the pause before a repeat.
+/// A lull is longer than a request to the store, and than the pause before its repeat.
 const SHORTEST: u64 = 2 * SECOND;
 /// How much longer a stand-in may put work off (rule 50).
 const DEFERRAL: u64 = 2 * SECOND + TURN_TIMEOUT;
