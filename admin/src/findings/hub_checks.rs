@@ -70,7 +70,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         }
     }
     condition(own, about);
-    work_checks::check(own, about);
+    work_checks::check(all, own, about);
     history(own, about);
 }
 

@@ -1,6 +1,7 @@
 //! Table-driven tests of the checks. Each row changes some answers of a healthy cluster, and lists the
 //! expected findings.
 
+use process_hub_core::wire::PROTOCOL;
 use serde_json::{Value, from_value, json};
 
 use super::checks::check;
@@ -108,6 +109,32 @@ fn durable_children_limit_the_way_back_to_an_older_protocol() {
         let findings = check(&[node("n1", &newer), node("n2", &json!({}))], &[], &[]);
         let mixed = findings.iter().find(|it| it.check == "mixed_versions").unwrap();
         assert_eq!(mixed.remedy.contains("Go back only if"), is_limited, "{findings:#?}");
+    }
+}
+
+#[test]
+fn an_unreadable_record_is_kept_while_a_member_has_an_older_protocol() {
+    let remedy = |protocols: [u16; 3]| {
+        let changes = json!({
+            "members.0.protocol": protocols[0], "members.1.protocol": protocols[1], "members.2.protocol": protocols[2],
+            "checkup.hubs.h.symptoms": [{"check": "record_unreadable", "cause": "cart", "message": "m", "remedy": "delete"}],
+        });
+        let findings = check(&[node("n1", &changes)], &[], &[]);
+        findings.into_iter().find(|it| it.check == "record_unreadable").unwrap().remedy
+    };
+    assert_eq!(remedy([PROTOCOL; 3]), "delete");
+    for (protocols, older) in [
+        ([PROTOCOL - 1, PROTOCOL, PROTOCOL], "n1"),
+        ([PROTOCOL, PROTOCOL - 1, PROTOCOL], "n2"),
+        ([PROTOCOL, PROTOCOL + 1, PROTOCOL + 1], "n1"),
+        // All nodes have gone back after the mark.
+        ([PROTOCOL - 1; 3], "n1, n2, n3"),
+    ] {
+        let remedy = remedy(protocols);
+        assert!(
+            remedy.starts_with(&format!("upgrade or stop {older} first")) && !remedy.contains("delete"),
+            "{remedy}"
+        );
     }
 }
 

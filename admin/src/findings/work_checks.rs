@@ -1,11 +1,14 @@
 //! The checks of a hub's real work on one node: its calls, its store, and the work of durable children.
 
+use std::collections::BTreeSet;
+
 use process_hub::layer::Symptom;
+use process_hub_core::wire::PROTOCOL;
 
 use super::Level::{Error, Note, Warning};
 use super::{About, list};
 use crate::shared::api::backup::Reason;
-use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork};
+use crate::shared::api::checkup::{HubCheckupRow, RecentCalls, RecentWork, Report};
 
 /// How late an alarm may be before that is reported. With S3, an alarm whose node has died can be a minute late.
 const OVERDUE_MS: u64 = 120_000;
@@ -16,15 +19,15 @@ const REPEATEDLY: u64 = 3;
 /// A kind is reported if more than one of this many calls fails.
 const ONE_IN: u64 = 10;
 
-pub(super) fn check(own: &HubCheckupRow, about: &mut About<'_>) {
-    symptoms(own, about);
+pub(super) fn check(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) {
+    symptoms(all, own, about);
     calls(own, about);
     own.work.iter().for_each(|work| failing_work(own, work, about));
     own.work.iter().for_each(|work| waiting_activities(work, about));
     durable_children(own, about);
 }
 
-fn symptoms(own: &HubCheckupRow, about: &mut About<'_>) {
+fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) {
     let down = own.symptoms.iter().find(|symptom| symptom.check == "store_down");
     // An older release reports no symptoms.
     if let Some(failure) = own.store_failure.as_ref().filter(|_| down.is_none()) {
@@ -38,8 +41,27 @@ fn symptoms(own: &HubCheckupRow, about: &mut About<'_>) {
             "reindexing" => Note,
             _ => Warning,
         };
-        about.add_symptom(level, symptom.clone());
+        let mut symptom = symptom.clone();
+        if symptom.check == "record_unreadable" {
+            symptom.remedy = upgrade_first(all).unwrap_or(symptom.remedy);
+        }
+        about.add_symptom(level, symptom);
     }
+}
+
+/// The remedy for an unreadable record while a member speaks an older protocol. Such a member refuses sound records, and
+/// its own remedy offers to delete them. The reports lack the store's mark, so this assumes the highest known protocol.
+fn upgrade_first(all: &[Report]) -> Option<String> {
+    let protocols = || all.iter().flat_map(|node| &node.members).filter_map(|it| Some((&it.name, it.protocol?)));
+    let highest = protocols().map(|(_, protocol)| protocol).fold(PROTOCOL, u16::max);
+    let older: BTreeSet<_> = protocols().filter(|(_, protocol)| *protocol < highest).map(|(name, _)| name).collect();
+    if older.is_empty() {
+        return None;
+    }
+    let older = list(older);
+    Some(format!(
+        "upgrade or stop {older} first, and keep the child: nodes below protocol {highest} can refuse sound records"
+    ))
 }
 
 fn is_failing(recent: &RecentCalls) -> bool {

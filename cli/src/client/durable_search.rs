@@ -61,7 +61,7 @@ pub(super) fn reindex(args: &HubArgs, kind: &str) -> Outcome {
     line(if args.client.json { json!({"written": written}).to_string() } else { format!("{written} indexed") });
     if failed > 0 {
         return Err(Failure::failed(format!("{failed} could not be indexed"))
-            .hint("mend or delete those children, then run this command again"));
+            .hint("mend the cause that is listed for each child, then run this command again"));
     }
     Ok(())
 }

@@ -126,9 +126,7 @@ impl Reporter {
                 );
             }
             Note::Unreadable(Refusal { why, text: error }) => {
-                // During an import, for example, the record itself is sound.
-                if *why != Why::Store {
-                    let remedy = "run a release that reads it, or restore or delete the child";
+                if let Some(remedy) = unreadable_remedy(*why) {
                     report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
                 }
                 if let Some(times) = self.times(Problem::Record, now) {
@@ -233,6 +231,15 @@ impl Reporter {
             [gauges.overdue, oldest_unsent, oldest_parked].map(|span| span.as_secs_f64());
         let (awake, bytes, is_store_up) = (gauges.awake as f64, gauges.bytes as f64, u8::from(is_store_up).into());
         self.meters[kind].gauges([awake, bytes, overdue, oldest_unsent, parked as f64, oldest_parked, is_store_up]);
+    }
+}
+
+/// The remedy for a child that cannot be loaded. `None` if the record is not the cause, as during an import.
+fn unreadable_remedy(why: Why) -> Option<&'static str> {
+    match why {
+        Why::Store => None,
+        Why::Newer => Some("upgrade or stop the node, and keep the child: a later release has written it"),
+        _ => Some("run a release that reads it; restore or delete the child only if its record is damaged"),
     }
 }
 
@@ -346,4 +353,15 @@ impl Meters {
     fn wrote(&self, _: Duration) {}
 
     fn gauges(&self, _: [f64; 7]) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_remedy_offers_to_delete_the_record_of_a_later_release() {
+        let offers = |why| unreadable_remedy(why).map(|remedy| remedy.contains("delete"));
+        assert_eq!([Why::Newer, Why::Unreadable, Why::Store].map(offers), [Some(false), Some(true), None]);
+    }
 }
