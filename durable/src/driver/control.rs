@@ -20,15 +20,25 @@ pub(super) struct Probing {
     controller: Controller,
     /// The result of preparing the store's rows. `None` if it has none, or has not answered.
     rows: Option<Result<(), StoreError>>,
-    /// The last warning in the log, and the nodes that were last logged as holding the mark back.
+    /// The last warning in the log, and the nodes that were last logged as holding the mark back, with their next step.
     warned: Option<Discriminant<Warning>>,
-    older: Vec<NodeId>,
+    older: (Vec<NodeId>, &'static str),
     /// Whether this node has its store labels.
     pub(super) is_offered: bool,
 }
 
 fn writer(member: &Member) -> String {
     format!("{}#{}", member.node, member.boot.0)
+}
+
+/// The step that the mark awaits from the `older` nodes. The protocol of an `absent` node is unknown, so that node may
+/// need no upgrade: the nodes of a new cluster are absent until they have joined each other.
+fn awaited_step(older: &[NodeId], absent: &[NodeId]) -> &'static str {
+    if older.iter().all(|node| absent.contains(node)) {
+        "have joined or are forgotten"
+    } else {
+        "are upgraded or forgotten"
+    }
 }
 
 /// Reads a hub's control record. `None` if it is absent or damaged.
@@ -43,7 +53,7 @@ pub(crate) async fn stored_control(store: &impl StateStore, hub: &str) -> Result
 impl Probing {
     pub(super) fn new(hub: &process_hub::Hub) -> Result<Self, String> {
         let controller = Controller::new(hub.id().as_str(), writer(hub.member())).map_err(|error| error.to_string())?;
-        Ok(Self { controller, rows: None, warned: None, older: Vec::new(), is_offered: false })
+        Ok(Self { controller, rows: None, warned: None, older: (Vec::new(), ""), is_offered: false })
     }
 }
 
@@ -158,11 +168,13 @@ impl Node {
                 mark = next;
                 continue;
             }
-            if older != probing.older {
+            // An absent node counts as protocol 0.
+            let step = awaited_step(&older, &Vec::from_iter(checkup.nodes_below(1).cloned()));
+            if older != probing.older.0 || step != probing.older.1 {
                 let (protocol, held_by) =
                     (next.protocol(), older.iter().map(NodeId::as_str).collect::<Vec<_>>().join(" "));
-                tracing::info!(%hub, protocol, held_by, "durable children get the features of this protocol once these nodes are upgraded or forgotten");
-                probing.older = older;
+                tracing::info!(%hub, protocol, held_by, "durable children get the features of this protocol once these nodes {step}");
+                probing.older = (older, step);
             }
             break;
         }
@@ -242,5 +254,18 @@ impl Node {
         let mut version = Version([0; 16]);
         self.layer.fill(&mut version.0);
         version
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_member_with_an_older_protocol_is_asked_to_upgrade() {
+        let older = ["n2", "n3"].map(|name| NodeId::new(name).unwrap());
+        assert_eq!(awaited_step(&older, &older), "have joined or are forgotten");
+        assert_eq!(awaited_step(&older, &older[..1]), "are upgraded or forgotten");
+        assert_eq!(awaited_step(&older, &[]), "are upgraded or forgotten");
     }
 }
