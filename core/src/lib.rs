@@ -1,7 +1,7 @@
 //! The protocol of ProcessHub as a state machine, without clock, sockets, threads or `std`.
 //!
-//! Services use the crates `process-hub` and `process-hub-tcp`. Use this one to run a node in your own event loop. That
-//! loop, the *driver*, repeats three steps:
+//! Services use the crate `process-hub`. Use the core to run a node in your own event loop. That loop, the *driver*,
+//! repeats three steps:
 //!
 //! 1. Pass an [`Input`](driver::Input) and the time to [`Node::step`]: a request, a peer's message, or a tick when
 //!    [`Node::next_timeout`] is due.

@@ -21,7 +21,7 @@ pub enum NotReady {
     Comparing,
     /// Other nodes run the hub with shared settings that this node cannot follow.
     ConfigMismatch,
-    /// The hub lacks its quorum on this node. [`Hub::lock_cause`](crate::Hub::lock_cause) has the reason.
+    /// The hub lacks its quorum or its `startup_nodes`. [`Hub::lock_cause`](crate::Hub::lock_cause) has the reason.
     Locked,
     /// The node is leaving, or has left.
     Leaving,

@@ -61,7 +61,7 @@ impl Hub {
     }
 
     /// Whether the hub lacks its quorum, and therefore rejects changes. Lookups may be stale meanwhile. Always false
-    /// without a quorum strategy.
+    /// without a quorum strategy or `startup_nodes`.
     #[must_use]
     pub fn is_locked(&self) -> bool {
         self.0.view.is_locked()
