@@ -294,7 +294,11 @@ pub(crate) fn read_state<D: Durable>(state: Option<State>) -> Result<D, Refusal>
     }
     let old = OldState { version, bytes: &bytes, is_version_read: None };
     if version < D::VERSION { D::migrate_state(old) } else { old.read() }.map_err(|error| {
-        let text = format!("its state of version {version} does not fit the kind ({error}): raise `VERSION`, and convert it in `migrate_state`");
+        let text = if version < D::VERSION {
+            format!("`migrate_state` has failed for its state of version {version} ({error}): add or correct that function, so that it reads every state of that version")
+        } else {
+            format!("its state of version {version} does not fit the kind ({error}): raise `VERSION`, and convert it in `migrate_state`")
+        };
         Refusal::new(Why::Unreadable, text)
     })
 }

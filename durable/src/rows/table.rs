@@ -136,11 +136,12 @@ impl<V> Table<V> {
                 self.sort
             )));
         }
-        value.map_err(|error| {
-            unreadable(format!(
-                "of version {version} does not fit ({error}): raise its `version`, and convert it with `migrate`"
-            ))
-        })
+        let remedy = match migrate {
+            Some(_) => "`migrate` has failed, so let that function read every row of that version",
+            None if version < own => "convert it with `migrate`",
+            None => "raise its `version`, and convert it with `migrate`",
+        };
+        value.map_err(|error| unreadable(format!("of version {version} does not fit ({error}): {remedy}")))
     }
 }
 

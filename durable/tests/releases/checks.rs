@@ -150,7 +150,7 @@ fn careless_changes_are_rejected_with_their_place() {
         (activity::<Post>(), Release::new(), "hook: this release lacks this kind"),
         (state::<Post, 0>(), state::<Defaulted, 0>(), "hook/state.number: the last release would erase"),
         (state::<Post, 0>(), state::<Defaulted, 110>(), "hook/state: the last release refuses version 1"),
-        (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "convert it in `migrate_state`"),
+        (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "`migrate_state` has failed"),
         (state::<Post, 1>(), state::<Post, 2>(), "hook/index/tries: its values change"),
         (state::<Post, 1>(), state::<Post, 3>(), "add `(\"status\", 1)` to `INDEX_NAMES`"),
         (map::<_, 0>(OWED), map::<u64, 0>(Map::new("owed")), "hook/map/owed: its keys change from u32 to u64"),
