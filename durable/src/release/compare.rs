@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use super::Problem;
 use super::shape::{Members, Samples, Shape};
 
 /// The direction of a problem.
@@ -13,15 +14,40 @@ pub(super) enum Way {
     Back,
 }
 
-pub(super) struct Comparison<'a> {
-    pub(super) way: Way,
-    /// Whether the reader would store a value again without the fields that it does not know.
-    pub(super) erases: bool,
-    /// Takes the place and the text of a problem.
-    pub(super) report: &'a mut dyn FnMut(&str, String),
+/// The sort of a problem, which decides the waivers that excuse it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    /// This release cannot read a value of the last one, or loses a part of it.
+    Forward,
+    /// The last release refuses a variant, field or request that is new.
+    New,
+    /// The last release refuses a changed type or a higher version.
+    Changed,
+    /// The last release accepts a value, and stores it again without a field.
+    Erased,
 }
 
-impl Comparison<'_> {
+pub(super) type Finding = (Fault, Problem);
+
+/// `erases` is whether the reader would store a value again without the fields that it does not know.
+pub(super) fn shapes(way: Way, erases: bool, place: &str, written: &Shape, read: &Shape) -> Vec<Finding> {
+    let mut comparison = Comparison { way, erases, found: Vec::new() };
+    comparison.shapes(place, written, read);
+    comparison.found
+}
+
+struct Comparison {
+    way: Way,
+    erases: bool,
+    found: Vec<Finding>,
+}
+
+impl Comparison {
+    /// `back` is the sort of the problem if the last release is the reader.
+    fn report(&mut self, back: Fault, place: &str, text: String) {
+        self.found.push((self.way.fault(back), Problem::new(place, text)));
+    }
+
     /// The writer's name and the reader's.
     fn names(&self) -> (&'static str, &'static str) {
         if self.way == Way::Forward {
@@ -31,7 +57,7 @@ impl Comparison<'_> {
         }
     }
 
-    pub(super) fn shapes(&mut self, place: &str, written: &Shape, read: &Shape) {
+    fn shapes(&mut self, place: &str, written: &Shape, read: &Shape) {
         match (written, read) {
             (Shape::Again, _) | (_, Shape::Again) => {}
             (Shape::Scalar(written), Shape::Scalar(read)) if holds(read, written) => {}
@@ -57,7 +83,7 @@ impl Comparison<'_> {
                 let text = format!(
                     "{writer} writes {written}, and {reader} reads {read}: keep the type, and add a field or variant"
                 );
-                (self.report)(place, text);
+                self.report(Fault::Changed, place, text);
             }
         }
     }
@@ -67,26 +93,29 @@ impl Comparison<'_> {
         let gains_field = read.members.keys().any(|name| written.reading(name).is_none());
         for (name, field) in &written.members {
             let place = format!("{place}.{name}");
-            let text = match read.reading(name) {
+            let (fault, text) = match read.reading(name) {
                 Some(reading) => {
                     self.shapes(&place, &field.shape, &reading.shape);
                     continue;
                 }
-                None if field.aliases.iter().any(|alias| read.members.contains_key(alias)) => self.renamed(),
-                None if !read.accepts_others => {
-                    format!("{reader} refuses this field: remove `deny_unknown_fields` one release earlier")
+                None if field.aliases.iter().any(|alias| read.members.contains_key(alias)) => {
+                    (if self.erases { Fault::Erased } else { Fault::Changed }, self.renamed())
                 }
+                None if !read.accepts_others => (
+                    Fault::New,
+                    format!("{reader} refuses this field: remove `deny_unknown_fields` one release earlier"),
+                ),
                 None if self.erases => {
-                    "the last release would erase this field: raise `READS`, and use the field one release later"
-                        .to_owned()
+                    let remedy = "raise `READS`, and use the field one release later";
+                    (Fault::Erased, format!("the last release would erase this field: {remedy}"))
                 }
                 None if gains_field && self.way == Way::Forward => {
-                    "this release drops this field, and has a new one: if that is its new name, add an `alias`"
-                        .to_owned()
+                    let remedy = "if that is its new name, add an `alias`";
+                    (Fault::Forward, format!("this release drops this field, and has a new one: {remedy}"))
                 }
                 None => continue,
             };
-            (self.report)(&place, text);
+            self.report(fault, &place, text);
         }
         for (name, field) in read.members.iter().filter(|(_, field)| field.is_required) {
             let is_written = |name| written.members.get(name).is_some_and(|it| !it.may_be_omitted);
@@ -94,7 +123,7 @@ impl Comparison<'_> {
                 let when = if self.way == Way::Back { " one release earlier" } else { "" };
                 let text =
                     format!("{reader} needs this field, which {writer} omits: give it `#[serde(default)]`{when}");
-                (self.report)(&format!("{place}.{name}"), text);
+                self.report(Fault::Changed, &format!("{place}.{name}"), text);
             }
         }
     }
@@ -114,7 +143,7 @@ impl Comparison<'_> {
                 }
                 None => self.way.lacks("variant", &place),
             };
-            (self.report)(&place, text);
+            self.report(Fault::New, &place, text);
         }
     }
 
@@ -132,10 +161,11 @@ impl Comparison<'_> {
         for sample in &last.values {
             match (self.way, rewrite(sample)) {
                 (Way::Forward, Err(error)) => {
-                    (self.report)(place, format!("this release cannot read {sample}: {error}"))
+                    self.report(Fault::Forward, place, format!("this release cannot read {sample}: {error}"))
                 }
                 (Way::Back, Ok(again)) if !covers(&again, sample) || self.erases && again != *sample => {
-                    (self.report)(
+                    self.report(
+                        if covers(&again, sample) { Fault::Erased } else { Fault::Changed },
                         place,
                         format!("this release writes {again} in place of {sample}: change it in two releases"),
                     );
@@ -144,13 +174,18 @@ impl Comparison<'_> {
             }
         }
         let is_known = |new: &&Value| last.values.iter().any(|old| covers(new, old));
-        for new in this.values.iter().filter(|new| self.way == Way::Back && !is_known(new)) {
-            (self.report)(place, Way::Back.lacks(&format!("sample, {new}"), place));
+        let is_back = self.way == Way::Back;
+        for new in this.values.iter().filter(|new| is_back && !is_known(new)) {
+            self.report(Fault::New, place, Way::Back.lacks(&format!("sample, {new}"), place));
         }
     }
 }
 
 impl Way {
+    pub(super) fn fault(self, back: Fault) -> Fault {
+        if self == Self::Forward { Fault::Forward } else { back }
+    }
+
     /// The problem of a thing that only the writer has.
     pub(super) fn lacks(self, thing: &str, place: &str) -> String {
         match self {

@@ -6,10 +6,11 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::compare::{Comparison, Way};
+use super::compare::{Fault, Finding, Way, shapes};
 use super::shape::Shape;
-use super::{Part, Problem, Problems, Release, Stored};
+use super::{Part, Problem, Problems, Release, Stored, ignored};
 use crate::index::IndexValue;
+use crate::record::digest;
 use crate::record::rows::Layout;
 
 const FORMAT: u32 = 1;
@@ -77,22 +78,26 @@ impl Release {
             return Err(invalid(format!("it has format {}, not {FORMAT}", last.format)));
         }
         let (this, mut problems) = (self.description()?, Vec::new());
-        let mut report = |way, place: &str, text| {
-            let is_within = |(waived, outer): &(Way, String)| {
-                let rest = place.strip_prefix(outer.as_str()).filter(|_| *waived == way);
+        let mut report = |fault: Fault, place: &str, text: String| {
+            let is_within = |(waived, outer): &(Fault, String)| {
+                let rest = place.strip_prefix(outer.as_str()).filter(|_| *waived == fault);
                 rest.is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['/', '.', ':', '[']))
             };
-            problems.extend((!self.waivers.iter().any(is_within)).then(|| Problem::new(place, text)));
+            let problem = Problem::new(place, text);
+            if !self.waivers.iter().any(is_within) && !problems.contains(&problem) {
+                problems.push(problem);
+            }
         };
         for (way, writer, reader) in [(Way::Forward, &last, &this), (Way::Back, &this, &last)] {
+            let fault = way.fault(Fault::New);
             let lacks_kind = |kind| !reader.parts.contains_key(&format!("{kind}/state"));
             for place in writer.parts.keys().filter(|place| !reader.parts.contains_key(*place)) {
                 match place.split('/').collect::<Vec<_>>()[..] {
-                    [kind, "state"] if way == Way::Forward => report(way, kind, way.lacks("kind", kind)),
+                    [kind, "state"] if way == Way::Forward => report(fault, kind, way.lacks("kind", kind)),
                     [kind, ..] if lacks_kind(kind) => {}
-                    [_, sort @ ("activity" | "ask"), _] => report(way, place, way.lacks(sort, place)),
+                    [_, sort @ ("activity" | "ask"), _] => report(fault, place, way.lacks(sort, place)),
                     [_, sort @ ("map" | "log"), ..] if way == Way::Forward => {
-                        report(way, place, way.lacks(sort, place))
+                        report(fault, place, way.lacks(sort, place))
                     }
                     _ => {}
                 }
@@ -145,33 +150,82 @@ impl Release {
     }
 }
 
-fn compare(place: &str, last: &Described, this: &Described, part: &Part, report: &mut dyn FnMut(Way, &str, String)) {
-    let stored = last.stored.as_ref().zip(this.stored.as_ref());
-    for (way, written, read) in [(Way::Forward, last, this), (Way::Back, this, last)] {
-        let problem = match (way, stored) {
-            (Way::Forward, Some((old, new))) if old.version > new.reads => {
-                Some(format!("this release refuses the stored version {}: never lower a version", old.version))
+/// The problems of a state, map or log whose version rises, so that this release converts the last one's values.
+fn conversion(
+    place: &str,
+    (last, old): (&Described, &Stored),
+    (this, new): (&Described, &Stored),
+    part: &Part,
+) -> Vec<Finding> {
+    let is_state = part.index.is_some();
+    let [version, reads, migrate] =
+        if is_state { ["VERSION", "READS", "migrate_state"] } else { ["version", "reads", "migrate"] };
+    let values: Vec<_> = last.values.keys().map(|value| unhex(value)).collect();
+    let read = |version: u32, bytes: &[u8]| (part.read)(version, bytes, &Layout::default());
+    let forward = |erases| shapes(Way::Forward, erases, place, &last.shape, &this.shape);
+    let (misfits, mut found) = (forward(false), Vec::new());
+
+    if let Some(error) = values.iter().find_map(|value| read(old.version, value).err()) {
+        found.push((Fault::Forward, Problem::new(place, error)));
+    } else {
+        // A release may remove a field, unless a new field could be its successor.
+        let has = |findings: &[Finding], field: &str| findings.iter().any(|(_, problem)| problem.place == field);
+        let dropped = forward(true);
+        for field in ignored::fields(place, &last.shape, &values, &|bytes| read(old.version, bytes).is_ok()) {
+            if has(&misfits, &field) || !has(&dropped, &field) {
+                let text = format!(
+                    "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
+                    old.version
+                );
+                found.push((Fault::Forward, Problem::new(&field, text)));
             }
-            (Way::Forward, Some((old, new))) if old.version < new.version => {
-                let errors =
-                    last.values.keys().map(|value| (part.read)(old.version, &unhex(value), &Layout::default()));
-                errors.filter_map(Result::err).next()
-            }
-            (Way::Back, Some((old, new))) if new.version > old.reads => Some(format!(
-                "the last release refuses version {}: raise `READS` one release earlier, or add `.one_way({place:?})`",
-                new.version
-            )),
-            _ => {
-                let erases = way == Way::Back && stored.is_some_and(|(old, new)| new.reads <= old.reads);
-                let report = &mut |place: &str, text| report(way, place, text);
-                Comparison { way, erases, report }.shapes(place, &written.shape, &read.shape);
-                None
-            }
-        };
-        problem.into_iter().for_each(|text| report(way, place, text));
+        }
     }
+
+    if new.version <= old.reads {
+        // The last release accepts the new version, and writes it too: in its own shape, which nothing converts.
+        let result = |version: u32, bytes: &[u8]| read(version, bytes).ok().map(|value| digest(&value));
+        let converts = values.iter().any(|value| result(old.version, value) != result(new.version, value));
+        let back = shapes(Way::Back, converts || new.reads <= old.reads, place, &this.shape, &last.shape);
+        for (fault, mut problem) in misfits.into_iter().chain(back) {
+            if converts && fault != Fault::New {
+                problem.text = format!(
+                    "the last release accepts version {}, and would store it in the old shape: a change of shape needs a `{version}` above the last release's `{reads}`, which is {}",
+                    new.version, old.reads
+                );
+            }
+            found.push((fault, problem));
+        }
+    } else if is_state || old.has_own_version || new.has_own_version {
+        // Other rows have the version of their state, whose problem stands for theirs.
+        let earlier =
+            if misfits.is_empty() { format!("raise `{reads}` one release earlier, or ") } else { String::new() };
+        let text = format!(
+            "the last release refuses version {}: {earlier}give up the rollback with `.one_way({place:?})`",
+            new.version
+        );
+        found.push((Fault::Changed, Problem::new(place, text)));
+    }
+    found
+}
+
+fn compare(place: &str, last: &Described, this: &Described, part: &Part, report: &mut dyn FnMut(Fault, &str, String)) {
+    let stored = last.stored.as_ref().zip(this.stored.as_ref());
+    let found = match stored {
+        Some((old, new)) if old.version < new.version => conversion(place, (last, old), (this, new), part),
+        Some((old, new)) if old.version > new.reads => {
+            let text = format!("this release refuses the stored version {}: never lower a version", old.version);
+            vec![(Fault::Forward, Problem::new(place, text))]
+        }
+        _ => {
+            let erases = stored.is_some_and(|(old, new)| new.reads <= old.reads);
+            let forward = shapes(Way::Forward, false, place, &last.shape, &this.shape);
+            [forward, shapes(Way::Back, erases, place, &this.shape, &last.shape)].concat()
+        }
+    };
+    found.into_iter().for_each(|(fault, problem)| report(fault, &problem.place, problem.text));
     let Some((old, new)) = stored else { return };
-    let mut report = |place: &str, text| report(Way::Forward, place, text);
+    let mut report = |place: &str, text| report(Fault::Forward, place, text);
     if old.key != new.key {
         report(place, format!("its keys change from {} to {}: give the new map another name", old.key, new.key));
     }

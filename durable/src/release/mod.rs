@@ -3,6 +3,7 @@
 
 mod compare;
 mod description;
+mod ignored;
 mod shape;
 mod store;
 
@@ -17,14 +18,14 @@ use process_hub::layer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use self::compare::Way;
+use self::compare::Fault;
 use self::shape::{Found, Given, Samples, Shape};
 pub use self::store::StoreCheck;
 use crate::driver::{AnyKind, Typed, read_state};
 use crate::index::{Declared, Index};
 use crate::kind::Durable;
 use crate::record::rows::Layout;
-use crate::record::{State, is_default};
+use crate::record::{State, encode_value, is_default};
 use crate::requests::{Activity, Results};
 use crate::rows::table::Table;
 use crate::rows::{Log, Map, MapKey};
@@ -39,7 +40,7 @@ pub struct Release {
     /// By place.
     parts: BTreeMap<String, Part>,
     samples: Given,
-    waivers: Vec<(Way, String)>,
+    waivers: Vec<(Fault, String)>,
     mistakes: Vec<Problem>,
 }
 
@@ -50,8 +51,8 @@ pub struct Types<D> {
     kind: PhantomData<fn() -> D>,
 }
 
-/// Decodes a value of the given version, with any conversion.
-type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<(), String> + Send + Sync>;
+/// Decodes a value of the given version, with any conversion. Returns a state or row encoded again, and otherwise no bytes.
+type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<Bytes, String> + Send + Sync>;
 /// Decodes a state of the given version, and indexes it.
 type IndexState = fn(u32, &[u8]) -> Result<Option<Arc<Index>>, String>;
 
@@ -128,21 +129,30 @@ impl Release {
         self
     }
 
-    /// Confirms that this release knows a new variant, field or activity, but never writes it.
-    pub fn unused(mut self, place: &str) -> Self {
-        self.waivers.push((Way::Back, place.to_owned()));
-        self
+    /// Confirms that this release knows a new variant, field or activity, but never writes it. The place of a message
+    /// or query includes the reply of the same name. This excuses no change of a type or version.
+    pub fn unused(self, place: &str) -> Self {
+        self.waive(&[Fault::New, Fault::Erased], place)
     }
 
     /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
-    /// is no rollback.
+    /// is no rollback. This excuses no field that those nodes would erase.
     pub fn one_way(self, place: &str) -> Self {
-        self.unused(place)
+        self.waive(&[Fault::New, Fault::Changed], place)
     }
 
-    /// Confirms that the last release no longer writes a place, and that the store has no such values.
+    /// Confirms that the last release no longer writes a place, and that the store has no such values. For a field,
+    /// it accepts that the stored values are lost.
     pub fn retired(mut self, place: &str) -> Self {
-        self.waivers.push((Way::Forward, place.to_owned()));
+        self.waivers.push((Fault::Forward, place.to_owned()));
+        self
+    }
+
+    fn waive(mut self, faults: &[Fault], place: &str) -> Self {
+        self.waivers.extend(faults.iter().map(|fault| (*fault, place.to_owned())));
+        if let Some((kind, method)) = place.split_once("/message::").or_else(|| place.split_once("/query::")) {
+            self.waivers.push((Fault::New, format!("{kind}/reply::{method}")));
+        }
         self
     }
 }
@@ -155,7 +165,7 @@ impl<D: Durable> Types<D> {
         }
         let index: IndexState = |version, bytes| Index::of(&state::<D>(version, bytes)?);
         let state = Part {
-            read: Box::new(|version, bytes, _| state::<D>(version, bytes).map(drop)),
+            read: Box::new(|version, bytes, _| state::<D>(version, bytes).map(|it| encode_value(&it))),
             stored: Some(Stored {
                 version: D::VERSION,
                 reads: D::READS,
@@ -213,7 +223,7 @@ impl<D: Durable> Types<D> {
             let decoded = layout
                 .check_key(key)
                 .and_then(|()| table.decode(&[&version.to_be_bytes(), bytes].concat(), kind, layout));
-            decoded.map(drop).map_err(|refusal| format!("a row {}", refusal.text))
+            decoded.map(|value| encode_value(&value)).map_err(|refusal| format!("a row {}", refusal.text))
         });
         self.with(&table.label(), Part { read, has_key, stored: Some(stored), ..Part::of::<V>() })
     }
@@ -233,7 +243,7 @@ impl<D: Durable> Default for Types<D> {
 impl Part {
     fn of<T: Serialize + DeserializeOwned>() -> Self {
         let decode: fn(&[u8]) -> _ = |bytes| layer::decode::<T>(bytes).map(drop).map_err(|error| error.to_string());
-        let read: Read = Box::new(move |_, bytes, _| decode(bytes));
+        let read: Read = Box::new(move |_, bytes, _| decode(bytes).map(|()| Bytes::new()));
         Self { describe: shape::describe::<T>, read, has_key: |_| true, stored: None, index: None }
     }
 }

@@ -175,7 +175,7 @@ impl Scan<'_> {
     }
 
     fn read(&mut self, child: Child<'_>, place: String, bytes: &[u8]) {
-        self.run(child, place, |part| (part.read)(0, bytes, &Layout::default()));
+        self.run(child, place, |part| (part.read)(0, bytes, &Layout::default()).map(drop));
     }
 
     fn run(&mut self, child: Child<'_>, place: String, check: impl FnOnce(&Part) -> Result<(), String>) {

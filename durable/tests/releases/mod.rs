@@ -2,6 +2,8 @@
 
 #[cfg(feature = "json")]
 pub(crate) mod checks;
+#[cfg(feature = "json")]
+mod conversions;
 pub(crate) mod index;
 mod keys;
 mod requests;
