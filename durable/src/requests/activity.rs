@@ -53,6 +53,9 @@ pub trait Activity: Serialize + DeserializeOwned + Send + 'static {
     fn run(self, attempt: &Attempt) -> impl Future<Output = Result<Self::Output, ActivityError>> + Send;
 
     /// The idempotency key, of 1 to 256 bytes. Default: `None`, for a random one.
+    ///
+    /// After the restore of a backup, an activity that began after that backup can begin again, with a new random key.
+    /// Derive the key from the activity's own data if the other side must recognise such a repeat.
     fn key(&self) -> Option<String> {
         None
     }
