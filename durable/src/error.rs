@@ -24,7 +24,8 @@ pub enum ErrorKind {
     Failed,
     /// The child's record or state cannot be read. It stays as it is.
     Unreadable,
-    /// A later release has written the child's record or state.
+    /// A later release has written the child's record or state. Or the caller's node and the child's node run different
+    /// releases, and one of them cannot read the other's message or reply.
     Newer,
     /// The child's record is full. The text names the largest part.
     Full,

@@ -90,7 +90,10 @@ pub(super) fn failed(error: DurableError) -> ApiError {
         KeyReused | NotFound => return crate::durable::failed(error),
         Invalid => ("the message or its reply is too large, or does not fit the kind", SEE_DOCUMENT),
         IndexOutdated => ("the index is being rebuilt", "try again later, or set `partial`"),
-        Newer => ("a later release has written the child", "try another gateway, or again after the upgrade"),
+        Newer => (
+            "a node cannot read the message, its reply or the child's state: it probably runs another release",
+            "try again after the rollout, and give a call the same Idempotency-Key",
+        ),
         Overloaded | Timeout | Store | OtherStore | Closed | Maintenance => {
             ("the service cannot answer at the moment", "try again, and give a call the same Idempotency-Key")
         }

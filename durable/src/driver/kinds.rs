@@ -26,6 +26,14 @@ use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
 /// key that identifies it.
 pub(crate) const SHORTEST_KEYS: Duration = Duration::from_secs(60);
 
+/// An encoded value that travels between a caller and a child.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Payload {
+    Message,
+    Query,
+    Reply,
+}
+
 pub(crate) trait AnyKind: Send + Sync {
     fn name(&self) -> &'static str;
     fn config(&self, hub: &HubId) -> KindConfig;
@@ -35,6 +43,8 @@ pub(crate) trait AnyKind: Send + Sync {
     fn reindexes(&self) -> bool;
     /// Whether the result of an ended request becomes a message. It runs the user's code, which may panic.
     fn can_handle(&self, pending: &Pending) -> bool;
+    /// Whether this node's release decodes the bytes.
+    fn can_read(&self, payload: Payload, bytes: &[u8]) -> bool;
     /// Checks the kind's constants.
     fn check(&self) -> Result<(), String>;
     fn spec(&self, range: Range) -> Result<ChildSpec, SpecError>;
@@ -93,6 +103,14 @@ impl<D: Durable> AnyKind for Typed<D> {
 
     fn can_handle(&self, pending: &Pending) -> bool {
         Results::<D>::declared().message(pending).is_ok()
+    }
+
+    fn can_read(&self, payload: Payload, bytes: &[u8]) -> bool {
+        match payload {
+            Payload::Message => layer::decode::<D::Message>(bytes).is_ok(),
+            Payload::Query => layer::decode::<D::Query>(bytes).is_ok(),
+            Payload::Reply => layer::decode::<D::Reply>(bytes).is_ok(),
+        }
     }
 
     fn reindexes(&self) -> bool {

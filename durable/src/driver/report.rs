@@ -7,7 +7,7 @@ use process_hub::core::Time;
 use process_hub::layer::{Layer, Meter, Symptom, Vitals};
 use process_hub::{HubId, Runtime, Trouble};
 
-use super::{Node, lock};
+use super::{Node, Payload, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::MessageBacklog;
 use crate::machine::{Address, Gauges, Mishap, Note, Retried};
@@ -36,7 +36,7 @@ pub(super) struct Reporter {
     /// The calls of each kind from this node.
     calls: Vec<Arc<Meter>>,
     vitals: Arc<Vitals>,
-    troubles: Mutex<[Trouble; 11]>,
+    troubles: Mutex<[Trouble; 12]>,
     /// One for each variant of [`Mishap`].
     mishaps: Mutex<[Trouble; 8]>,
 }
@@ -55,6 +55,7 @@ enum Problem {
     KeyReused,
     RolledBack,
     Inbox,
+    OtherRelease,
 }
 
 #[derive(Clone, Copy)]
@@ -243,7 +244,26 @@ fn unreadable_remedy(why: Why) -> Option<&'static str> {
     }
 }
 
+/// The part of a decoder's error that names a method or a field. The rest may quote a user's data.
+fn misfit_cause(error: &str) -> &str {
+    let unquoted = error.split('"').next().unwrap_or_default();
+    let start = ["unknown variant `", "unknown field `", "missing field `"].into_iter().find_map(|it| unquoted.find(it));
+    start.and_then(|start| unquoted[start..].split(',').next()).unwrap_or("a value has another type")
+}
+
 impl Node {
+    /// Logs that this node and a child's node have different types for a payload, and returns the caller's error.
+    pub(crate) fn other_release(&self, address: &Address, payload: Payload, problem: &str) -> DurableError {
+        let reporter = &self.state.reporter;
+        if let Some(times) = reporter.times(Problem::OtherRelease, self.layer.now()) {
+            let (hub, kind, id) = (&reporter.hub, reporter.names[address.kind], address.id.as_str());
+            let cause = misfit_cause(problem);
+            tracing::warn!(%hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
+        }
+        let text = format!("{problem}; the child's node probably runs another release: try again after the rollout");
+        DurableError::new(ErrorKind::Newer, text)
+    }
+
     pub(crate) fn meter<'a>(&'a self, address: &'a Address) -> Metered<'a> {
         Metered { node: self, address, began: self.metered_now(address.kind) }
     }
@@ -363,5 +383,17 @@ mod tests {
     fn no_remedy_offers_to_delete_the_record_of_a_later_release() {
         let offers = |why| unreadable_remedy(why).map(|remedy| remedy.contains("delete"));
         assert_eq!([Why::Newer, Why::Unreadable, Why::Store].map(offers), [Some(false), Some(true), None]);
+    }
+
+    #[test]
+    fn the_cause_of_a_misfit_has_names_and_no_values() {
+        for (error, cause) in [
+            ("not such a value: unknown variant `renew`, expected `lend` or `return`", "unknown variant `renew`"),
+            ("not such a value: missing field `due`", "missing field `due`"),
+            ("not such a value: invalid type: integer `4711`, expected a string", "a value has another type"),
+            ("not such a value: invalid type: string \"missing field `ann`\", expected u8", "a value has another type"),
+        ] {
+            assert_eq!(misfit_cause(error), cause);
+        }
     }
 }

@@ -10,7 +10,7 @@ use process_hub::core::hashing::stable_hash;
 use process_hub::{CallError, CallRefusal, Runtime};
 use smol_str::SmolStr;
 
-use crate::driver::{Node, lock};
+use crate::driver::{Node, Payload, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Delivery, Maintenance};
 use crate::record::{Origin, Outcome, RequestId, Scheduled, millis};
@@ -151,7 +151,8 @@ impl Node {
             observed.map(|(observer, asked)| (observer, observer.began(&self.state.config.key(address), asked)));
         let request =
             Request { is_strict, is_brief, origin, principal, must_exist, ..Request::new(address.id.clone(), op) };
-        let result = self.repeat(address.kind, &request, timeout).await.and_then(|answer| match answer {
+        let answer = self.repeat(address.kind, &request, timeout).await;
+        let result = answer.map_err(|error| self.explain_misfit(address, &request.op, error)).and_then(|it| match it {
             Answer::Done(outcome) => Ok(outcome),
             _ => Err(DurableError::new(ErrorKind::Invalid, "its node has answered like to a message").perhaps(true)),
         });
@@ -240,6 +241,31 @@ impl Node {
             let is_rerouted = Box::pin(self.layer.within(pause, route.changed())).await.is_some();
             pause = if is_rerouted { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
         }
+    }
+
+    /// A message that this node can read, but the child's node cannot, is no mistake of the caller.
+    fn explain_misfit(&self, address: &Address, op: &Op, error: DurableError) -> DurableError {
+        let (payload, bytes) = match op {
+            Op::Call { message, .. } => (Payload::Message, message),
+            Op::Query { query, .. } => (Payload::Query, query),
+            _ => return error,
+        };
+        if error.kind() != ErrorKind::Invalid || !self.state.kinds[address.kind].can_read(payload, bytes) {
+            return error;
+        }
+        self.other_release(address, payload, &error.to_string()).perhaps(error.may_have_taken_effect())
+    }
+
+    /// The error for a reply that the caller cannot decode. Only the caller's own type can be its mistake.
+    pub(super) fn unreadable_reply(&self, address: &Address, reply: &[u8], problem: &str) -> DurableError {
+        let error = if reply.is_empty() {
+            DurableError::new(ErrorKind::Invalid, "it has taken effect, but an operator has erased its reply")
+        } else if self.state.kinds[address.kind].can_read(Payload::Reply, reply) {
+            DurableError::new(ErrorKind::Invalid, problem)
+        } else {
+            self.other_release(address, Payload::Reply, problem)
+        };
+        error.about(self.state.names[address.kind], address.id.as_str())
     }
 
     /// Replaces a timeout with this node's store failure or the hub's maintenance. That is the likely cause, since

@@ -243,9 +243,9 @@ impl<D: Durable> DurableRef<D> {
     async fn request(&self, ask: Ask<'_>) -> Result<D::Reply, DurableError> {
         let is_call = !matches!(ask, Ask::Query { .. });
         let reply = self.send_request(ask).await?;
-        layer::decode(&reply).map_err(|error| match reply.is_empty() {
-            true => self.invalid("it has taken effect, but an operator has erased its reply").perhaps(is_call),
-            false => self.invalid(format_args!("its reply does not fit: {error}")).perhaps(is_call),
+        layer::decode(&reply).map_err(|error| {
+            let problem = format!("its reply does not fit: {error}");
+            self.node.unreadable_reply(&self.address, &reply, &problem).perhaps(is_call)
         })
     }
 

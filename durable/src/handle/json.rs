@@ -115,8 +115,9 @@ impl Durables {
             None => Ask::Query { query: bytes, is_cached: false },
         };
         let reply = node.request(&address, ask, timeout.unwrap_or(TIMEOUT)).await?;
-        typed
-            .reply_as_json(&reply)
-            .map_err(|problem| invalid(format!("its reply has no JSON form: {problem}")).perhaps(call.is_some()))
+        typed.reply_as_json(&reply).map_err(|problem| {
+            let problem = format!("its reply has no JSON form: {problem}");
+            node.unreadable_reply(&address, &reply, &problem).perhaps(call.is_some())
+        })
     }
 }

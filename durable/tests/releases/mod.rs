@@ -4,6 +4,7 @@
 pub(crate) mod checks;
 pub(crate) mod index;
 mod keys;
+mod methods;
 mod requests;
 mod rows;
 
