@@ -14,7 +14,7 @@ use process_hub::{ChildId, Publisher, layer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::driver::{AnyKind, Typed, lock, run};
+use crate::driver::{AnyKind, Typed, lock, read_state, run};
 use crate::env::{Env, TestEnv};
 use crate::kind::Durable;
 use crate::machine::{Address, Changes, Job, Ran, Work};
@@ -99,11 +99,13 @@ impl<D: Durable> TestChild<D> {
         decode(&self.run(Work::Query(encode(&query))).2)
     }
 
-    /// The stored state. `None` before the first turn and after a deletion.
+    /// The stored state as a callback gets it, so after [`Durable::migrate_state`] if its version is older. `None` before
+    /// the first turn and after a deletion.
     #[must_use]
     #[track_caller]
     pub fn state(&self) -> Option<D> {
-        Some(decode(&self.record.state.as_ref()?.bytes))
+        let state = self.record.state.clone()?;
+        Some(or_panic(read_state::<D>(Some(state)).map_err(|refusal| refusal.text)))
     }
 
     /// Takes the messages that the child has sent to the kind `R`, with their receivers. Asks are not among them.

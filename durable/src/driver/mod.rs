@@ -26,9 +26,7 @@ use std::time::Duration;
 pub(crate) use control::stored_control;
 pub use keeper::is_shard;
 pub(crate) use keeper::{is_label_of, is_store_label};
-#[cfg(feature = "json")]
-pub(crate) use kinds::read_state;
-pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, run};
+pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, read_state, run};
 use process_hub::layer::{Callback, Layer, Scope, current_trace};
 use process_hub::{ChildId, Responder, Runtime};
 pub(crate) use reader::Reader;

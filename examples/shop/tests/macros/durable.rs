@@ -109,6 +109,12 @@ fn constants_and_callbacks_reach_the_trait() {
 }
 
 #[test]
+fn an_older_state_is_shown_as_migrated() {
+    let account = TestChild::<Account>::new("a").with_state(0, &7);
+    assert_eq!(account.state(), Some(Account { balance: 7, alarms: Vec::new() }));
+}
+
+#[test]
 fn a_child_sends_the_variants_of_the_enum() {
     let mut account = TestChild::<Account>::new("a");
     account.forward(vec![AccountMessage::Deposit(1)]).unwrap();
