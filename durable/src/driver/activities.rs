@@ -10,7 +10,7 @@ use process_hub::layer::{self, Callback, Scope};
 
 use super::Node;
 use crate::env::Env;
-use crate::error::ErrorKind;
+use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Input, Launch, Mark, Mishap, Note, Permit, Retried};
 use crate::record::{Outcome, millis};
 use crate::requests::{ActivityError, AnyActivity, Attempt, Limits};
@@ -63,7 +63,9 @@ impl Node {
         }
         let attempted =
             Attempted { request: launch.request, attempt: launch.attempt, result, skips_pause, is_interrupted };
-        if let (Err(why), true) = (self.offer_result(&address, attempted).await, may_have_effect) {
+        let offered = self.offer_result(&address, attempted).await;
+        let is_late = self.layer.wall_clock_ms() >= launch.deadline_ms;
+        if let Some(why) = why_dropped(offered, is_late).filter(|_| may_have_effect) {
             note(Mishap::ResultDropped, format!("its key is `{}`, and {why}", launch.key));
         }
         Input::Attempted(launch.attempt, launch.permit)
@@ -113,24 +115,39 @@ impl Node {
         result.map_err(ActivityError::unknown)?
     }
 
-    /// Repeats a result until the child has stored it. The error is the reason why it has not.
-    async fn offer_result(&self, address: &Address, attempted: Attempted) -> Result<(), String> {
+    /// Repeats a result until the child has stored it. Returns whether the activity was still pending.
+    async fn offer_result(&self, address: &Address, attempted: Attempted) -> Result<bool, DurableError> {
         use ErrorKind::{Maintenance, Overloaded, Store, Timeout};
         let request = Request::new(address.id.clone(), Op::Settle(Box::new(attempted)));
         let deadline = self.layer.now() + OFFER_FOR;
         loop {
             match self.repeat(address.kind, &request, ONE_OFFER).await {
-                Ok(Answer::Done(Outcome::Reply(found))) if !found.is_empty() => return Ok(()),
-                Ok(_) => return Err("the child has handled a result already, or was deleted".to_owned()),
+                Ok(answer) => return Ok(matches!(answer, Answer::Done(Outcome::Reply(found)) if !found.is_empty())),
                 Err(error) => {
                     let may_pass = matches!(error.kind(), Maintenance | Overloaded | Store | Timeout);
                     if !may_pass || self.layer.now() > deadline {
-                        return Err(format!("it counts as an attempt that may have taken effect: {error}"));
+                        return Err(error);
                     }
                 }
             }
             self.sleep(PAUSE).await;
         }
+    }
+}
+
+/// What follows for the user if a child may lack a result.
+///
+/// When a shard moves, the answer to an offer can be lost, and the repeat finds the result handled. Before the attempt's
+/// deadline, the only other causes are another attempt's success, a restore, and a deletion, which has its own warning.
+fn why_dropped(was_pending: Result<bool, DurableError>, is_late: bool) -> Option<String> {
+    match was_pending {
+        Ok(false) if is_late => Some(
+            "the result is late, so the child may have handled a failure instead: check at the other side whether the \
+             attempt has taken effect"
+                .to_owned(),
+        ),
+        Ok(_) => None,
+        Err(error) => Some(format!("the attempt counts as one that may have taken effect, and may be repeated: {error}")),
     }
 }
 
@@ -160,4 +177,18 @@ impl Node {
     fn measure_attempt(&self, _: &str, _: Duration, _: bool) {}
 
     pub(super) fn measure_permits(&self) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_result_that_the_child_may_lack_is_reported() {
+        assert_eq!(why_dropped(Ok(true), true), None);
+        assert_eq!(why_dropped(Ok(false), false), None, "a repeated offer after a move");
+        assert!(why_dropped(Ok(false), true).unwrap().contains("check at the other side"));
+        let closed = DurableError::new(ErrorKind::Closed, "this node has left");
+        assert!(why_dropped(Err(closed), false).unwrap().contains("may be repeated"));
+    }
 }

@@ -202,6 +202,8 @@ pub(crate) struct Launch {
     pub(crate) activity: Bytes,
     pub(crate) key: SmolStr,
     pub(crate) number: u32,
+    /// Until this time the child waits for the attempt's result, and handles no failure in its place.
+    pub(crate) deadline_ms: u64,
 }
 
 /// An action for the driver. The results of `Run`, `Load`, `Fetch`, `Write`, `Scan`, `Deliver`, `Attempt` and `Refer`

@@ -333,7 +333,7 @@ impl Pending {
         let (activity, number) = (self.request.clone(), self.retry.attempts);
         step.permits_mut().under_way.insert(attempt);
         step.permits_mut().spend(&mut permit);
-        let launch = Launch { request, attempt, permit, activity, key, number };
+        let launch = Launch { request, attempt, permit, activity, key, number, deadline_ms: self.retry.at_ms };
         step.effects.push(Effect::Attempt(step.address.clone(), Box::new(launch)));
         true
     }
