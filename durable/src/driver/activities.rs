@@ -147,7 +147,9 @@ fn why_dropped(was_pending: Result<bool, DurableError>, is_late: bool) -> Option
                 .to_owned(),
         ),
         Ok(_) => None,
-        Err(error) => Some(format!("the attempt counts as one that may have taken effect, and may be repeated: {error}")),
+        Err(error) => {
+            Some(format!("the attempt counts as one that may have taken effect, and may be repeated: {error}"))
+        }
     }
 }
 

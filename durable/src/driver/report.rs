@@ -247,7 +247,8 @@ fn unreadable_remedy(why: Why) -> Option<&'static str> {
 /// The part of a decoder's error that names a method or a field. The rest may quote a user's data.
 fn misfit_cause(error: &str) -> &str {
     let unquoted = error.split('"').next().unwrap_or_default();
-    let start = ["unknown variant `", "unknown field `", "missing field `"].into_iter().find_map(|it| unquoted.find(it));
+    let start =
+        ["unknown variant `", "unknown field `", "missing field `"].into_iter().find_map(|it| unquoted.find(it));
     start.and_then(|start| unquoted[start..].split(',').next()).unwrap_or("a value has another type")
 }
 
