@@ -6,6 +6,7 @@ pub(crate) mod checks;
 mod conversions;
 pub(crate) mod index;
 mod keys;
+mod methods;
 mod requests;
 mod rows;
 
