@@ -100,7 +100,7 @@ fn methods<M: Default + Serialize + DeserializeOwned + Send + 'static>() -> Rele
 }
 
 fn assert_rejected(last: &Release, this: &Release, problem: &str) {
-    let problems = this.check(&last.describe().unwrap()).expect_err(problem).to_string();
+    let problems = this.check(&last.describe().unwrap()).unwrap_err().to_string();
     assert!(problems.contains(problem), "{problems} lacks {problem}");
 }
 
