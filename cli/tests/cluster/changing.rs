@@ -5,6 +5,7 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
+use process_hub_core::wire::PROTOCOL;
 use rustix::process::Signal;
 
 use crate::support::cluster::{add, agreed, meet, start_counters};
@@ -100,9 +101,9 @@ fn documented_upgrade_commands_work() {
     cluster.counts(1);
 
     for command in &hold_back {
-        cluster.run("n3", &command.replace("$PREVIOUS", "4"));
+        cluster.run("n3", &command.replace("$PREVIOUS", &(PROTOCOL - 1).to_string()));
     }
-    assert_eq!(cluster.nodes["n1"].get("/v1/members").1[2]["protocol"], 5);
+    assert_eq!(cluster.nodes["n1"].get("/v1/members").1[2]["protocol"], PROTOCOL - 1);
     cluster.run_all("n4", &rename);
     cluster.counts(2);
 
