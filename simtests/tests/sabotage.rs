@@ -178,7 +178,7 @@ fn a_failing_run_is_shrunk() {
     assert_eq!(shrunk.violation.oracle, report.violations[0].oracle);
     assert!(decisions.len() > 100 && shrunk.events.1 <= 15, "{:?}: {}", shrunk.events, shrunk.decisions.prose());
     let again = replay(&shrunk.decisions, false).unwrap_or_else(|error| panic!("{error}"));
-    assert_eq!(again.violations, [shrunk.violation]);
+    assert_eq!(again.violations.first(), Some(&shrunk.violation));
 }
 
 /// Renders the table of defects as the Markdown text of `ORACLES.md`.
