@@ -135,9 +135,9 @@ impl Node {
     }
 }
 
-/// What follows for the user if a child may lack a result.
+/// The warning to log if the child may not have stored an attempt's result.
 ///
-/// When a shard moves, the answer to an offer can be lost, and the repeat finds the result handled. Before the attempt's
+/// When a shard moves, the acknowledgement can be lost, and the retry finds the result handled. Before the attempt's
 /// deadline, the only other causes are another attempt's success, a restore, and a deletion, which has its own warning.
 fn why_dropped(was_pending: Result<bool, DurableError>, is_late: bool) -> Option<String> {
     match was_pending {

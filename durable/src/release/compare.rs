@@ -14,7 +14,7 @@ pub(super) enum Way {
     Back,
 }
 
-/// The sort of a problem, which decides the waivers that excuse it.
+/// The category of a problem, which determines the waivers that apply.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
     /// This release cannot read a value of the last one, or loses a part of it.
@@ -43,7 +43,7 @@ struct Comparison {
 }
 
 impl Comparison {
-    /// `back` is the sort of the problem if the last release is the reader.
+    /// `back` is the category of the problem if the last release is the reader.
     fn report(&mut self, back: Fault, place: &str, text: String) {
         self.found.push((self.way.fault(back), Problem::new(place, text)));
     }

@@ -197,7 +197,7 @@ fn conversion(
             found.push((fault, problem));
         }
     } else if is_state || old.has_own_version || new.has_own_version {
-        // Other rows have the version of their state, whose problem stands for theirs.
+        // Maps and logs without a version of their own share the state's, so only the state is reported.
         let earlier =
             if misfits.is_empty() { format!("raise `{reads}` one release earlier, or ") } else { String::new() };
         let text = format!(
