@@ -96,6 +96,11 @@ impl Comparison {
             let (fault, text) = match read.reading(name) {
                 Some(reading) => {
                     self.shapes(&place, &field.shape, &reading.shape);
+                    let is_forward = self.way == Way::Forward;
+                    for alias in field.aliases.iter().filter(|alias| is_forward && read.reading(alias).is_none()) {
+                        let place = format!("{place}/{alias}");
+                        self.report(Fault::Forward, &place, self.way.lacks("alias", &place));
+                    }
                     continue;
                 }
                 None if field.aliases.iter().any(|alias| read.members.contains_key(alias)) => {

@@ -161,25 +161,24 @@ fn conversion(
     let [version, reads, migrate] =
         if is_state { ["VERSION", "READS", "migrate_state"] } else { ["version", "reads", "migrate"] };
     let values: Vec<_> = last.values.keys().map(|value| unhex(value)).collect();
-    let read = |version: u32, bytes: &[u8]| (part.read)(version, bytes, &Layout::default());
-    let forward = |erases| shapes(Way::Forward, erases, place, &last.shape, &this.shape);
-    let (misfits, mut found) = (forward(false), Vec::new());
+    let read = |version: u32, bytes: &[u8]| {
+        catch_unwind(AssertUnwindSafe(|| (part.read)(version, bytes, &Layout::default())))
+            .unwrap_or_else(|_| Err(format!("`{migrate}` has panicked for a value of version {version}")))
+    };
+    let (misfits, mut found) = (shapes(Way::Forward, false, place, &last.shape, &this.shape), Vec::new());
 
     if let Some(error) = values.iter().find_map(|value| read(old.version, value).err()) {
-        found.push((Fault::Forward, Problem::new(place, error)));
-    } else {
-        // A release may remove a field, unless a new field could be its successor.
-        let has = |findings: &[Finding], field: &str| findings.iter().any(|(_, problem)| problem.place == field);
-        let dropped = forward(true);
-        for field in ignored::fields(place, &last.shape, &values, &|bytes| read(old.version, bytes).is_ok()) {
-            if has(&misfits, &field) || !has(&dropped, &field) {
-                let text = format!(
-                    "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
-                    old.version
-                );
-                found.push((Fault::Forward, Problem::new(&field, text)));
-            }
-        }
+        let text = format!(
+            "{error}. The test invents its values: if the conversion needs real ones, pass them to `sample` in the last release, and record that release again"
+        );
+        found.push((Fault::Forward, Problem::new(place, text)));
+    }
+    for field in ignored::fields(place, &last.shape, &values, &|bytes| read(old.version, bytes).is_ok()) {
+        let text = format!(
+            "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
+            old.version
+        );
+        found.push((Fault::Forward, Problem::new(&field, text)));
     }
 
     if new.version <= old.reads {

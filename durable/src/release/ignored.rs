@@ -2,8 +2,7 @@
 //!
 //! Each field in turn gets a value that fits no type. A conversion that still succeeds has skipped the field.
 
-use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use process_hub::layer;
@@ -35,17 +34,21 @@ enum Key {
 
 struct Search<'a> {
     converts: &'a dyn Fn(&[u8]) -> bool,
-    /// By place.
-    is_ignored: BTreeMap<String, bool>,
+    ignored: BTreeSet<String>,
 }
 
-/// The places of the outermost ignored fields. `values` have the `shape`, and `converts` accepts each of them.
-pub(super) fn fields(place: &str, shape: &Shape, values: &[Vec<u8>], converts: &dyn Fn(&[u8]) -> bool) -> Vec<String> {
-    let mut search = Search { converts, is_ignored: BTreeMap::new() };
-    for tree in values.iter().filter_map(|value| layer::decode::<Tree>(value).ok()) {
+/// The places of the outermost ignored fields. `values` have the `shape`.
+pub(super) fn fields(
+    place: &str,
+    shape: &Shape,
+    values: &[Vec<u8>],
+    converts: &dyn Fn(&[u8]) -> bool,
+) -> BTreeSet<String> {
+    let mut search = Search { converts, ignored: BTreeSet::new() };
+    for tree in values.iter().filter(|value| converts(value)).filter_map(|value| layer::decode::<Tree>(value).ok()) {
         search.walk(place, shape, &tree, &|whole| whole);
     }
-    search.is_ignored.into_iter().filter_map(|(place, is_ignored)| is_ignored.then_some(place)).collect()
+    search.ignored
 }
 
 impl Search<'_> {
@@ -86,9 +89,10 @@ impl Search<'_> {
                         (Shape::Samples(_), Key::Text(name)) => (format!("{place}.{name}"), Some(shape)),
                         _ => continue,
                     };
-                    if let Some(inner) = inner
-                        && !self.ignores(&place, &whole)
-                    {
+                    let Some(inner) = inner else { continue };
+                    if (self.converts)(&encode_value(&whole(misfit()))) {
+                        self.ignored.insert(place);
+                    } else {
                         self.walk(&place, inner, value, &whole);
                     }
                 }
@@ -96,14 +100,9 @@ impl Search<'_> {
             _ => {}
         }
     }
+}
 
-    fn ignores(&mut self, place: &str, whole: &dyn Fn(Tree) -> Tree) -> bool {
-        let converts = self.converts;
-        *self.is_ignored.entry(place.to_owned()).or_insert_with(|| {
-            let misfit = Tree::Map(BTreeMap::from([(Key::Nil, Tree::List(Vec::new()))]));
-            let bytes = encode_value(&whole(misfit));
-            // A conversion may unwrap the result of its read.
-            catch_unwind(AssertUnwindSafe(|| converts(&bytes))).unwrap_or(false)
-        })
-    }
+/// No struct has such keys, and no map has values of both types.
+fn misfit() -> Tree {
+    Tree::Map(BTreeMap::from([(Key::Nil, Tree::List(Vec::new())), (Key::Flag(false), Tree::Scalar(true.into()))]))
 }

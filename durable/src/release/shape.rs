@@ -68,7 +68,7 @@ impl Members {
 /// The results of a search through one type, besides its shape.
 #[derive(Default)]
 pub(super) struct Found {
-    /// Encoded values. Each part of the type is in one of them.
+    /// Encoded values. Each part of the type, and each sample, is in one of them.
     pub(super) values: BTreeSet<Bytes>,
     /// The types that need samples.
     pub(super) lacking: BTreeSet<&'static str>,
@@ -110,15 +110,23 @@ impl Walk<'_> {
             Some((Form::Tuple(len), _)) => Shape::Tuple((0..len).map(Step::Element).map(inner).collect()),
             Some((Form::Struct(fields), name)) => Shape::Struct(self.fields::<T>(path, name, fields, written.as_ref())),
             Some((Form::Enum(variants), _)) => Shape::Enum(self.variants::<T>(path, variants)),
-            Some((Form::Opaque, name)) => self.given.get(name).cloned().map_or_else(
-                || {
-                    self.found.lacking.insert(name);
-                    Shape::Again
-                },
-                Shape::Samples,
-            ),
+            Some((Form::Opaque, name)) => self.samples::<T>(path, name),
             Some((Form::Again, _)) | None => Shape::Again,
         }
+    }
+
+    fn samples<T: Serialize + DeserializeOwned>(&mut self, path: &[Step], name: &'static str) -> Shape {
+        let Some(samples) = self.given.get(name) else {
+            self.found.lacking.insert(name);
+            return Shape::Again;
+        };
+        // The first sample comes last, and stays in the prober.
+        for sample in samples.values.iter().rev() {
+            self.prober.samples.insert(name, sample.clone());
+            let value = self.prober.build::<T>(path).ok();
+            self.found.values.extend(value.and_then(|value| layer::encode(&value, usize::MAX).ok()));
+        }
+        Shape::Samples(samples.clone())
     }
 
     /// `smallest` is the struct as it is written with only its required fields.

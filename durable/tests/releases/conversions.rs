@@ -28,6 +28,12 @@ forms! {
     struct Converted { loans: Vec<String> }
     struct Both { loan: Option<String>, #[serde(default)] loans: Vec<String> }
     struct Shelves<T> { label: Bytes, width: f32, books: BTreeMap<u32, Vec<Result<T, ()>>> }
+    struct Moved { #[serde(default)] last: Single }
+    struct Waiting { by_reader: BTreeMap<Option<String>, Vec<u64>> }
+    struct Fee { cents: String }
+    struct Parsed { cents: u64 }
+    #[serde(tag = "type")] enum Paid { #[default] Cash, Card { number: u64 }, Bank { number: u64 } }
+    #[serde(tag = "type")] enum Renamed { #[default] Cash, Card { number: u64 }, Bank { #[serde(default)] account: u64 } }
     enum Lend { #[default] Lend }
     enum Shelve<T> { #[default] Lend, Shelve(T) }
 }
@@ -36,7 +42,18 @@ impl Form for Single {}
 impl Form for Returned {}
 impl Form for Returns {}
 impl Form for Unconverted {}
+impl Form for Moved {}
+impl Form for Waiting {}
+impl Form for Fee {}
+impl Form for Paid {}
+impl Form for Renamed {}
 impl<T: Form> Form for Shelves<T> {}
+
+impl Form for Parsed {
+    fn convert(old: OldState<'_>) -> Result<Self, ChildError> {
+        Ok(Self { cents: old.read::<Fee>()?.cents.parse().unwrap() })
+    }
+}
 
 impl Form for Converted {
     fn convert(old: OldState<'_>) -> Result<Self, ChildError> {
@@ -114,6 +131,8 @@ fn a_conversion_must_read_each_stored_field() {
         (state::<Single, 1>(), state::<Unconverted, 22>(), "state.loan"),
         (state::<Returned, 0>(), state::<Returns, 11>(), "state.returned"),
         (state::<Shelves<Returned>, 0>(), state::<Shelves<Returns>, 11>(), "state.books[][]::Ok.returned"),
+        (state::<Returned, 0>(), state::<Single, 11>(), "state.returned"),
+        (state::<Single, 0>(), state::<Moved, 11>(), "state.loan"),
         // The conversion is still the one for version 0.
         (state::<Converted, 11>(), state::<Converted, 22>(), "state.loans"),
         (rows(queue::<Single>(0)), rows(queue::<Unconverted>(1)), "map/queue.loan"),
@@ -122,8 +141,23 @@ fn a_conversion_must_read_each_stored_field() {
         assert_rejected(&last, &this, &format!("{place}: this release would lose this field"));
         assert_accepted(&last, &this.retired(&place));
     }
-    let removed = state::<Single, 11>().one_way("book/state");
-    assert_accepted(&state::<Returned, 0>(), &removed);
+    assert_accepted(&state::<Waiting, 0>(), &state::<Waiting, 11>().one_way("book/state"));
+}
+
+#[test]
+fn a_conversion_runs_on_each_sample() {
+    let last = state::<Shelves<Paid>, 0>().sample(&Paid::Card { number: 1 }).sample(&Paid::Bank { number: 2 });
+    let this = state::<Shelves<Renamed>, 11>().sample(&Renamed::Cash).one_way("book/state");
+    assert_rejected(&last, &this, "book/state.books[][]::Ok.number: this release would lose this field");
+    assert_accepted(&last, &state::<Shelves<Paid>, 11>().sample(&Paid::Cash).one_way("book/state"));
+}
+
+#[test]
+fn a_conversion_that_needs_real_values_takes_them_from_samples() {
+    let this = rows(queue::<Parsed>(1).migrate(Parsed::convert)).one_way("book/map/queue");
+    let last = rows(queue::<Fee>(0));
+    assert_rejected(&last, &this, "`migrate` has panicked for a value of version 0. The test invents its values");
+    assert_accepted(&last.sample(&Fee { cents: "250".to_owned() }), &this);
 }
 
 #[test]
