@@ -39,7 +39,14 @@ async fn main() -> Result<()> {
     if let Ok(version) = variable("MAX_PROTOCOL") {
         node = node.max_protocol(version.parse::<u16>().context("set MAX_PROTOCOL to a number")?);
     }
-    let node = node.cookie(file("cookie")?).tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
+    if let Ok(cluster) = variable("CLUSTER") {
+        node = node.cluster(cluster);
+    }
+    // During a rotation, the file has two cookies.
+    for cookie in file("cookie")?.split('\n') {
+        node = node.cookie(cookie.trim());
+    }
+    let node = node.tls(TlsFiles::in_dir(&name)).data_dir("data").start().await?;
     let hub = node.hub(HubConfig::new("shop".parse()?)).state_store(AnyStore::from_url(&file("store")?)?);
     let hub = hub.durable::<Item>().start().await?;
 

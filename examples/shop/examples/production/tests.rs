@@ -7,14 +7,19 @@ use std::io::{BufRead, BufReader, Lines, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
+use std::time::Duration;
 
 use process_hub::client::Client;
+use process_hub::prelude::*;
+use process_hub::tcp::TlsFiles;
 use rcgen::string::Ia5String;
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair, SanType};
 use shop::kinds::Item;
 
 /// This variable is set in the process that runs `main`.
 const IS_SERVICE: &str = "PRODUCTION_TEST_IS_SERVICE";
+const CLUSTER: &str = "drill";
+const OLD_COOKIE: &str = "0123456789abcdef0123456789abcdef";
 const ADMIN_TOKEN: &str = "for-operators-for-operators-for-operators";
 const GATEWAY_TOKEN: &str = "for-the-web-tier-for-the-web-tier";
 
@@ -35,32 +40,53 @@ async fn serve_twice() {
     let dir = tempfile::tempdir().unwrap();
     write_files(dir.path());
 
-    let service = Service::start(dir.path());
+    let service = Service::start(dir.path(), None);
     assert_eq!(service.add("first").await, 3);
     assert!(service.metrics(GATEWAY_TOKEN).starts_with("HTTP/1.1 401"));
     assert!(service.metrics(ADMIN_TOKEN).contains("process_hub_declared_children"));
     service.terminate();
 
-    let service = Service::start(dir.path());
+    let service = Service::start(dir.path(), None);
     assert_eq!((service.add("first").await, service.add("second").await), (3, 6));
     service.terminate();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_with_two_cookies_joins_a_node_that_has_only_the_old_one() {
+    let dir = tempfile::tempdir().unwrap();
+    write_files(dir.path());
+    fs::write(dir.path().join("cookie"), format!("fedcba9876543210fedcba9876543210\r\n{OLD_COOKIE}\r\n")).unwrap();
+    let peer = Node::builder("n2").cluster(CLUSTER).cookie(OLD_COOKIE).tls(TlsFiles::in_dir(dir.path().join("n2")));
+    let peer = peer.start().await.unwrap();
+
+    let _service = Service::start(dir.path(), Some(peer.listens_at().as_str()));
+    let joined = async {
+        while peer.members().iter().all(|info| info.member.node.as_str() != "n1") {
+            tokio::time::sleep(Duration::from_millis(50)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(120), joined).await.unwrap();
 }
 
 fn write_files(dir: &Path) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let authority = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
-    params.subject_alt_names = vec![SanType::URI(Ia5String::try_from("processhub://default/n1".to_owned()).unwrap())];
+    for node in ["n1", "n2"] {
+        let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+        let name = Ia5String::try_from(format!("processhub://{CLUSTER}/{node}")).unwrap();
+        params.subject_alt_names = vec![SanType::URI(name)];
+        let dir = dir.join(node);
+        fs::create_dir(&dir).unwrap();
+        fs::write(dir.join("node.pem"), params.signed_by(&key, &authority).unwrap().pem()).unwrap();
+        fs::write(dir.join("node.key"), key.serialize_pem()).unwrap();
+        fs::write(dir.join("authority.pem"), authority.pem()).unwrap();
+    }
     let gateway = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    fs::create_dir(dir.join("n1")).unwrap();
     for (name, text) in [
-        ("n1/node.pem", params.signed_by(&key, &authority).unwrap().pem()),
-        ("n1/node.key", key.serialize_pem()),
-        ("n1/authority.pem", authority.pem()),
         ("gateway.pem", gateway.cert.pem()),
         ("gateway.key", gateway.signing_key.serialize_pem()),
-        ("cookie", "0123456789abcdef0123456789abcdef\n".to_owned()),
+        ("cookie", format!("{OLD_COOKIE}\n")),
         ("token", format!("{ADMIN_TOKEN}\n")),
         ("gateway-token", format!("{GATEWAY_TOKEN}\n")),
         ("store", "sqlite:items.db\n".to_owned()),
@@ -79,10 +105,10 @@ struct Service<'a> {
 }
 
 impl<'a> Service<'a> {
-    fn start(dir: &'a Path) -> Self {
+    fn start(dir: &'a Path, peer: Option<&str>) -> Self {
         let mut command = Command::new(std::env::current_exe().unwrap());
         command.args(["--nocapture", "the_service_leaves"]).current_dir(dir).env(IS_SERVICE, "1");
-        command.env("NAME", "n1").env_remove("JOIN");
+        command.env("NAME", "n1").env("CLUSTER", CLUSTER).env_remove("JOIN").envs(peer.map(|peer| ("JOIN", peer)));
         command.envs(["LISTEN", "ADMIN", "GATEWAY"].map(|name| (name, "127.0.0.1:0")));
         command.stdout(Stdio::piped()).stderr(File::create(dir.join("log")).unwrap());
         let mut process = command.spawn().unwrap();
