@@ -200,7 +200,7 @@ impl Membership {
     /// hellos on the other links.
     fn introduce(&mut self, facts: &mut Vec<Fact>) {
         if self.doubts_boot() {
-            facts.extend(self.linked_members().map(Fact::LinkUp));
+            facts.extend(self.linked_members().map(Fact::DoubtEnded));
         }
         self.introduced = true;
     }

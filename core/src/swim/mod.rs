@@ -63,6 +63,8 @@ pub(crate) enum Fact {
     Raised(Boot),
     /// A link to a member is open. The member need not be up yet.
     LinkUp(Member),
+    /// This node no longer doubts its boot. Its hubs have missed the messages on the open link to this member.
+    DoubtEnded(Member),
     /// The link to a member has closed. The last messages sent on it may be lost.
     LinkDown(Member),
     /// The link to a member is congested and drops outgoing messages for now.
