@@ -147,9 +147,10 @@ impl Hub {
     fn answer_context(&mut self, from: &NodeId, wire: &WireContext) -> Context {
         let known = self.presence.incarnations().count();
         self.presence.merge_incarnations(topology!(self), from, &wire.names);
-        if wire.names.len() >= FORGOTTEN_WINDOW && self.presence.incarnations().count() > known {
-            // The list of incarnations may be incomplete, so queue another comparison, which brings its next part.
-            self.sync.compare_with(from);
+        let count = self.presence.incarnations().count();
+        if wire.names.len() >= FORGOTTEN_WINDOW && count > known {
+            // The list of incarnations may be incomplete. Each further comparison brings its next part.
+            self.sync.pulls_mut().want_series(from, count / FORGOTTEN_WINDOW + 1);
         }
         self.presence.acknowledged(&self.config, &self.registry, from, wire);
         self.context(wire)

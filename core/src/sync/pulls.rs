@@ -69,6 +69,18 @@ impl Round {
     }
 }
 
+/// A series of comparisons that fetches a long table of forgotten names. The number of a comparison selects a window
+/// of the table, and the window's closed incarnations count only if the comparison ends. So an abandoned comparison
+/// leaves a hole, and the series begins again.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+struct Series {
+    /// How many comparisons with consecutive numbers must end, and how many have.
+    needed: usize,
+    ended: usize,
+    /// The number of the last one that has ended.
+    last: u32,
+}
+
 /// The peers to compare with.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Pulls {
@@ -82,11 +94,18 @@ pub(crate) struct Pulls {
     met: BTreeSet<NodeId>,
     /// The hash of the view after whose marks the peers in `met` were last compared again.
     rechecked: Option<u64>,
+    series: Option<Series>,
 }
 
 impl Pulls {
     pub(crate) fn want(&mut self, peer: &NodeId) {
         self.queue.insert(peer.clone());
+    }
+
+    /// Queues comparisons until `needed` in a row have ended.
+    pub(crate) fn want_series(&mut self, peer: &NodeId, needed: usize) {
+        self.series.get_or_insert_default().needed = needed;
+        self.want(peer);
     }
 
     /// Queues a comparison with a peer of which this node may have missed changes.
@@ -240,6 +259,13 @@ impl Pulls {
     pub(crate) fn complete(&mut self, round: &Round) {
         if round.closes_gap {
             self.gaps.remove(&round.peer);
+        }
+        if let Some(Series { needed, ended, last }) = self.series.take() {
+            let ended = if round.number == last.wrapping_add(1) { ended + 1 } else { 1 };
+            if ended < needed {
+                self.series = Some(Series { needed, ended, last: round.number });
+                self.want(&round.peer);
+            }
         }
     }
 
