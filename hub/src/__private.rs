@@ -1,6 +1,10 @@
 //! The items that the code of the macros uses. They can change in any release.
 
+use std::any::Any;
 use std::fmt::Display;
+use std::marker::PhantomData;
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
 use driver::ChildError;
 pub use serde;
@@ -52,6 +56,49 @@ impl<T> Same<T> for [(); 0] {
 /// Moves the error for a future that is not `Send` to the method that returns that future.
 pub fn sendable<F: Future + Send>(future: F) -> impl Future<Output = F::Output> + Send {
     future
+}
+
+/// A future whose bounds do not name its output.
+pub trait Unnamed {
+    /// Puts the output into `slot`, if that is an `Option` of its type.
+    fn poll_into(self: Pin<&mut Self>, context: &mut Context<'_>, slot: &mut dyn Any);
+}
+
+impl<F: Future<Output: Any>> Unnamed for F {
+    #[inline]
+    fn poll_into(self: Pin<&mut Self>, context: &mut Context<'_>, slot: &mut dyn Any) {
+        if let (Poll::Ready(output), Some(slot)) = (self.poll(context), slot.downcast_mut()) {
+            *slot = Some(output);
+        }
+    }
+}
+
+pin_project_lite::pin_project! {
+    /// The future of a typed method, with the output `T`. Since Rust 1.96, an `impl Future` in a public trait may not
+    /// name a private type, but a struct around an `impl Unnamed` may.
+    #[derive(Debug)]
+    #[must_use = "a call does nothing unless you `.await` it"]
+    pub struct Answer<F, T> {
+        #[pin]
+        future: F,
+        output: PhantomData<fn() -> T>,
+    }
+}
+
+/// The only constructor, so `T` is always the output of `F`.
+pub fn answer<F: Future>(future: F) -> Answer<F, F::Output> {
+    Answer { future, output: PhantomData }
+}
+
+impl<F: Unnamed, T: Any> Future for Answer<F, T> {
+    type Output = T;
+
+    #[inline]
+    fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
+        let mut output: Option<T> = None;
+        self.project().future.poll_into(context, &mut output);
+        output.map_or(Poll::Pending, Poll::Ready)
+    }
 }
 
 /// A reply of any type. The inherent methods apply to a `Result`, under whichever alias, and [`NoResult`] to the rest.

@@ -23,8 +23,11 @@ pub(super) fn key() -> Ident {
     Ident::new("key", Span::mixed_site())
 }
 
-pub(super) fn future(value: &TokenStream, error: &TokenStream) -> TokenStream {
-    quote!(impl ::core::future::Future<Output = ::core::result::Result<#value, #error>> + ::core::marker::Send)
+/// The output and the body of a typed method whose `body` makes a future.
+pub(super) fn future(value: &TokenStream, error: &TokenStream, body: &TokenStream) -> (TokenStream, TokenStream) {
+    let future = quote!(impl ::process_hub::__private::Unnamed + ::core::marker::Send);
+    let output = quote!(::process_hub::__private::Answer<#future, ::core::result::Result<#value, #error>>);
+    (output, quote!(::process_hub::__private::answer(#body)))
 }
 
 pub(super) fn callable(kind: &Kind) -> impl Iterator<Item = &Method> {
@@ -86,8 +89,8 @@ fn on_child_ref<'a>(enums: &Enums<'_>, method: &'a Method) -> Typed<'a> {
         Some(item) => (quote!(::process_hub::ReplyStream<#item>), quote!(stream)),
         None => (enums.reply_of(method).clone(), quote!(ask)),
     };
-    let (output, wrapped) = (future(&reply, &quote!(::process_hub::CallError)), wrapped(enums, method));
-    let body = quote!(Self::#send(self, #wrapped));
+    let wrapped = wrapped(enums, method);
+    let (output, body) = future(&reply, &quote!(::process_hub::CallError), &quote!(Self::#send(self, #wrapped)));
     Typed { method, is_once: false, receiver: quote!(&self), arguments: &method.arguments, output, body }
 }
 
@@ -98,7 +101,7 @@ fn on_durable_ref<'a>(enums: &Enums<'_>, method: &'a Method, is_once: bool) -> T
         (_, true) => quote!(Self::ask_once(self, #key, #wrapped)),
         (_, false) => quote!(Self::ask(self, #wrapped)),
     };
-    let output = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError));
+    let (output, body) = future(enums.reply_of(method), &quote!(::process_hub::durable::DurableError), &body);
     Typed { method, is_once, receiver: quote!(&self), arguments: &method.arguments, output, body }
 }
 

@@ -121,16 +121,15 @@ pub(super) fn client(kind: &Kind, enums: &Enums<'_>) -> Option<(TokenStream, Tok
             (_, true) => quote!(Self::call_once(self, #key, ::process_hub::client::Call::new(#route), &__body)),
             (_, false) => quote!(Self::call(self, ::process_hub::client::Call::new(#route), &__body)),
         };
-        let reply = enums.reply_of(method);
-        let (output, checked) =
-            (calls::future(reply, &quote!(::process_hub::client::Error)), enums.checked_reply_of(method));
-        let body = quote! {
+        let checked = enums.checked_reply_of(method);
+        let body = quote!({
             let __body: #ty = #value;
             async move {
                 let __reply: ::core::result::Result<#checked, _> = #send.await;
                 __reply
             }
-        };
+        });
+        let (output, body) = calls::future(enums.reply_of(method), &quote!(::process_hub::client::Error), &body);
         Typed { method, is_once, receiver: quote!(&self), arguments, output, body }
     };
     let methods = public(kind).flat_map(|it| calls::variants(kind, it).map(move |is_once| typed(it, is_once)));
