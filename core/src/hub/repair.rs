@@ -148,8 +148,9 @@ impl Hub {
         let known = self.presence.incarnations().count();
         self.presence.merge_incarnations(topology!(self), from, &wire.names);
         let count = self.presence.incarnations().count();
-        if wire.names.len() >= FORGOTTEN_WINDOW && count > known {
-            // The list of incarnations may be incomplete. Each further comparison brings its next part.
+        if wire.names.len() >= FORGOTTEN_WINDOW && (count > known || self.sync.pulls().catches_up_with(from)) {
+            // The list of incarnations may be incomplete. Each further comparison brings its next part. An answer
+            // without new names may only repeat the part that another peer has sent.
             self.sync.pulls_mut().want_series(from, count / FORGOTTEN_WINDOW + 1);
         }
         self.presence.acknowledged(&self.config, &self.registry, from, wire);

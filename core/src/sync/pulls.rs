@@ -5,7 +5,7 @@
 //! node is *stale* in the ranges that may differ, and decides nothing there. So the peers with a gap are all asked at
 //! once.
 
-use alloc::collections::{BTreeSet, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::vec::Vec;
 use core::time::Duration;
 
@@ -69,16 +69,35 @@ impl Round {
     }
 }
 
-/// A series of comparisons that fetches a long table of forgotten names. The number of a comparison selects a window
-/// of the table, and the window's closed incarnations count only if the comparison ends. So an abandoned comparison
-/// leaves a hole, and the series begins again.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+/// A series of comparisons that fetches one peer's long table of forgotten names. The number of a comparison selects a
+/// window of the table, so a series counts its own numbers, whatever happens with other peers. A window's closed
+/// incarnations count only if the comparison ends. So an abandoned comparison leaves a hole, and the series begins again.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Series {
-    /// How many comparisons with consecutive numbers must end, and how many have.
+    /// How many comparisons must end in a row, and how many have.
     needed: usize,
     ended: usize,
-    /// The number of the last one that has ended.
-    last: u32,
+    /// The number of the last comparison with the peer. It never passes [`Pulls::number`], so no number is used twice.
+    number: u32,
+    /// Whether that comparison has yet to end.
+    is_open: bool,
+}
+
+impl Series {
+    /// Returns the number of the next comparison.
+    fn begin(&mut self) -> u32 {
+        if core::mem::replace(&mut self.is_open, true) {
+            self.ended = 0;
+        }
+        self.number = self.number.wrapping_add(1);
+        self.number
+    }
+
+    /// Counts a comparison that has ended. Returns whether the series is over.
+    fn end(&mut self) -> bool {
+        (self.is_open, self.ended) = (false, self.ended + 1);
+        self.ended >= self.needed
+    }
 }
 
 /// The peers to compare with.
@@ -94,7 +113,7 @@ pub(crate) struct Pulls {
     met: BTreeSet<NodeId>,
     /// The hash of the view after whose marks the peers in `met` were last compared again.
     rechecked: Option<u64>,
-    series: Option<Series>,
+    series: BTreeMap<NodeId, Series>,
 }
 
 impl Pulls {
@@ -102,9 +121,10 @@ impl Pulls {
         self.queue.insert(peer.clone());
     }
 
-    /// Queues comparisons until `needed` in a row have ended.
+    /// Queues comparisons with a peer until `needed` in a row have ended.
     pub(crate) fn want_series(&mut self, peer: &NodeId, needed: usize) {
-        self.series.get_or_insert_default().needed = needed;
+        let number = self.of(peer).map_or(self.number, |round| round.number);
+        self.series.entry(peer.clone()).or_insert(Series { needed, ended: 0, number, is_open: true }).needed = needed;
         self.want(peer);
     }
 
@@ -145,6 +165,11 @@ impl Pulls {
         self.gaps.iter().filter(|peer| view.members().contains_key(*peer))
     }
 
+    /// Whether the peer has a gap, or a series under way.
+    pub(crate) fn catches_up_with(&self, peer: &NodeId) -> bool {
+        self.gaps.contains(peer) || self.series.contains_key(peer)
+    }
+
     pub(crate) fn has_gap(&self, view: &View) -> bool {
         self.gaps_in(view).next().is_some()
     }
@@ -174,6 +199,7 @@ impl Pulls {
         self.queue.shift_remove(peer);
         self.gaps.remove(peer);
         self.met.remove(peer);
+        self.series.remove(peer);
         self.take(peer);
     }
 
@@ -194,7 +220,7 @@ impl Pulls {
         self.number = self.number.wrapping_add(1);
         let round = Round {
             peer: peer.clone(),
-            number: self.number,
+            number: self.series.get_mut(&peer).map_or(self.number, Series::begin),
             context: None,
             ranges: VecDeque::new(),
             asked: now,
@@ -260,12 +286,10 @@ impl Pulls {
         if round.closes_gap {
             self.gaps.remove(&round.peer);
         }
-        if let Some(Series { needed, ended, last }) = self.series.take() {
-            let ended = if round.number == last.wrapping_add(1) { ended + 1 } else { 1 };
-            if ended < needed {
-                self.series = Some(Series { needed, ended, last: round.number });
-                self.want(&round.peer);
-            }
+        match self.series.get_mut(&round.peer).map(Series::end) {
+            Some(true) => _ = self.series.remove(&round.peer),
+            Some(false) => self.want(&round.peer),
+            None => {}
         }
     }
 
@@ -328,5 +352,46 @@ mod tests {
             assert_eq!(pulls.gaps.contains(&peer), is_left);
             pulls.begin(Time::ZERO, true);
         }
+    }
+
+    /// Ends the comparison with a peer, and returns its number.
+    fn end(pulls: &mut Pulls, peer: &NodeId) -> Option<u32> {
+        let round = pulls.take(peer)?;
+        pulls.complete(&round);
+        Some(round.number)
+    }
+
+    #[test]
+    fn a_series_has_consecutive_numbers_beside_other_comparisons_and_ends() {
+        let (mut pulls, [first, second, routine]) =
+            (Pulls::default(), ["n1", "n2", "n3"].map(|name| NodeId::new(name).unwrap()));
+        pulls.want_series(&first, 3);
+        pulls.want_series(&second, 3);
+        let (mut now, mut numbers) = (Time::ZERO, [Vec::new(), Vec::new()]);
+        for _ in 0..10 {
+            // All peers are slow, so the comparisons overlap. They end in the opposite order.
+            pulls.want(&routine);
+            while pulls.begin(now, true).is_some() {
+                now = now + SILENCE;
+            }
+            end(&mut pulls, &routine);
+            numbers[1].extend(end(&mut pulls, &second));
+            numbers[0].extend(end(&mut pulls, &first));
+        }
+        assert_eq!(numbers, [[1, 2, 3], [1, 2, 3]]);
+    }
+
+    #[test]
+    fn an_abandoned_comparison_restarts_a_series_under_a_new_number() {
+        let (mut pulls, peer) = (Pulls::default(), NodeId::new("n1").unwrap());
+        pulls.want_series(&peer, 2);
+        let mut numbers = Vec::new();
+        while pulls.begin(Time::ZERO, true).is_some() {
+            match pulls.of(&peer).unwrap().number {
+                2 => pulls.again(&peer),
+                _ => numbers.extend(end(&mut pulls, &peer)),
+            }
+        }
+        assert_eq!(numbers, [1, 3, 4]);
     }
 }

@@ -127,11 +127,19 @@ fn more_names_than_a_message_holds_come_and_go() {
 
     // A newcomer learns all the forgotten names, and includes them in its saved state.
     world.join("n3", 1, false);
-    world.crash("n1");
-    world.crash("n2");
-    let mut later = World::new(&["n4"]);
-    restore(&mut later, "n4", save(&world.hubs["n3"]));
-    for (mut world, at) in [(world, "n3"), (later, "n4")] {
+    let mut saves = vec![save(&world.hubs["n3"])];
+    // So do newcomers that join together, and so also compare with hubs that lack the names.
+    let together = ["m1", "m2", "m3"];
+    together.iter().for_each(|name| world.begin_join(name, 1, false));
+    world.run();
+    saves.extend(together.map(|name| save(&world.hubs[name])));
+    ["n1", "n2"].iter().chain(&together).for_each(|name| world.crash(name));
+    let later = saves.into_iter().map(|parts| {
+        let mut later = World::new(&["n4"]);
+        restore(&mut later, "n4", parts);
+        (later, "n4")
+    });
+    for (mut world, at) in later.chain([(world, "n3")]) {
         for round in 0..ROUNDS {
             (0..PODS).step_by(37).for_each(|at_pod| restore(&mut world, at, pod(&format!("pod-{at_pod}-{round}"))));
         }

@@ -175,6 +175,12 @@ impl World {
     /// Adds a node with the given boot number and connects it to all others. Set `alone` for the cluster's first node,
     /// which has no peers to wait for.
     pub(crate) fn join(&mut self, name: &str, boot: u64, alone: bool) {
+        self.begin_join(name, boot, alone);
+        self.run();
+    }
+
+    /// Adds a hub without delivering any message, so that several hubs can join at once.
+    pub(crate) fn begin_join(&mut self, name: &str, boot: u64, alone: bool) {
         let me = Member { node: node(name), boot: Boot(boot) };
         let hub = match self.disks.get(name) {
             Some(last) => Hub::with_disk(self.config.clone(), me.clone(), last.clone(), alone, self.now),
@@ -191,7 +197,6 @@ impl World {
             self.input(name, HubInput::MemberUp(other.clone()));
             self.input(other.node.as_str(), HubInput::MemberUp(me.clone()));
         }
-        self.run();
     }
 
     pub(crate) fn input(&mut self, name: &str, input: HubInput) {
