@@ -1,8 +1,6 @@
 //! The items that the code of the macros uses. They can change in any release.
 
-use std::any::Any;
 use std::fmt::Display;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -58,46 +56,30 @@ pub fn sendable<F: Future + Send>(future: F) -> impl Future<Output = F::Output> 
     future
 }
 
-/// A future whose bounds do not name its output.
-pub trait Unnamed {
-    /// Puts the output into `slot`, if that is an `Option` of its type.
-    fn poll_into(self: Pin<&mut Self>, context: &mut Context<'_>, slot: &mut dyn Any);
-}
-
-impl<F: Future<Output: Any>> Unnamed for F {
-    #[inline]
-    fn poll_into(self: Pin<&mut Self>, context: &mut Context<'_>, slot: &mut dyn Any) {
-        if let (Poll::Ready(output), Some(slot)) = (self.poll(context), slot.downcast_mut()) {
-            *slot = Some(output);
-        }
-    }
-}
-
 pin_project_lite::pin_project! {
     /// The future of a typed method, with the output `T`. Since Rust 1.96, an `impl Future` in a public trait may not
-    /// name a private type, but a struct around an `impl Unnamed` may.
+    /// name a private type, but a struct around an `impl Send` may.
     #[derive(Debug)]
     #[must_use = "a call does nothing unless you `.await` it"]
     pub struct Answer<F, T> {
         #[pin]
         future: F,
-        output: PhantomData<fn() -> T>,
+        poll: fn(Pin<&mut F>, &mut Context<'_>) -> Poll<T>,
     }
 }
 
-/// The only constructor, so `T` is always the output of `F`.
 pub fn answer<F: Future>(future: F) -> Answer<F, F::Output> {
-    Answer { future, output: PhantomData }
+    Answer { future, poll: F::poll }
 }
 
-impl<F: Unnamed, T: Any> Future for Answer<F, T> {
+// With a bound on `T`, a task that joins two calls would not be `Send` if their replies hold a `&'static str`.
+impl<F, T> Future for Answer<F, T> {
     type Output = T;
 
     #[inline]
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<T> {
-        let mut output: Option<T> = None;
-        self.project().future.poll_into(context, &mut output);
-        output.map_or(Poll::Pending, Poll::Ready)
+        let this = self.project();
+        (this.poll)(this.future, context)
     }
 }
 

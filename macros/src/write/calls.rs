@@ -25,8 +25,8 @@ pub(super) fn key() -> Ident {
 
 /// The output and the body of a typed method whose `body` makes a future.
 pub(super) fn future(value: &TokenStream, error: &TokenStream, body: &TokenStream) -> (TokenStream, TokenStream) {
-    let future = quote!(impl ::process_hub::__private::Unnamed + ::core::marker::Send);
-    let output = quote!(::process_hub::__private::Answer<#future, ::core::result::Result<#value, #error>>);
+    let output =
+        quote!(::process_hub::__private::Answer<impl ::core::marker::Send, ::core::result::Result<#value, #error>>);
     (output, quote!(::process_hub::__private::answer(#body)))
 }
 

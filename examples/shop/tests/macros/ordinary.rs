@@ -1,3 +1,5 @@
+use std::borrow::Cow;
+
 use futures_util::stream;
 use process_hub::Restart;
 use process_hub::prelude::*;
@@ -61,6 +63,25 @@ async fn a_child_replies_at_once_or_later_or_with_a_stream() {
 
     let counter = hub.get_or_start::<Counter>("c", ()).await.unwrap().with_timeout(TIMEOUT);
     assert_eq!((counter.add(2).await.unwrap(), counter.call(3).await.unwrap()), (2, 5));
+}
+
+#[derive(Default)]
+struct Sign;
+
+#[process_hub::child(kind = "sign")]
+impl Sign {
+    #[call]
+    fn text(&self) -> Cow<'static, str> {
+        Cow::Borrowed("open")
+    }
+}
+
+#[tokio::test]
+async fn a_spawned_task_joins_calls_whose_replies_have_a_lifetime() {
+    let (_node, hub) = start(|hub| hub.child::<Sign>().durable::<shop::kinds::Item>()).await;
+    let sign = hub.get_or_start::<Sign>("s", ()).await.unwrap().with_timeout(TIMEOUT);
+    let (first, second) = tokio::spawn(async move { tokio::join!(sign.text(), sign.text()) }).await.unwrap();
+    assert_eq!([first.unwrap(), second.unwrap()], ["open"; 2]);
 }
 
 #[test]
