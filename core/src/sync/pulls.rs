@@ -372,7 +372,7 @@ mod tests {
             // All peers are slow, so the comparisons overlap. They end in the opposite order.
             pulls.want(&routine);
             while pulls.begin(now, true).is_some() {
-                now = now + SILENCE;
+                now += SILENCE;
             }
             end(&mut pulls, &routine);
             numbers[1].extend(end(&mut pulls, &second));
