@@ -71,7 +71,7 @@ impl Round {
 
 /// A series of comparisons that fetches one peer's long table of forgotten names. The number of a comparison selects a
 /// window of the table, so a series counts its own numbers, whatever happens with other peers. A window's closed
-/// incarnations count only if the comparison ends. So an abandoned comparison leaves a hole, and the series begins again.
+/// incarnations count only if the comparison ends. So an abandoned comparison restarts the series.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Series {
     /// How many comparisons must end in a row, and how many have.
