@@ -4,7 +4,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use process_hub_durable::{Durables, Limits, Rate};
 
 use crate::body::Sent;

@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use data_encoding::BASE64URL_NOPAD;
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use process_hub_durable::backup::{self, Archive, Maintenance, RecordPage};
 use process_hub_durable::{DurableError, ErrorKind};
 use serde::Deserialize;

@@ -5,8 +5,8 @@ use std::time::{Duration, SystemTime};
 
 use axum::Json;
 use axum::extract::State;
-use process_hub::layer::{Layer, Traffic};
-use process_hub::{Hub, HubCheckup, NodeHandle, Runtime};
+use driver::layer::{Layer, Traffic};
+use driver::{Hub, HubCheckup, NodeHandle, Runtime};
 use process_hub_core::MemberState;
 use process_hub_durable::{DurableHub, Workload, is_shard};
 

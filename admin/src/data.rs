@@ -8,7 +8,7 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use data_encoding::HEXLOWER;
-use process_hub::{ChildId, NodeHandle};
+use driver::{ChildId, NodeHandle};
 use process_hub_durable::{DurableError, Erasure, ErasurePage, ErrorKind};
 use serde::Deserialize;
 use serde_json::Value;

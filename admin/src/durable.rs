@@ -10,7 +10,7 @@ use axum::middleware::from_fn;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use process_hub::{ChildId, NodeHandle};
+use driver::{ChildId, NodeHandle};
 use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind};
 use serde::Deserialize;
 use serde_json::{Value, json};

@@ -1,7 +1,7 @@
 //! Converts between the hub's types and the JSON types of the API.
 
 use data_encoding::HEXLOWER;
-use process_hub::{ChildLookup, Hub};
+use driver::{ChildLookup, Hub};
 use process_hub_core::Difference;
 use process_hub_core::request::{Failure, StartResult, StopResult};
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata};

@@ -5,8 +5,8 @@ use std::time::SystemTime;
 
 use axum::Json;
 use axum::extract::State;
+use driver::{NodeHandle, NodeId};
 use futures_util::future::join_all;
-use process_hub::{NodeHandle, NodeId};
 use process_hub_core::MemberState;
 use serde_json::{Value, json};
 

@@ -4,7 +4,7 @@ use axum::extract::rejection::QueryRejection;
 use axum::extract::{Path, Query, State};
 use axum::routing::get;
 use axum::{Json, Router};
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use serde::Deserialize;
 
 use crate::backup::HubPath;

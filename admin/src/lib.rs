@@ -3,7 +3,7 @@
 //! children to applications.
 //!
 //! ```no_run
-//! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example(node: driver::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
 //! use process_hub_admin::Admin;
 //!
 //! let listener = tokio::net::TcpListener::bind("127.0.0.1:7501").await?;
@@ -62,7 +62,7 @@ use std::time::Duration;
 use std::{fmt, io};
 
 use axum::Router;
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -158,7 +158,7 @@ impl Admin {
     }
 
     /// Adds `GET /metrics`, which refreshes the node's gauges and answers with the Prometheus text that `render`
-    /// returns. The metrics recorder that `render` reads must be built on [`process_hub::metrics`], and installed
+    /// returns. The metrics recorder that `render` reads must be built on [`driver::metrics`], and installed
     /// before the node starts. For a complete program, see the `metrics` example of `process-hub-tcp`. If the text has
     /// the node's metrics, `process_hub_finding` is added to them.
     pub fn metrics(mut self, render: impl Fn() -> String + Send + Sync + 'static) -> Self {

@@ -4,7 +4,7 @@ use axum::extract::rejection::{PathRejection, QueryRejection};
 use axum::extract::{Path, Query, State};
 use axum::routing::{delete, get, post};
 use axum::{Json, Router};
-use process_hub::{ChildId, NodeHandle};
+use driver::{ChildId, NodeHandle};
 use process_hub_durable::store::Due;
 use process_hub_durable::{RecordInfo, SentMessage};
 use serde::Deserialize;

@@ -12,7 +12,7 @@ use axum::http::header::{
 };
 use axum::response::{IntoResponse, Redirect};
 use axum::routing::{MethodRouter, get};
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 
 /// The page lies under `/v1`, where it cannot collide with the routes of a user's router.
 const FOLDER: &str = "/v1/page";

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use axum::body::Bytes;
-use process_hub::layer::{Layer, Traffic};
-use process_hub::{CallError, CallRefusal, ChildError, ChildId, Hub, NodeHandle, NodeId, Runtime};
+use driver::layer::{Layer, Traffic};
+use driver::{CallError, CallRefusal, ChildError, ChildId, Hub, NodeHandle, NodeId, Runtime};
 use process_hub_core::config::limits;
 use process_hub_durable::DurableHub;
 use serde::Serialize;

@@ -12,7 +12,7 @@ use axum::http::header::AUTHORIZATION;
 use axum::http::{Extensions, Method, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router, routing};
-use process_hub::{NodeHandle, NotReady};
+use driver::{NodeHandle, NotReady};
 use process_hub_durable::{DurableError, DurableHub, ErrorKind};
 use serde_json::json;
 
@@ -141,7 +141,7 @@ fn leaving() -> ApiError {
 
 /// The probe on the gateway's port: like [`durable`] without a token, for one hub.
 #[cfg(feature = "gateway")]
-pub(crate) fn of_gateway(hub: process_hub::Hub, probes: Arc<Probes>) -> Router {
+pub(crate) fn of_gateway(hub: driver::Hub, probes: Arc<Probes>) -> Router {
     let unserved =
         |error| ApiError::unavailable(unserved_code(&error), "durable children are not served", "ask another gateway");
     let ready = move || async move {

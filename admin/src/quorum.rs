@@ -5,7 +5,7 @@ use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
-use process_hub::{Hub, Margin, NodeHandle, NodeId, NotReady};
+use driver::{Hub, Margin, NodeHandle, NodeId, NotReady};
 
 use crate::error::ApiError;
 use crate::routes::hub;

@@ -5,7 +5,7 @@ use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::{delete, post};
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind};
 use serde_json::Value;
 

@@ -14,7 +14,7 @@ use axum::http::{Method, StatusCode, Uri};
 use axum::response::IntoResponse;
 use axum::routing::{get, post};
 use axum::{Extension, Router, middleware};
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_core::id::{ChildId, HubId};
 use tokio::time::timeout;
 

@@ -4,7 +4,7 @@ use axum::extract::{Path, State};
 use axum::http::StatusCode;
 use axum::routing::post;
 use axum::{Json, Router};
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use process_hub_durable::{DurableError, ErrorKind, Reindexed, Search, SearchPage};
 use serde::Deserialize;
 

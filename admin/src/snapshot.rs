@@ -8,8 +8,8 @@ use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::Response;
 use axum::response::sse::Event;
+use driver::NodeHandle;
 use futures_util::stream;
-use process_hub::NodeHandle;
 use process_hub_durable::backup::Snapshot;
 use tokio::sync::{Semaphore, mpsc};
 

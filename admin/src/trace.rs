@@ -4,7 +4,7 @@ use axum::extract::Request;
 use axum::http::HeaderMap;
 use axum::middleware::Next;
 use axum::response::Response;
-use process_hub::layer::set_remote_parent;
+use driver::layer::set_remote_parent;
 use process_hub_core::driver::TraceContext;
 use tracing::Instrument;
 

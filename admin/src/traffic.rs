@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 use axum::Json;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
+use driver::layer::{Layer, Period, Traffic};
+use driver::{NodeHandle, Runtime};
 use futures_util::future::{join, join_all};
-use process_hub::layer::{Layer, Period, Traffic};
-use process_hub::{NodeHandle, Runtime};
 use process_hub_durable::{DurableHub, Workload};
 
 use crate::error::ApiError;

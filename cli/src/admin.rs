@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 pub(crate) use process_hub_admin::Probes;
 use process_hub_admin::shared::is_loopback;
 pub(crate) use process_hub_admin::shared::{mapping, specs};

@@ -5,7 +5,7 @@ use std::fs::{self, File};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
-use process_hub::layer::{pem_certificates, pem_key};
+use driver::layer::{pem_certificates, pem_key};
 use process_hub_tcp::Identity;
 use rcgen::string::Ia5String;
 use rcgen::{

@@ -4,7 +4,7 @@ use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-use process_hub::layer::{DAMAGED_PEM, pem_certificates};
+use driver::layer::{DAMAGED_PEM, pem_certificates};
 use process_hub_core::id::NodeId;
 use process_hub_tcp::{Identity, Tls, TlsFiles};
 use tokio_rustls::rustls::pki_types::CertificateDer;

@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use process_hub::LinkLimits;
+use driver::LinkLimits;
 use process_hub_admin::MAX_CONNECTIONS;
 use process_hub_admin::shared::LOBBY;
 use process_hub_core::config::limits;

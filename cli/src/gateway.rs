@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use process_hub::Hub;
-use process_hub::layer::{pem_certificates, pem_key};
+use driver::Hub;
+use driver::layer::{pem_certificates, pem_key};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Limits, Tls, Tokens, Verb, origin};
 use process_hub_admin::shared::is_loopback;
 use process_hub_admin::{AdminServer, Probes};

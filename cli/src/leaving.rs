@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::NodeHandle;
+use driver::NodeHandle;
 use process_hub_admin::{Probes, Signals};
 use tokio::io::AsyncReadExt;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::{Hub, NodeHandle, StartNodeError};
+use driver::{Hub, NodeHandle, StartNodeError};
 use process_hub_admin::{AdminServer, Signals};
 use process_hub_core::MemberState;
 use process_hub_core::config::MembershipConfig;

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use process_hub::{Hub, NodeHandle, NotReady};
+use driver::{Hub, NodeHandle, NotReady};
 
 use crate::output::line;
 pub(crate) use crate::systemd::{Word, notify};

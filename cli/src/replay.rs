@@ -5,7 +5,7 @@ use std::fs::OpenOptions;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
-use process_hub::record::{Head, RecordError, Recorded, Replay, ReplayError, Replayed, Segment};
+use driver::record::{Head, RecordError, Recorded, Replay, ReplayError, Replayed, Segment};
 use process_hub_core::driver::{Effect, Effects, Input};
 use process_hub_core::wire::record::RecordedStep;
 use process_hub_core::{Node, Time};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::path::Path;
 
-use process_hub::layer::foreign;
+use driver::layer::foreign;
 use process_hub_admin::MIN_SECRET_BYTES;
 
 use crate::failure::{Failure, Outcome};

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use process_hub::HubBuilder;
+use driver::HubBuilder;
 use process_hub_durable::store::AnyStore;
 use process_hub_durable::{Budget, DurableBuilder};
 

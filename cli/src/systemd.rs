@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::io;
 use std::time::Duration;
 
-use process_hub::{NodeHandle, NotReady};
+use driver::{NodeHandle, NotReady};
 
 use crate::output::escaped;
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::{ChildError, Publisher};
+use driver::{ChildError, Publisher};
 use process_hub_durable::{Durable, Turn};
 use serde::{Deserialize, Serialize};
 

@@ -4,7 +4,7 @@
 //! **Unstable:** any release may change these items. With this feature, the message in a
 //! [`Packet`](crate::driver::Packet) is a public field.
 
-pub use crate::hub::HubInput;
+pub use crate::coordinator::HubInput;
 pub use crate::protocol::*;
 #[cfg(feature = "buggify")]
 pub use crate::rare::branches::{RARE_BRANCHES, take_rare_branches};

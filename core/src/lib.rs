@@ -63,7 +63,7 @@ extern crate alloc;
 
 // Declared first, so that all later modules can use their macros.
 #[macro_use]
-mod checks;
+mod invariant;
 #[macro_use]
 mod rare;
 
@@ -71,14 +71,14 @@ mod api;
 mod calls;
 mod compat;
 pub mod config;
+mod coordinator;
 mod disk;
 pub mod driver;
-mod handover;
 pub mod hashing;
-mod hub;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod links;
+mod migration;
 mod node;
 mod ordered;
 mod overdue;
@@ -101,10 +101,10 @@ use api::time;
 pub use api::{hook, id, request, saved, spec, steering, strategy};
 #[doc(hidden)]
 pub use calls::shortcut;
-#[doc(hidden)]
-pub use checks::CHECKS_INVARIANTS;
+pub use coordinator::Hub;
 pub use driver::{CallKey, DialFailure, ExitReason, Lane, LoadSample, Queued, StateUse, StopReason};
-pub use hub::Hub;
+#[doc(hidden)]
+pub use invariant::CHECKS_INVARIANTS;
 pub use node::{Breach, BreachKind, MemberInfo, MemberState, Node};
 pub use overdue::{Awaited, Overdue, OverdueStop};
 pub use peers::apart::{LastCopies, Mismatch, NotTaking};

@@ -13,11 +13,11 @@ use alloc::vec::Vec;
 pub use self::breaches::{Breach, BreachKind};
 use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
+use crate::coordinator::{Hub, HubInput};
 use crate::disk::Disk;
 use crate::driver::{
     ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SearchEvent,
 };
-use crate::hub::{Hub, HubInput};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{Overdue, OverdueStop, Watch};
 use crate::peers::forget;

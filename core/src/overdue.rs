@@ -9,8 +9,8 @@ use alloc::vec::Vec;
 use core::fmt;
 use core::time::Duration;
 
+use crate::coordinator::Hub;
 use crate::driver::{CallKey, ChildEvent, Effect, Input, LinkEvent};
-use crate::hub::Hub;
 use crate::id::{Addr, ChildId, HubId};
 use crate::time::Time;
 

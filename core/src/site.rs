@@ -1,8 +1,8 @@
 //! The state that placement and handover both decide from, and their common questions about a child.
 
 use crate::config::{HubConfig, Migration, Redundancy, Way};
-use crate::handover::Target;
 use crate::id::{Member, NodeId, Token};
+use crate::migration::Target;
 use crate::peers::{Presence, Topology};
 use crate::protocol::RowState;
 use crate::quorum::Quorum;

@@ -6,6 +6,8 @@
 
 #![allow(clippy::unwrap_used, missing_docs, reason = "a bench ends where what it needs is not there")]
 
+extern crate process_hub as driver;
+
 #[path = "../tests/support/mod.rs"]
 mod support;
 
@@ -14,9 +16,9 @@ use std::fs;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use process_hub::core::id::ChildId;
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Hub, NodeHandle, SpecExt};
+use driver::core::id::ChildId;
+use driver::core::spec::ChildSpec;
+use driver::{Hub, NodeHandle, SpecExt};
 use support::{Ask, Counter, Network, hub, id, node};
 
 static HELD: AtomicUsize = AtomicUsize::new(0);

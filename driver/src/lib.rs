@@ -53,7 +53,7 @@
 #![forbid(unsafe_code)]
 
 #[cfg(test)]
-extern crate self as process_hub;
+extern crate self as driver;
 
 mod blocks;
 mod checkup;
@@ -66,8 +66,8 @@ mod content;
 mod context;
 mod direct;
 mod distributor;
-mod driver;
 mod error;
+mod event_loop;
 mod events;
 mod group;
 mod handle;

@@ -1,7 +1,7 @@
 //! Starting a node: the one place that connects a driver to a handle.
 
-use crate::driver;
 use crate::error::StartNodeError;
+use crate::event_loop;
 use crate::handle::NodeHandle;
 use crate::options::NodeOptions;
 use crate::runtime::Runtime;
@@ -17,5 +17,5 @@ pub async fn start<R: Runtime, T: Transport>(
     runtime: R,
     transport: T,
 ) -> Result<NodeHandle, StartNodeError> {
-    driver::spawn(options, runtime, transport).await.map(NodeHandle::from_shared)
+    event_loop::spawn(options, runtime, transport).await.map(NodeHandle::from_shared)
 }

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::prelude::*;
+use driver::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -27,7 +27,7 @@ enum Trick {
     SendToSelf,
 }
 
-process_hub::messages! {
+driver::messages! {
     enum Request -> Response for Worker {
         work(Work) -> u64, later;
         read(Read) -> Vec<u64>;

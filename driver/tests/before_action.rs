@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use process_hub::core::hook::{HookEvent, HookKind};
-use process_hub::core::steering::Obstacle;
-use process_hub::prelude::*;
-use process_hub::{HookError, HookHandler, NodeHandle, Partition};
+use driver::core::hook::{HookEvent, HookKind};
+use driver::core::steering::Obstacle;
+use driver::prelude::*;
+use driver::{HookError, HookHandler, NodeHandle, Partition};
 use tokio::time::{Instant, sleep};
 
 use crate::support::notes::Notes;

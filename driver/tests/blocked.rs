@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
-use process_hub::core::Time;
-use process_hub::prelude::*;
-use process_hub::{OnBlocked, Runtime};
+use driver::core::Time;
+use driver::prelude::*;
+use driver::{OnBlocked, Runtime};
 
 use crate::support::{Network, TestRuntime, config, id, log, options, until};
 
@@ -68,7 +68,7 @@ async fn spin_until(mut done: impl AsyncFnMut() -> bool) {
 async fn successor_runs_beside_it(on_blocked: OnBlocked) -> bool {
     log::listen();
     let (runtime, barrier) = (OneThreadMore(TestRuntime::current(), Arc::default()), Arc::new(Barrier::new(2)));
-    let node = process_hub::start(options("n1", &[]), runtime.clone(), Network::default()).await.unwrap();
+    let node = driver::start(options("n1", &[]), runtime.clone(), Network::default()).await.unwrap();
     let builder = node.hub(config()).child::<Blocker>().resource(barrier.clone());
     let hub = builder.on_blocked(on_blocked).start().await.unwrap();
     let start = || hub.start_children([ChildSpec::of::<Blocker>("b", ()).unwrap()]).initiate();

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::id::Pid;
-use process_hub::core::request::ChildFailure;
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::steering::Obstacle;
-use process_hub::{Child, ChildError, Context, Hub, NodeHandle, OldArgs, SpecExt, State};
+use driver::core::config::{HubConfig, Migration};
+use driver::core::id::Pid;
+use driver::core::request::ChildFailure;
+use driver::core::spec::ChildSpec;
+use driver::core::steering::Obstacle;
+use driver::{Child, ChildError, Context, Hub, NodeHandle, OldArgs, SpecExt, State};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Network, config, id, node, until};

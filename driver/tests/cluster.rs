@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use process_hub::core::MemberState;
-use process_hub::core::id::{Boot, NodeId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Channel, Closed, Cookie, SpecExt};
+use driver::core::MemberState;
+use driver::core::id::{Boot, NodeId};
+use driver::core::spec::ChildSpec;
+use driver::{Channel, Closed, Cookie, SpecExt};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::support::{self, Ask, Counter, Network, TestRuntime, cluster, id, node, options, until};
@@ -89,7 +89,7 @@ async fn a_lower_boot_is_raised_on_rejoin() {
     let second = |boot| {
         let mut options = options("n2", &["n1"]);
         options.boot = Some(Boot(boot));
-        process_hub::start(options, TestRuntime::current(), network.clone())
+        driver::start(options, TestRuntime::current(), network.clone())
     };
     let before = second(5_000).await.unwrap();
     support::hub(&before).await;
@@ -136,7 +136,7 @@ async fn a_wrong_cookie_or_cluster_gets_no_link() {
     foreign.cluster = "elsewhere".into();
     let mut strangers = Vec::new();
     for options in [wrong, foreign] {
-        strangers.push(process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap());
+        strangers.push(driver::start(options, TestRuntime::current(), network.clone()).await.unwrap());
     }
     tokio::time::sleep(Duration::from_secs(20)).await;
     for stranger in &strangers {
@@ -167,7 +167,7 @@ async fn either_of_two_cookies_is_accepted() {
     let network = Network::default();
     let mut new = options("n1", &[]);
     new.cookies.insert(0, Cookie::new("the secret that comes next").unwrap());
-    let new = process_hub::start(new, TestRuntime::current(), network.clone()).await.unwrap();
+    let new = driver::start(new, TestRuntime::current(), network.clone()).await.unwrap();
     let old = node(&network, "n2", &["n1"]).await;
     until("they meet", || new.members().len() == 2 && old.members().len() == 2).await;
 }

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use process_hub::{HubConfig, ListScope, Partition, Target};
+use driver::{HubConfig, ListScope, Partition, Target};
 
 use crate::support::{Ask, Counter, Network, cluster, config, hub_with, id, node, until};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::SpecExt;
-use process_hub::core::config::{Distribution, Partition, Redundancy};
-use process_hub::core::id::{Member, NodeId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::strategy::{Candidate, Distribute, Replicate, Tolerate};
+use driver::SpecExt;
+use driver::core::config::{Distribution, Partition, Redundancy};
+use driver::core::id::{Member, NodeId};
+use driver::core::spec::ChildSpec;
+use driver::core::strategy::{Candidate, Distribute, Replicate, Tolerate};
 
 use crate::support::{Ask, Counter, Network, cluster_with, config, hub_with, id, node, until};
 
@@ -81,7 +81,7 @@ async fn redundancy_panics_fall_back_to_one_copy() {
     config.redundancy = Redundancy::Custom(Arc::new(Broken));
     let nodes = cluster_with(&network, 2, config.clone()).await;
     nodes[0].1.start_children(["a", "b", "c"].map(counter).to_vec()).await.unwrap();
-    let copies = |hub: &process_hub::Hub| ["a", "b", "c"].map(|child| hub.child(&id(child)).pids().len());
+    let copies = |hub: &driver::Hub| ["a", "b", "c"].map(|child| hub.child(&id(child)).pids().len());
     until("two copies run", || nodes.iter().all(|(_, hub)| copies(hub) == [2; 3])).await;
     let third = node(&network, "n3", &["n1"]).await;
     let hub = hub_with(&third, config).await;

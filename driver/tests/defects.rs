@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Synchronization};
-use process_hub::core::hook::HookEvent;
-use process_hub::core::id::{ChildId, NodeId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Events, Hub, HubEvent, NodeHandle, SpecExt};
+use driver::core::config::{HubConfig, Synchronization};
+use driver::core::hook::HookEvent;
+use driver::core::id::{ChildId, NodeId};
+use driver::core::spec::ChildSpec;
+use driver::{Events, Hub, HubEvent, NodeHandle, SpecExt};
 
 use crate::support::{Counter, Network, Slow, cluster_with, config, node, until};
 

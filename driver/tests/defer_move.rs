@@ -3,10 +3,10 @@
 use std::cell::Cell;
 use std::time::Duration;
 
-use process_hub::NodeHandle;
-use process_hub::core::id::NodeId;
-use process_hub::core::steering::Obstacle;
-use process_hub::prelude::*;
+use driver::NodeHandle;
+use driver::core::id::NodeId;
+use driver::core::steering::Obstacle;
+use driver::prelude::*;
 use tokio::time::{Instant, sleep};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
@@ -46,7 +46,7 @@ impl Child for Worker {
         (self.0 > 0).then(|| LIMIT + Duration::from_millis(self.0.into()))
     }
 
-    async fn stop(&mut self, _: process_hub::StopCause, _: &mut Context<Self>) {
+    async fn stop(&mut self, _: driver::StopCause, _: &mut Context<Self>) {
         CUT.set(CUT.get() + self.0);
     }
 }

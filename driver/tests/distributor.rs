@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::Duration;
 
-use process_hub::core::hook::{HookEvent, HookKind};
-use process_hub::core::strategy::{Candidate, Distribute};
-use process_hub::prelude::*;
-use process_hub::{Distributor, GetOrStartError, HookHandler, NodeHandle, NodeId, OpenHubError, StartError};
+use driver::core::hook::{HookEvent, HookKind};
+use driver::core::strategy::{Candidate, Distribute};
+use driver::prelude::*;
+use driver::{Distributor, GetOrStartError, HookHandler, NodeHandle, NodeId, OpenHubError, StartError};
 use tokio::time::{Instant, sleep};
 
 use crate::support::{Counter, Network, config, id, node, until};

@@ -5,13 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::hook::HookKind;
-use process_hub::core::id::Addr;
-use process_hub::core::spec::ChildSpec;
-use process_hub::record::{Piece, RecordSink, Sink};
-use process_hub::{
-    Child, ChildError, ConnectError, Connection, Context, HookHandler, Listener, Peer, SpecExt, Transport,
-};
+use driver::core::hook::HookKind;
+use driver::core::id::Addr;
+use driver::core::spec::ChildSpec;
+use driver::record::{Piece, RecordSink, Sink};
+use driver::{Child, ChildError, ConnectError, Connection, Context, HookHandler, Listener, Peer, SpecExt, Transport};
 use serde::{Deserialize, Deserializer, Serialize};
 use tokio::io::AsyncWriteExt;
 
@@ -109,7 +107,7 @@ fn ended_nodes_leak_nothing() {
         let left = tokio.block_on(async {
             let runtime = TestRuntime::current();
             let left = runtime.left();
-            let node = process_hub::start(options("n1", &[]), runtime, Network::default()).await.unwrap();
+            let node = driver::start(options("n1", &[]), runtime, Network::default()).await.unwrap();
             let hub = support::hub(&node).await;
             let held = hub.clone();
             let handler = HookHandler::new("h", move |_, _| {
@@ -180,7 +178,7 @@ async fn children_end_before_the_recorder_closes() {
     *ENDED.lock().unwrap() = Some(child_ended.clone());
     let mut options = options("n1", &[]);
     options.record = Some(Sink::new(Hanging { child_ended, seen: seen.clone() }));
-    let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
     let hub = node.hub(config()).child::<Noting>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Noting>("c", ()).unwrap()).await.unwrap().unwrap();
     node.shutdown().await;
@@ -236,12 +234,12 @@ async fn discarded_duplicate_links_are_not_failures() {
         options.limits.strangers_per_ip = 64;
         // Some nodes dial a little later than others.
         let network = OneHost(network.clone(), Duration::from_millis(nodes.len() as u64));
-        nodes.push(process_hub::start(options, TestRuntime::current(), network).await.unwrap());
+        nodes.push(driver::start(options, TestRuntime::current(), network).await.unwrap());
     }
-    let linked = |node: &process_hub::NodeHandle| node.stats().links_up - node.stats().links_down >= 11;
+    let linked = |node: &driver::NodeHandle| node.stats().links_up - node.stats().links_down >= 11;
     until("all are linked", || nodes.iter().all(linked)).await;
     let took = begin.elapsed();
-    let stats: Vec<_> = nodes.iter().map(process_hub::NodeHandle::stats).collect();
+    let stats: Vec<_> = nodes.iter().map(driver::NodeHandle::stats).collect();
     let failed: u64 = stats.iter().map(|stats| stats.handshakes_failed).sum();
     let refused: u64 = stats.iter().map(|stats| stats.strangers_refused).sum();
     assert_eq!((failed, refused), (0, 0), "after {took:?}");
@@ -251,7 +249,7 @@ async fn discarded_duplicate_links_are_not_failures() {
 #[tokio::test(start_paused = true)]
 async fn stray_connections_keep_no_member_out() {
     let network = OneHost::default();
-    let start = async |options| process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+    let start = async |options| driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let n1 = start(options("n1", &[])).await;
     let visit = async |request: &[u8]| {
         let mut stream = network.0.open("n1").unwrap();

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Hub, NodeHandle, SpecExt};
+use driver::core::spec::ChildSpec;
+use driver::{Hub, NodeHandle, SpecExt};
 use tokio::time::sleep;
 
 use crate::support::{Ask, Counter, Network, cluster};

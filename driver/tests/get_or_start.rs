@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::GetOrStartError;
-use process_hub::prelude::*;
+use driver::GetOrStartError;
+use driver::prelude::*;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
@@ -52,8 +52,8 @@ async fn children_start_once_under_other_strategies() {
 
 #[tokio::test(start_paused = true)]
 async fn children_start_once_during_a_join() {
-    use process_hub::HubEvent::Hook;
-    use process_hub::core::hook::HookEvent::PostChildrenStart;
+    use driver::HubEvent::Hook;
+    use driver::core::hook::HookEvent::PostChildrenStart;
 
     let network = Network::slow(Duration::from_millis(3));
     let mut hubs: Vec<_> = cluster_of::<Counter>(&network, 3, config()).await.into_iter().map(|(_, hub)| hub).collect();

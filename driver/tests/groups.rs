@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
-use process_hub::prelude::*;
-use process_hub::{Gathered, Group, GroupError, Metadata, NodeHandle};
+use driver::prelude::*;
+use driver::{Gathered, Group, GroupError, Metadata, NodeHandle};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -29,7 +29,7 @@ struct Add(u64);
 #[derive(Clone, Serialize, Deserialize)]
 struct Read(Option<String>);
 
-process_hub::messages! {
+driver::messages! {
     #[derive(Clone)]
     enum Request -> Response for Sensor {
         add(Add) -> ();

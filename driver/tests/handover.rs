@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::id::{ChildId, NodeId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::steering::{Change, Obstacle, SteerError as Refused};
-use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State, SteerError};
+use driver::core::config::{HubConfig, Migration};
+use driver::core::id::{ChildId, NodeId};
+use driver::core::spec::ChildSpec;
+use driver::core::steering::{Change, Obstacle, SteerError as Refused};
+use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State, SteerError};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Network, config, id, log, node, until};

@@ -1,15 +1,15 @@
 //! Kinds whose placement heeds health.
 
-use process_hub::NodeHandle;
-use process_hub::core::steering::Rule;
-use process_hub::layer::Layer;
-use process_hub::prelude::*;
+use driver::NodeHandle;
+use driver::core::steering::Rule;
+use driver::layer::Layer;
+use driver::prelude::*;
 
 use crate::support::{Ask, Counter, Network, Slow, TestRuntime, config, id, options, until};
 
 /// A node that moves a counter after two failures. With `is_picky`, it cannot run counters that start above zero.
 async fn member(network: &Network, name: &str, is_picky: bool) -> (NodeHandle, Hub) {
-    let node = process_hub::start(options(name, &["n1"]), TestRuntime::current(), network.clone()).await.unwrap();
+    let node = driver::start(options(name, &["n1"]), TestRuntime::current(), network.clone()).await.unwrap();
     let check = move |start: i64| if is_picky && start > 0 { Err(ChildError::new("too high")) } else { Ok(()) };
     let builder = node.hub(config()).child::<Counter>().child::<Slow>();
     let hub = builder.move_after_failures::<Counter>(2).precondition::<Counter>(check).start().await.unwrap();

@@ -5,11 +5,11 @@ mod any_order;
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Redundancy};
-use process_hub::core::hook::{HookEvent, HookKind};
-use process_hub::core::id::HubId;
-use process_hub::core::spec::{ChildSpec, MetaValue, Metadata};
-use process_hub::{HookError, HookHandler, Hub, HubEvent, NodeHandle, OpenHubError, SpecExt};
+use driver::core::config::{HubConfig, Redundancy};
+use driver::core::hook::{HookEvent, HookKind};
+use driver::core::id::HubId;
+use driver::core::spec::{ChildSpec, MetaValue, Metadata};
+use driver::{HookError, HookHandler, Hub, HubEvent, NodeHandle, OpenHubError, SpecExt};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
 

@@ -2,6 +2,8 @@
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, reason = "a test fails by panicking")]
 
+extern crate process_hub as driver;
+
 mod background;
 mod before_action;
 mod blocked;

@@ -5,9 +5,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::id::Addr;
-use process_hub::core::spec::ChildSpec;
-use process_hub::{ConnectError, Connection, Cookie, Hub, NodeHandle, NotReady, SpecExt, Transport};
+use driver::core::id::Addr;
+use driver::core::spec::ChildSpec;
+use driver::{ConnectError, Connection, Cookie, Hub, NodeHandle, NotReady, SpecExt, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 use tokio::time::{Instant, sleep};
 
@@ -49,7 +49,7 @@ impl Proxied {
     }
 
     async fn node(&self, name: &str, join: &[&str]) -> (NodeHandle, Hub) {
-        let node = process_hub::start(options(name, join), TestRuntime::current(), self.clone()).await.unwrap();
+        let node = driver::start(options(name, join), TestRuntime::current(), self.clone()).await.unwrap();
         let hub = hub(&node).await;
         (node, hub)
     }
@@ -162,7 +162,7 @@ async fn reaching_itself_does_not_cancel_a_rejection() {
     network.balance(&["n1", "n2", "n2", "n2"]);
     let mut options = options("n2", &[BALANCER]);
     options.cookies = vec![Cookie::new("another secret altogether").unwrap()];
-    let n2 = process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+    let n2 = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let hub = hub(&n2).await;
     sleep(Duration::from_secs(120)).await;
     assert_eq!(hub.readiness(), Err(NotReady::Rejected));

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Partition};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::steering::Obstacle;
-use process_hub::{Hub, SpecExt};
+use driver::core::config::{HubConfig, Partition};
+use driver::core::spec::ChildSpec;
+use driver::core::steering::Obstacle;
+use driver::{Hub, SpecExt};
 
 use crate::support::{
     Ask, Counter, Network, Slow, cluster, cluster_of, cluster_with, config, hub, hub_with, id, log, node, until,
@@ -24,7 +24,7 @@ async fn run(hub: &Hub, count: usize) {
 mod moody {
     use std::sync::atomic::{AtomicBool, Ordering};
 
-    use process_hub::{Child, ChildError, Context};
+    use driver::{Child, ChildError, Context};
 
     pub(super) static MAY: AtomicBool = AtomicBool::new(true);
 

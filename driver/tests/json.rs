@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub::JsonError;
-use process_hub::core::id::Kind;
-use process_hub::core::spec::ChildSpec;
+use driver::JsonError;
+use driver::core::id::Kind;
+use driver::core::spec::ChildSpec;
 use serde_json::json;
 
 use crate::support::{Network, hub, id, node};

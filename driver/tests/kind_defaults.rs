@@ -2,8 +2,8 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use process_hub::Restart;
-use process_hub::prelude::*;
+use driver::Restart;
+use driver::prelude::*;
 
 use crate::support::{Network, cluster_of, config, id, until};
 

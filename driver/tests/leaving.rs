@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::core::NotTaking;
-use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::steering::Obstacle;
-use process_hub::core::strategy::Migrate;
-use process_hub::{ChildSpec, Hub, LeaveError, LeaveHubError, NodeHandle, SpecExt};
+use driver::core::NotTaking;
+use driver::core::config::{HubConfig, Migration};
+use driver::core::steering::Obstacle;
+use driver::core::strategy::Migrate;
+use driver::{ChildSpec, Hub, LeaveError, LeaveHubError, NodeHandle, SpecExt};
 
 use crate::support::{Counter, Network, cluster, config, hub_with, id, log, node, until};
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::limits;
-use process_hub::core::spec::{ChildSpec, MetaValue, Metadata};
-use process_hub::core::{request, wire};
-use process_hub::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions, SpecExt};
+use driver::core::config::limits;
+use driver::core::spec::{ChildSpec, MetaValue, Metadata};
+use driver::core::{request, wire};
+use driver::{CallError, Child, ChildError, Context, Hub, NodeHandle, NodeOptions, SpecExt};
 
 use crate::support::{Counter, Network, TestRuntime, config, options, until};
 
@@ -15,7 +15,7 @@ async fn pair(network: &Network, outbound: usize, write_timeout: Duration) -> [(
     for name in ["n1", "n2"] {
         let mut options = options(name, &["n1"]);
         (options.limits.outbound_bytes, options.limits.write_timeout) = (outbound, write_timeout);
-        let node = process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+        let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
         let hub = node.hub(config()).child::<Counter>().child::<Meter>().start().await.unwrap();
         nodes.push((node, hub));
     }
@@ -50,7 +50,7 @@ async fn unusable_limits_are_refused() {
     ] {
         let mut options = options("n1", &[]);
         change(&mut options);
-        let refused = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap_err();
+        let refused = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap_err();
         assert!(refused.to_string().contains(field), "{refused}");
     }
 }

@@ -1,6 +1,6 @@
 //! Filtered lookups, and the handles that a lookup returns.
 
-use process_hub::{ChildSpec, Metadata, SpecExt};
+use driver::{ChildSpec, Metadata, SpecExt};
 
 use crate::support::{Ask, Counter, Network, cluster, id, until};
 

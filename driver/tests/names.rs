@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::MemberState;
-use process_hub::core::id::{Addr, Boot};
-use process_hub::core::spec::ChildSpec;
-use process_hub::{ConnectError, Connection, NodeFailure, NodeHandle, SpecExt, Transport};
+use driver::core::MemberState;
+use driver::core::id::{Addr, Boot};
+use driver::core::spec::ChildSpec;
+use driver::{ConnectError, Connection, NodeFailure, NodeHandle, SpecExt, Transport};
 
 use crate::support::{Counter, Network, TestRuntime, config, log, options, until};
 
@@ -40,7 +40,7 @@ impl Named {
 
     /// Starts a node whose only address to join is `join`.
     async fn node(&self, name: &str, join: &str) -> NodeHandle {
-        process_hub::start(options(name, &[join]), TestRuntime::current(), self.clone()).await.unwrap()
+        driver::start(options(name, &[join]), TestRuntime::current(), self.clone()).await.unwrap()
     }
 }
 
@@ -153,7 +153,7 @@ async fn bad_addresses_do_not_block_others() {
     let stranger = {
         let mut options = options("stranger", &[]);
         options.cluster = "another".into();
-        process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap()
+        driver::start(options, TestRuntime::current(), network.clone()).await.unwrap()
     };
     network.name("all", &[SILENT, "nobody", "stranger", "b", "a"]);
     let nodes = [network.node("a", "all").await, network.node("b", "all").await];
@@ -180,7 +180,7 @@ async fn hanging_lookups_are_not_repeated() {
 async fn process(network: &Network, name: &str, addr: &str, boot: u64, join: &[&str]) -> NodeHandle {
     let mut options = options(name, join);
     (options.listen, options.boot) = (Addr::new(addr), Some(Boot(boot)));
-    process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap()
+    driver::start(options, TestRuntime::current(), network.clone()).await.unwrap()
 }
 
 /// Waits until the node has ended because the process at `addr` has its name.

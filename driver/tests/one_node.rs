@@ -3,11 +3,11 @@
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Partition};
-use process_hub::core::id::HubId;
-use process_hub::core::request::{self, ChildFailure, OnFailure, Status};
-use process_hub::core::spec::{ChildSpec, Metadata, Restart};
-use process_hub::{CallError, Child, ChildError, Context, HubEvent, OpenHubError, SpecExt, StartError};
+use driver::core::config::{HubConfig, Partition};
+use driver::core::id::HubId;
+use driver::core::request::{self, ChildFailure, OnFailure, Status};
+use driver::core::spec::{ChildSpec, Metadata, Restart};
+use driver::{CallError, Child, ChildError, Context, HubEvent, OpenHubError, SpecExt, StartError};
 
 use crate::support::{Ask, Counter, Network, config, hub, hub_with, id, node, until};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildSpec, HubConfig, Metadata, SpecExt};
+use driver::{ChildSpec, HubConfig, Metadata, SpecExt};
 
 use crate::support::{Counter, Network, config, hub, hub_with, log, node, until};
 

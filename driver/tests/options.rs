@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{
+use driver::core::config::{
     Distribution, Factor, HubConfig, LoadBalancer, Migration, Model, Partition, Redundancy, Signal, Synchronization,
 };
-use process_hub::core::hook::HookEvent;
-use process_hub::core::id::{ChildId, HubId, NodeId, Pid};
-use process_hub::core::spec::{ChildSpec, Role};
-use process_hub::{Child, ChildError, Context, Events, Hub, HubEvent, NodeHandle, SpecExt, State};
+use driver::core::hook::HookEvent;
+use driver::core::id::{ChildId, HubId, NodeId, Pid};
+use driver::core::spec::{ChildSpec, Role};
+use driver::{Child, ChildError, Context, Events, Hub, HubEvent, NodeHandle, SpecExt, State};
 use serde::{Deserialize, Serialize};
 
 use crate::support::{Counter, Network, cluster_with, config, hub_with, id, node, until};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use process_hub::core::request;
-use process_hub::core::spec::ChildSpec;
-use process_hub::{CallError, Child, ChildError, Context, SpecExt};
+use driver::core::request;
+use driver::core::spec::ChildSpec;
+use driver::{CallError, Child, ChildError, Context, SpecExt};
 
 use crate::support::{self, Network, TestRuntime, config, id, options, until};
 
@@ -35,7 +35,7 @@ async fn calls_beyond_the_mailbox_are_refused_as_overload() {
     let network = Network::default();
     let mut options = options("n1", &[]);
     options.mailbox_capacity = 2;
-    let host = process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+    let host = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let hub = host.hub(config()).child::<Slow>().start().await.unwrap();
     hub.start_child(ChildSpec::of::<Slow>("s", ()).unwrap()).await.unwrap().unwrap();
     let other = support::node(&network, "n2", &["n1"]).await;

@@ -7,16 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, NodeConfig};
-use process_hub::core::driver::{Effects, Fingerprint, Input, Request};
-use process_hub::core::id::{Boot, HubId, NodeId, RequestId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::wire::record::{Beginning, RecordedStep};
-use process_hub::core::{Node, Time};
-use process_hub::record::{
+use driver::core::config::{HubConfig, NodeConfig};
+use driver::core::driver::{Effects, Fingerprint, Input, Request};
+use driver::core::id::{Boot, HubId, NodeId, RequestId};
+use driver::core::spec::ChildSpec;
+use driver::core::wire::record::{Beginning, RecordedStep};
+use driver::core::{Node, Time};
+use driver::record::{
     Head, Piece, RecordError, RecordSink, Recorded, Replay, ReplayError, Replayed, Segment, SegmentWriter, Sink,
 };
-use process_hub::{NodeOptions, SpecExt};
+use driver::{NodeOptions, SpecExt};
 use proptest::prelude::*;
 
 use crate::support::{Ask, Counter, Network, TestRuntime, hub, id, node, options, until};
@@ -81,9 +81,9 @@ fn replay(bytes: &[u8]) -> Result<(Replayed, Option<RecordError>), ReplayError> 
 }
 
 /// Runs starts, calls, stops and a leave on three nodes, of which the first is recorded.
-async fn run_workload(kept: &Kept) -> Vec<process_hub::NodeHandle> {
+async fn run_workload(kept: &Kept) -> Vec<driver::NodeHandle> {
     let network = Network::default();
-    let recorded = process_hub::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
+    let recorded = driver::start(kept.options("n1", &[]), TestRuntime::current(), network.clone()).await.unwrap();
     let mut nodes = vec![recorded];
     for name in ["n2", "n3"] {
         nodes.push(node(&network, name, &["n1"]).await);
@@ -189,16 +189,11 @@ async fn oversized_requests_leave_the_record_intact() {
 #[derive(Debug)]
 struct FirstOfAll;
 
-impl process_hub::core::strategy::Distribute for FirstOfAll {
+impl driver::core::strategy::Distribute for FirstOfAll {
     fn name(&self) -> &str {
         "first-of-all"
     }
-    fn owners(
-        &self,
-        _: &ChildSpec,
-        candidates: &[process_hub::core::strategy::Candidate],
-        copies: usize,
-    ) -> Vec<NodeId> {
+    fn owners(&self, _: &ChildSpec, candidates: &[driver::core::strategy::Candidate], copies: usize) -> Vec<NodeId> {
         candidates.iter().take(copies).map(|candidate| candidate.node.clone()).collect()
     }
 }
@@ -206,9 +201,9 @@ impl process_hub::core::strategy::Distribute for FirstOfAll {
 #[tokio::test(start_paused = true)]
 async fn custom_strategies_leave_a_record_gap() {
     let kept = Kept::default();
-    let node = process_hub::start(kept.options("n1", &[]), TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(kept.options("n1", &[]), TestRuntime::current(), Network::default()).await.unwrap();
     let mut config = HubConfig::new(HubId::new("own").unwrap());
-    config.distribution = process_hub::core::config::Distribution::Custom(Arc::new(FirstOfAll));
+    config.distribution = driver::core::config::Distribution::Custom(Arc::new(FirstOfAll));
     node.hub(config).start().await.unwrap();
     tokio::time::sleep(Duration::from_secs(1)).await;
     node.leave(Duration::from_secs(1)).await.unwrap();

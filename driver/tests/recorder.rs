@@ -3,8 +3,8 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 
-use process_hub::metrics::{self, Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
-use process_hub::{HubConfig, HubId};
+use driver::metrics::{self, Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use driver::{HubConfig, HubId};
 
 use crate::support::{Ask, Counter as Count, Network, Slow, id, node};
 

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Needs, SpecExt};
+use driver::core::spec::ChildSpec;
+use driver::{Child, ChildError, Context, Needs, SpecExt};
 
 use crate::support::{Network, config, node, until};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Model, Redundancy};
-use process_hub::core::hook::HookEvent;
-use process_hub::core::id::{ChildId, NodeId, Pid};
-use process_hub::core::request::{ChildFailure, Failure, OnFailure, Status};
-use process_hub::core::spec::{ChildSpec, Role};
-use process_hub::{Hub, HubEvent, NodeHandle, SpecExt};
+use driver::core::config::{HubConfig, Model, Redundancy};
+use driver::core::hook::HookEvent;
+use driver::core::id::{ChildId, NodeId, Pid};
+use driver::core::request::{ChildFailure, Failure, OnFailure, Status};
+use driver::core::spec::{ChildSpec, Role};
+use driver::{Hub, HubEvent, NodeHandle, SpecExt};
 use tokio::time::Instant;
 
 use crate::support::{Counter, Network, Slow, cluster_with, config, id, log, node, until};
@@ -141,9 +141,9 @@ async fn results_are_read_by_their_accessors() {
 #[tokio::test(start_paused = true)]
 async fn lookups_list_every_copy() {
     let redundancy = Redundancy::Replication {
-        factor: process_hub::core::config::Factor::Copies(2),
+        factor: driver::core::config::Factor::Copies(2),
         model: Model::ActivePassive,
-        signal: process_hub::core::config::Signal::None,
+        signal: driver::core::config::Signal::None,
     };
     let network = Network::default();
     let nodes = cluster_with(&network, 3, HubConfig { redundancy, ..config() }).await;

@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::config::HubConfig;
-use process_hub::core::id::HubId;
-use process_hub::saved::{Outcome, SavedPart, SavedStore, Store};
-use process_hub::{Hub, NodeHandle, SpecExt};
+use driver::core::config::HubConfig;
+use driver::core::id::HubId;
+use driver::saved::{Outcome, SavedPart, SavedStore, Store};
+use driver::{Hub, NodeHandle, SpecExt};
 use process_hub_core::spec::{ChildSpec, Metadata};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;
@@ -86,7 +86,7 @@ impl Disk {
 async fn node_on(network: &Network, name: &str, join: &[&str], disk: &Disk) -> (NodeHandle, Hub) {
     let mut options = options(name, join);
     options.store = Some(Store::new(disk.clone()));
-    let node = process_hub::start(options, TestRuntime::current(), network.clone()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), network.clone()).await.unwrap();
     let hub = hub(&node).await;
     (node, hub)
 }
@@ -124,7 +124,7 @@ async fn hubs_on_one_disk_are_independent() {
     for round in 0..2 {
         let mut options = options("n1", &[]);
         options.store = Some(Store::new(disk.clone()));
-        let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+        let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
         let mut hubs = Vec::new();
         for id in &ids {
             hubs.push(hub_with(&node, HubConfig::new(id.clone())).await);
@@ -262,8 +262,8 @@ async fn restored_children_start_as_recovered() {
     let disk = Disk::default();
     for (boot, cause) in [(1, "New"), (2, "Recovered")] {
         let mut options = options("n1", &[]);
-        (options.store, options.boot) = (Some(Store::new(disk.clone())), Some(process_hub::core::id::Boot(boot)));
-        let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+        (options.store, options.boot) = (Some(Store::new(disk.clone())), Some(driver::core::id::Boot(boot)));
+        let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
         let hub = node.hub(crate::support::config()).child::<Why>().start().await.unwrap();
         hub.ready().await.unwrap();
         assert_eq!(hub.get_or_start::<Why>("c", ()).await.unwrap().call(false).await.unwrap(), cause);
@@ -273,7 +273,7 @@ async fn restored_children_start_as_recovered() {
 
 #[tokio::test(start_paused = true)]
 async fn saves_wait_for_the_disk() {
-    use process_hub::SaveError;
+    use driver::SaveError;
 
     let (disk, soon) = (Disk::default(), Duration::from_millis(200));
     let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
@@ -290,7 +290,7 @@ async fn saves_wait_for_the_disk() {
 
 #[tokio::test(start_paused = true)]
 async fn durable_requests_wait_for_the_disk() {
-    use process_hub::{SaveError, StartError};
+    use driver::{SaveError, StartError};
 
     let disk = Disk::default();
     let (_, saving) = node_on(&Network::default(), "n1", &[], &disk).await;
@@ -339,7 +339,7 @@ async fn in_a_task(test: impl Future<Output = ()> + Send + 'static) {
 async fn restoring(disk: &Disk) -> (NodeHandle, Hub, Hub) {
     let mut options = options("n1", &[]);
     options.store = Some(Store::new(disk.clone()));
-    let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
     let other = hub_with(&node, HubConfig::new(HubId::new("other").unwrap())).await;
     let hub = hub_with(&node, HubConfig { recovery_grace: Duration::ZERO, ..crate::support::config() }).await;
     (node, hub, other)

@@ -5,12 +5,12 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::id::HubId;
-use process_hub::core::steering::SteerError as Why;
-use process_hub::saved::{
+use driver::core::id::HubId;
+use driver::core::steering::SteerError as Why;
+use driver::saved::{
     Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateFile, StateFileError, StateWrite, Store,
 };
-use process_hub::{Hub, NodeHandle, SteerError};
+use driver::{Hub, NodeHandle, SteerError};
 
 use crate::support::{Network, TestRuntime, hub, log, options};
 
@@ -69,7 +69,7 @@ impl SavedStateStore for Disk {
 async fn node_on(name: &str, disk: &Disk) -> (NodeHandle, Hub) {
     let mut options = options(name, &[]);
     options.store = Some(Store::new(disk.clone()));
-    let node = process_hub::start(options, TestRuntime::current(), Network::default()).await.unwrap();
+    let node = driver::start(options, TestRuntime::current(), Network::default()).await.unwrap();
     let hub = hub(&node).await;
     (node, hub)
 }

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub::prelude::*;
-use process_hub::{Closed, NodeHandle, Partition};
+use driver::prelude::*;
+use driver::{Closed, NodeHandle, Partition};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 

@@ -3,12 +3,12 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use driver::layer::current_trace;
+use driver::opentelemetry::trace::TracerProvider;
+use driver::prelude::*;
+use driver::tracing_opentelemetry;
 use opentelemetry_sdk::error::OTelSdkResult;
 use opentelemetry_sdk::trace::{SdkTracerProvider, SpanData, SpanExporter};
-use process_hub::layer::current_trace;
-use process_hub::opentelemetry::trace::TracerProvider;
-use process_hub::prelude::*;
-use process_hub::tracing_opentelemetry;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tracing::{Dispatch, Instrument, Span, Subscriber, info_span};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub::prelude::*;
+use driver::prelude::*;
 use tokio::time::sleep;
 
 use crate::support::{Network, cluster_of, config, id, node};

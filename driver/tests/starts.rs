@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, Partition, Redundancy};
-use process_hub::core::id::HubId;
-use process_hub::core::request::{self, Status};
-use process_hub::core::spec::{ChildSpec, Metadata};
-use process_hub::{SpecExt, StartError};
+use driver::core::config::{HubConfig, Partition, Redundancy};
+use driver::core::id::HubId;
+use driver::core::request::{self, Status};
+use driver::core::spec::{ChildSpec, Metadata};
+use driver::{SpecExt, StartError};
 
 use crate::support::{self, Counter, Network, id, node, until};
 

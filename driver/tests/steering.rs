@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use process_hub::core::config::{Distribution, HubConfig, LoadBalancer, Partition};
-use process_hub::core::hook::HookEvent;
-use process_hub::core::id::{ChildId, NodeId};
-use process_hub::core::request::{self, Status};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::steering::{self, Change, Obstacle, Rule};
-use process_hub::{Hub, HubEvent, ResetError, SpecExt, StartError, SteerError};
+use driver::core::config::{Distribution, HubConfig, LoadBalancer, Partition};
+use driver::core::hook::HookEvent;
+use driver::core::id::{ChildId, NodeId};
+use driver::core::request::{self, Status};
+use driver::core::spec::ChildSpec;
+use driver::core::steering::{self, Change, Obstacle, Rule};
+use driver::{Hub, HubEvent, ResetError, SpecExt, StartError, SteerError};
 
 use crate::support::{Ask, Counter, Network, cluster, cluster_with, config, hub, id, node, until};
 
@@ -189,10 +189,10 @@ async fn after_a_shutdown_nothing_is_steered() {
     let nodes = cluster(&network, 1).await;
     nodes[0].0.shutdown().await;
     let hub = &nodes[0].1;
-    assert_eq!(hub.operator().cordon().await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.operator().drain(SOON).await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.operator().explain(&id("c")).await, Err(SteerError::Closed(process_hub::Closed)));
-    assert_eq!(hub.operator().reset_cluster_size(1).await, Err(ResetError::Closed(process_hub::Closed)));
+    assert_eq!(hub.operator().cordon().await, Err(SteerError::Closed(driver::Closed)));
+    assert_eq!(hub.operator().drain(SOON).await, Err(SteerError::Closed(driver::Closed)));
+    assert_eq!(hub.operator().explain(&id("c")).await, Err(SteerError::Closed(driver::Closed)));
+    assert_eq!(hub.operator().reset_cluster_size(1).await, Err(ResetError::Closed(driver::Closed)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -200,7 +200,7 @@ async fn a_hub_is_left_while_its_node_stays() {
     let network = Network::default();
     let nodes = cluster(&network, 3).await;
     let (first, second) = (&nodes[0].1, &nodes[1].1);
-    let other = nodes[1].0.hub(HubConfig::new(process_hub::core::id::HubId::new("other").unwrap()));
+    let other = nodes[1].0.hub(HubConfig::new(driver::core::id::HubId::new("other").unwrap()));
     let other = other.child::<Counter>().start().await.unwrap();
     other.start_children(counters(5)).await.unwrap();
     first.start_children(counters(60)).await.unwrap();

@@ -4,9 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use driver::prelude::*;
+use driver::{NodeHandle, ReplyStream, StreamError};
 use futures_util::{StreamExt, stream};
-use process_hub::prelude::*;
-use process_hub::{NodeHandle, ReplyStream, StreamError};
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 
@@ -22,7 +22,7 @@ struct Export(u64, usize);
 #[derive(Serialize, Deserialize)]
 struct Work;
 
-process_hub::messages! {
+driver::messages! {
     enum Request -> Response for Table {
         export(Export) -> Streamed<(u64, String)>;
         work(Work) -> (u64, usize);

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use process_hub::prelude::*;
-use process_hub::{NodeHandle, Subscription};
+use driver::prelude::*;
+use driver::{NodeHandle, Subscription};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub::NodeHandle;
-use process_hub::core::steering::Obstacle;
-use process_hub::prelude::*;
+use driver::NodeHandle;
+use driver::core::steering::Obstacle;
+use driver::prelude::*;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::support::{Counter, Network, Slow, config, id, options, until};
@@ -14,7 +14,7 @@ const DELAY: Duration = Duration::from_secs(20);
 
 async fn member(network: &Network, name: &str, config: &HubConfig) -> (NodeHandle, Hub) {
     let options = options(name, &["n1", "n2"]);
-    let node = process_hub::start(options, crate::support::TestRuntime::current(), network.clone()).await.unwrap();
+    let node = driver::start(options, crate::support::TestRuntime::current(), network.clone()).await.unwrap();
     let builder = node.hub(config.clone()).child::<Counter>().child::<Slow>().takeover_delay::<Counter>(DELAY);
     let hub = builder.start().await.unwrap();
     (node, hub)

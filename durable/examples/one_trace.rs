@@ -8,11 +8,11 @@
 
 use std::error::Error;
 
+use driver::opentelemetry::trace::TracerProvider;
+use driver::prelude::*;
+use driver::tracing_opentelemetry;
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
-use process_hub::opentelemetry::trace::TracerProvider;
-use process_hub::prelude::*;
-use process_hub::tracing_opentelemetry;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;

@@ -4,16 +4,16 @@ use std::any::Any;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::layer::Resources;
-use process_hub::{MissingResource, Runtime};
+use driver::layer::Resources;
+use driver::{MissingResource, Runtime};
 
-use crate::driver::{Node, lock};
 use crate::error::DurableError;
 use crate::record::millis;
+use crate::tasks::{DurableLayer, lock};
 
 #[derive(Clone)]
 pub(crate) enum Env {
-    Node(Node),
+    Node(DurableLayer),
     Test(Arc<Mutex<TestEnv>>),
 }
 

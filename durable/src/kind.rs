@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use process_hub::{ChildError, Needs, layer};
+use driver::{ChildError, Needs, layer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

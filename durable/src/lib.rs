@@ -6,6 +6,7 @@
 //! through a [`DurableRef`]. The guide is `docs/durable.md`, in the project's source.
 //!
 //! ```no_run
+//! # use driver as process_hub;
 //! use process_hub::prelude::*;
 //! use process_hub_durable::prelude::*;
 //! use process_hub_durable::store::Sqlite;
@@ -32,7 +33,7 @@
 //!     }
 //! }
 //!
-//! # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+//! # async fn example(node: driver::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
 //! let hub = node.hub(HubConfig::new(HubId::new("shop")?));
 //! let hub = hub.state_store(Sqlite::open("carts.db")).durable::<Cart>().start().await?;
 //! let cart = hub.durable_ref::<Cart>("c17")?;
@@ -50,7 +51,6 @@ extern crate process_hub_core;
 pub mod backup;
 #[cfg(feature = "cron")]
 mod cron;
-mod driver;
 mod env;
 mod error;
 mod handle;
@@ -73,13 +73,11 @@ mod sabotage;
 pub mod simulation;
 mod status;
 pub mod store;
+mod tasks;
 pub mod testing;
 mod turn;
 mod wire;
 
-#[doc(hidden)]
-pub use driver::Workload;
-pub use driver::is_shard;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
     ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
@@ -97,6 +95,9 @@ pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
 pub use status::HttpStatus;
 pub use store::StateStore;
 pub use store::inbox::{InboxBacklog, InboxMessage};
+#[doc(hidden)]
+pub use tasks::Workload;
+pub use tasks::is_shard;
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub::layer::Layer;
-use process_hub::{ChildId, Hub, HubBuilder};
+use driver::layer::Layer;
+use driver::{ChildId, Hub, HubBuilder};
 use smol_str::SmolStr;
 
 pub use crate::backup::simulated::{Content, open_archive, receiver_of};
-use crate::driver::{Node, Setup};
 pub use crate::locks::{Holds, time_locks};
 use crate::record::export::Part;
 pub use crate::record::rows::Layout;
@@ -21,6 +20,7 @@ pub use crate::store::index_table::IndexTable;
 pub use crate::store::memory::Tables;
 pub use crate::store::row_table::RowTable;
 use crate::store::{AnyStore, Key, StateStore, Version};
+use crate::tasks::{DurableLayer, Setup};
 use crate::wire::{Answer, CallKey, Request};
 
 /// Receives the events that a simulation needs to check that durable children behave correctly.
@@ -230,13 +230,13 @@ pub fn without_audit(hub: HubBuilder) -> HubBuilder {
 /// How many calls the hub's shards on this node have accepted and not answered. `None` if it has no durable kind.
 #[must_use]
 pub fn unanswered(hub: &Hub) -> Option<usize> {
-    Node::of(Layer::of(hub)).map(|node| node.unanswered())
+    DurableLayer::of(Layer::of(hub)).map(|node| node.unanswered())
 }
 
 /// How many durable children of the hub are awake on this node.
 #[must_use]
 pub fn awake(hub: &Hub) -> usize {
-    Node::of(Layer::of(hub)).map_or(0, |node| node.gauges().map(|gauges| gauges.awake).sum())
+    DurableLayer::of(Layer::of(hub)).map_or(0, |node| node.gauges().map(|gauges| gauges.awake).sum())
 }
 
 /// The key of a child's record.
@@ -275,7 +275,7 @@ pub fn epoch(body: &[u8]) -> Option<u64> {
 pub fn fuzz_record(bytes: &[u8]) {
     let framed = |format: u8| {
         let mut framed = [b"PHD", &[format][..], bytes].concat();
-        framed.extend(process_hub::core::hashing::stable_hash(&framed).to_le_bytes());
+        framed.extend(driver::core::hashing::stable_hash(&framed).to_le_bytes());
         framed
     };
     for bytes in [bytes, &framed(1), &framed(2), &framed(3)] {
@@ -291,17 +291,17 @@ pub fn fuzz_record(bytes: &[u8]) {
         assert_eq!(decode_value(&encode_value(&item)), Ok(item));
     }
     let cursor = String::from_utf8_lossy(bytes).into_owned();
-    for search in [crate::Search::equal("n", 1), process_hub::layer::decode(bytes).unwrap_or_default()] {
+    for search in [crate::Search::equal("n", 1), driver::layer::decode(bytes).unwrap_or_default()] {
         let _ = (search.read("s".into(), 1), search.after(cursor.clone()).read("s".into(), 1));
     }
     let sealed = crate::record::export::seal("k", "a", bytes);
     assert_eq!(crate::record::export::unseal("k", "a", &sealed), Ok(Some(bytes)));
     let _ = crate::record::export::unseal("k", "a", bytes);
     let mut message = [b"PHI\x01", bytes].concat();
-    message.extend(process_hub::core::hashing::stable_hash(&message).to_le_bytes());
+    message.extend(driver::core::hashing::stable_hash(&message).to_le_bytes());
     let _ = Content::default().add(crate::backup::INBOX, "1", &message);
     let mut part = [b"PHP\x01", bytes].concat();
-    part.extend(process_hub::core::hashing::stable_hash(&part).to_le_bytes());
+    part.extend(driver::core::hashing::stable_hash(&part).to_le_bytes());
     if let Ok(part) = Part::decode(&part) {
         assert_eq!(Part::decode(&part.encode()), Ok(part));
     }
@@ -313,8 +313,8 @@ pub fn fuzz_record(bytes: &[u8]) {
 /// # Panics
 /// When the shard does not answer, or a repeated call has another outcome.
 pub async fn fuzz_requests(hub: &Hub, id: &ChildId, bytes: &[u8]) -> usize {
-    let (Some(node), mut done) = (Node::of(Layer::of(hub)), 0) else { return 0 };
-    for request in process_hub::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
+    let (Some(node), mut done) = (DurableLayer::of(Layer::of(hub)), 0) else { return 0 };
+    for request in driver::layer::decode::<Vec<Request>>(bytes).unwrap_or_default() {
         let request = Request { id: id.clone(), ..request };
         let route = node.route(0, id);
         let send = || route.call(request.clone(), std::time::Duration::from_secs(60));

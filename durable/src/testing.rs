@@ -9,12 +9,11 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use driver::{ChildId, Publisher, layer};
 use futures_util::FutureExt;
-use process_hub::{ChildId, Publisher, layer};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::driver::{AnyKind, Typed, lock, read_state, run};
 use crate::env::{Env, TestEnv};
 use crate::kind::Durable;
 use crate::machine::{Address, Changes, Job, Ran, Work};
@@ -22,6 +21,7 @@ use crate::record::{Order, Pending, Receiver, Record, RequestId, SentMessage, St
 use crate::requests::{Activity, Failure};
 use crate::rows::Source;
 use crate::store::Entry;
+use crate::tasks::{AnyKind, Typed, lock, read_state, run};
 
 /// The clock of a new test: 1 January 2030, at midnight in UTC.
 const START_MS: u64 = 1_893_456_000_000;

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
-use process_hub::layer::{self, MAX_EVENT};
-use process_hub::{ChildError, ChildId, MissingResource, Publisher};
+use driver::layer::{self, MAX_EVENT};
+use driver::{ChildError, ChildId, MissingResource, Publisher};
 use smol_str::SmolStr;
 
 use crate::env::Env;
@@ -74,7 +74,7 @@ impl<D: Durable> Turn<D> {
         self.env.clone().sleep(span)
     }
 
-    /// The value of type `T` that was passed to [`HubBuilder::resource`](process_hub::HubBuilder::resource).
+    /// The value of type `T` that was passed to [`HubBuilder::resource`](driver::HubBuilder::resource).
     ///
     /// # Errors
     /// When the hub has no resource of this type. That cannot happen for a type that [`Durable::needs`] lists.

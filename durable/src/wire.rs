@@ -2,8 +2,8 @@
 //! encoded with their field names, so a later release may add fields that have defaults.
 
 use bytes::Bytes;
-use process_hub::ChildId;
-use process_hub::core::config::limits;
+use driver::ChildId;
+use driver::core::config::limits;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

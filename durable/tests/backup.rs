@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildId, Hub, HubConfig, HubId, NodeHandle};
+use driver::{ChildId, Hub, HubConfig, HubId, NodeHandle};
 use process_hub_durable::backup::{Archive, Maintenance, retire};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::{Due, Listing, Loaded, Read, Scan, Sqlite, StoreError, StoreId, Write, Written};

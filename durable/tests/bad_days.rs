@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use process_hub::{HubConfig, HubId, NotReady};
+use driver::{HubConfig, HubId, NotReady};
 use process_hub_durable::ErrorKind;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::{AnyStore, Sqlite};

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_durable::ErrorKind;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;

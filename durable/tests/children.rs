@@ -1,6 +1,6 @@
 //! Tests of the API of durable children, with an SQLite store.
 
-use process_hub::{ChildError, ChildId, HubConfig, HubId};
+use driver::{ChildError, ChildId, HubConfig, HubId};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::conformance;
 use process_hub_durable::{ErrorKind, OldState};

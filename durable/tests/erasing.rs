@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{Hub, NodeHandle, Publisher};
+use driver::{Hub, NodeHandle, Publisher};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Erasure, ErrorKind, Log, Map};
 use rusqlite::types::ValueRef;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{EventId, NodeHandle, Publisher, Subscription, Update};
+use driver::{EventId, NodeHandle, Publisher, Subscription, Update};
 use process_hub_durable::prelude::*;
 use serde::{Deserialize, Serialize};
 use tempfile::{TempDir, tempdir};

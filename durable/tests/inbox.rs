@@ -1,6 +1,6 @@
 //! Messages from an application's own transactions, on a real node and SQLite. PostgreSQL runs the same story.
 
-use process_hub::Hub;
+use driver::Hub;
 use process_hub_durable::backup::{Archive, INBOX, Maintenance};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;

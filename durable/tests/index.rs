@@ -2,7 +2,7 @@
 
 use std::ops::Bound::{Excluded, Unbounded};
 
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_durable::backup::{Archive, Maintenance};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{ErrorKind, Index, Search, StateStore};

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use driver::{ChildError, Hub, NodeHandle};
 use futures_util::future::join_all;
-use process_hub::{ChildError, Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Parked, SentMessage};
 use serde::{Deserialize, Serialize};

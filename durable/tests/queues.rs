@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildError, ChildId, Hub, NodeHandle};
+use driver::{ChildError, ChildId, Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{RecordInfo, Results, StateStore};
 use serde::{Deserialize, Serialize};

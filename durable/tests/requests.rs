@@ -5,7 +5,7 @@ mod leaving;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::{ChildError, Hub, NodeHandle, Publisher};
+use driver::{ChildError, Hub, NodeHandle, Publisher};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Activity, ActivityError, Attempt, ErrorKind, Failure, Results};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use process_hub::{ChildError, Hub, NodeHandle};
+use driver::{ChildError, Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{ErrorKind, Log, Map, Rows};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildError, Hub, HubBuilder, HubConfig, HubId, NodeHandle, OpenHubError};
+use driver::{ChildError, Hub, HubBuilder, HubConfig, HubId, NodeHandle, OpenHubError};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_durable::{ErrorKind, StateStore};

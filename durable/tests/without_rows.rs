@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildId, Hub, NodeHandle};
+use driver::{ChildId, Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::{Due, Listing, Loaded, Read, Scan, Sqlite, StoreError, StoreId, Write, Written};
 use process_hub_durable::{ErrorKind, StateStore};

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildId, Hub, HubConfig, HubId, NodeHandle};
+use driver::{ChildId, Hub, HubConfig, HubId, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::simulation::fuzz_requests;
 use process_hub_durable::store::Sqlite;

@@ -1,6 +1,6 @@
 //! Reads arbitrary bytes as a value in a file, and as a whole file of unknown type.
 
-use process_hub::layer::{foreign, pem_certificates, pem_key};
+use driver::layer::{foreign, pem_certificates, pem_key};
 
 use super::value::{LITERAL, Role, resolve};
 

@@ -8,9 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use arbitrary::Unstructured;
-use process_hub::core::hook::HookKind;
-use process_hub::core::spec::{ChildSpec, MetaValue};
-use process_hub::{HandlerInfo, HookError, HookHandler, Hub};
+use driver::core::hook::HookKind;
+use driver::core::spec::{ChildSpec, MetaValue};
+use driver::{HandlerInfo, HookError, HookHandler, Hub};
 
 /// The hook kinds that one start triggers, in order.
 const KINDS: [HookKind; 4] =

@@ -1,10 +1,10 @@
 //! Reads arbitrary bytes as a flight record (the log of a node's inputs) and replays it. Both steps may return an
 //! error, but must not panic or allocate memory based on an unchecked length field.
 
-use process_hub::core::config::NodeConfig;
-use process_hub::core::id::{Boot, NodeId};
-use process_hub::core::wire::record::Beginning;
-use process_hub::record::{Head, Replay, Segment, SegmentWriter};
+use driver::core::config::NodeConfig;
+use driver::core::id::{Boot, NodeId};
+use driver::core::wire::record::Beginning;
+use driver::record::{Head, Replay, Segment, SegmentWriter};
 
 /// Checks one fuzz input. If the first byte is odd, the rest is wrapped in a block with a valid checksum. Otherwise the
 /// input is a whole file.

@@ -5,11 +5,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use process_hub::core::config::{HubConfig, NodeConfig};
-use process_hub::core::driver::testing::{Host, hub, name};
-use process_hub::core::driver::{Input, Request};
-use process_hub::core::id::ChildId;
-use process_hub::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
+use driver::core::config::{HubConfig, NodeConfig};
+use driver::core::driver::testing::{Host, hub, name};
+use driver::core::driver::{Input, Request};
+use driver::core::id::ChildId;
+use driver::saved::{SavedFile, SavedPart, SavedState, SavedWriter, StateFile};
 
 /// Checks one fuzz input. If the first byte is odd, the remaining bytes are decoded directly as a `SavedPart` or a
 /// `SavedState`, so they need no valid checksum. Otherwise the input is read as a whole file.

@@ -5,5 +5,5 @@
 use libfuzzer_sys::fuzz_target;
 
 fuzz_target!(|bytes: &[u8]| {
-    process_hub::fuzz_datagrams(bytes);
+    driver::fuzz_datagrams(bytes);
 });

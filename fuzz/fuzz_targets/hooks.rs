@@ -2,9 +2,9 @@
 
 #![no_main]
 
+use driver::SpecExt;
+use driver::core::spec::ChildSpec;
 use libfuzzer_sys::fuzz_target;
-use process_hub::SpecExt;
-use process_hub::core::spec::ChildSpec;
 
 #[path = "../bodies/hooks.rs"]
 mod body;

@@ -7,9 +7,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub::core::id::ChildId;
-use process_hub::core::request;
-use process_hub::{CallError, Child, ChildSpec, GetOrStartError, SpecExt};
+use driver::core::id::ChildId;
+use driver::core::request;
+use driver::{CallError, Child, ChildSpec, GetOrStartError, SpecExt};
 use rand::RngExt;
 use serde::Serialize;
 

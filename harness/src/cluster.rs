@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use process_hub::{Hub, HubBuilder, NodeHandle};
+use driver::{Hub, HubBuilder, NodeHandle};
 
 use crate::database::Database;
 use crate::failure::Promise;

@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::{Arc, Mutex};
 
-use process_hub::core::id::{ChildId, HubId};
-use process_hub::saved::{Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateWrite};
+use driver::core::id::{ChildId, HubId};
+use driver::saved::{Outcome, SavedPart, SavedState, SavedStateStore, SavedStore, StateWrite};
 
 use crate::gate::Gate;
 use crate::world::lock;

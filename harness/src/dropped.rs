@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use process_hub::core::driver::Effect;
-use process_hub::core::hook::HookEvent;
-use process_hub::core::{ExitReason, Node};
-use process_hub::{ChildId, ChildSpec, HubConfig, HubId, Migration, Redundancy, StopReason};
+use driver::core::driver::Effect;
+use driver::core::hook::HookEvent;
+use driver::core::{ExitReason, Node};
+use driver::{ChildId, ChildSpec, HubConfig, HubId, Migration, Redundancy, StopReason};
 
 use crate::log::Event;
 use crate::world::{World, lock};

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub::core::driver::{ChildEvent, Effect};
-use process_hub::core::{ExitReason, Node};
-use process_hub::{ChildId, ChildSpec, HubId, Pid, Role, Token};
+use driver::core::driver::{ChildEvent, Effect};
+use driver::core::{ExitReason, Node};
+use driver::{ChildId, ChildSpec, HubId, Pid, Role, Token};
 use process_hub_checks::{Check, Checker, Event, Part, Violation};
 
 use crate::dropped::{States, hands_over};

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::core::steering::SteerError as Why;
-use process_hub::{LeaveError, NodeHandle, SteerError};
+use driver::core::steering::SteerError as Why;
+use driver::{LeaveError, NodeHandle, SteerError};
 
 use crate::client::overlap;
 use crate::cluster::Cluster;

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::ChildLookup;
-use process_hub::core::config::Model;
-use process_hub::core::id::{ChildId, NodeId};
+use driver::ChildLookup;
+use driver::core::config::Model;
+use driver::core::id::{ChildId, NodeId};
 use process_hub_checks::Part;
 
 use crate::cluster::{Cluster, TIMEOUT};

@@ -4,10 +4,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::ChildSpec;
-use process_hub::core::CallKey;
-use process_hub::core::id::{ChildId, HubId};
-use process_hub::record::Piece;
+use driver::ChildSpec;
+use driver::core::CallKey;
+use driver::core::id::{ChildId, HubId};
+use driver::record::Piece;
 use process_hub_viewer::What;
 use serde_json::Value;
 
@@ -90,7 +90,7 @@ impl Log {
 
 /// Formats an event, or a value of a durable child.
 pub(crate) fn spelled(value: &[u8]) -> String {
-    match process_hub::layer::decode::<Value>(value) {
+    match driver::layer::decode::<Value>(value) {
         _ if value.is_empty() => "a deletion".to_owned(),
         Ok(value) => spell(&value),
         Err(_) => format!("a value of {} bytes", value.len()),

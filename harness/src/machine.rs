@@ -5,11 +5,11 @@ use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::{Arc, Mutex};
 
-use process_hub::core::config::HubConfig;
-use process_hub::core::id::{HubId, NodeId};
-use process_hub::record::Sink;
-use process_hub::saved::Store;
-use process_hub::{Cookie, Hub, HubBuilder, NodeHandle, NodeOptions, Runtime};
+use driver::core::config::HubConfig;
+use driver::core::id::{HubId, NodeId};
+use driver::record::Sink;
+use driver::saved::Store;
+use driver::{Cookie, Hub, HubBuilder, NodeHandle, NodeOptions, Runtime};
 use process_hub_viewer::What;
 
 use crate::database::Database;

@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use process_hub::core::id::Addr;
-use process_hub::{ConnectError, Connection, Transport};
+use driver::core::id::Addr;
+use driver::{ConnectError, Connection, Transport};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};

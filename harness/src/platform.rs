@@ -7,7 +7,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::{NodeHandle, NodeOptions, StartNodeError, Transport};
+use driver::{NodeHandle, NodeOptions, StartNodeError, Transport};
 
 use crate::network::Faulty;
 use crate::process::Process;
@@ -96,7 +96,7 @@ impl NodeStart {
     /// Starts the node on a transport whose addresses are `IP:PORT`.
     pub fn on(mut self, transport: impl Transport) -> Task<Result<NodeHandle, StartNodeError>> {
         let transport = Proxied::new(Faulty::new(transport, &self.process), &self.process, &mut self.options);
-        Box::pin(process_hub::start(self.options, self.process, transport))
+        Box::pin(driver::start(self.options, self.process, transport))
     }
 }
 

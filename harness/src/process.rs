@@ -12,9 +12,9 @@ use std::sync::{Arc, Mutex, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use process_hub::Runtime;
-use process_hub::core::Time;
-use process_hub::record::{Piece, RecordSink};
+use driver::Runtime;
+use driver::core::Time;
+use driver::record::{Piece, RecordSink};
 use rand::Rng;
 use rand_chacha::ChaCha8Rng;
 

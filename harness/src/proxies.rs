@@ -8,8 +8,8 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use process_hub::core::id::Addr;
-use process_hub::{Channel, ConnectError, Connection, Listener, NodeOptions, Peer, Transport};
+use driver::core::id::Addr;
+use driver::{Channel, ConnectError, Connection, Listener, NodeOptions, Peer, Transport};
 use rand::RngExt;
 use rand_chacha::ChaCha8Rng;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};

@@ -7,12 +7,12 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub::core::driver::{ChildEvent, Effect, Effects, Input, Packet};
-use process_hub::core::id::{HubId, NodeId};
-use process_hub::core::spec::ChildSpec;
-use process_hub::core::wire::record::RecordedStep;
-use process_hub::core::{CallKey, ExitReason, Lane, Node, StateUse};
-use process_hub::record::Piece;
+use driver::core::driver::{ChildEvent, Effect, Effects, Input, Packet};
+use driver::core::id::{HubId, NodeId};
+use driver::core::spec::ChildSpec;
+use driver::core::wire::record::RecordedStep;
+use driver::core::{CallKey, ExitReason, Lane, Node, StateUse};
+use driver::record::Piece;
 use process_hub_viewer::{About, History, Recorder, Story, What};
 
 use crate::excerpt::{Sort, omitted, printable};

@@ -9,8 +9,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use process_hub::HubBuilder;
-use process_hub::core::config::HubConfig;
+use driver::HubBuilder;
+use driver::core::config::HubConfig;
 
 use crate::cluster::Cluster;
 use crate::excerpt::printable;

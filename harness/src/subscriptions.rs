@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::layer::{Observer, Position, Seen};
-use process_hub::{ChildId, Hub, HubBuilder};
+use driver::layer::{Observer, Position, Seen};
+use driver::{ChildId, Hub, HubBuilder};
 
 use crate::cluster::Cluster;
 use crate::failure::Promise;

@@ -4,8 +4,8 @@ use std::fmt::{self, Display};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::State;
-use process_hub::core::hashing::stable_hash;
+use driver::State;
+use driver::core::hashing::stable_hash;
 use serde::Serialize;
 use serde_json::Value;
 

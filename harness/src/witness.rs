@@ -3,10 +3,10 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use process_hub::HubId;
-use process_hub::core::driver::{ChildEvent, Effects, Input};
-use process_hub::core::{ExitReason, Node};
-use process_hub::layer::{Question, Witness};
+use driver::HubId;
+use driver::core::driver::{ChildEvent, Effects, Input};
+use driver::core::{ExitReason, Node};
+use driver::layer::{Question, Witness};
 
 use crate::failure::Promise;
 use crate::platform::name;

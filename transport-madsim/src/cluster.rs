@@ -5,9 +5,9 @@ use std::future::Future;
 use std::thread;
 use std::time::Duration;
 
+use driver::HubBuilder;
 use madsim::runtime::Handle;
 use madsim::time::sleep;
-use process_hub::HubBuilder;
 
 use crate::Cluster;
 use crate::platform::{Machines, runtime};

@@ -23,8 +23,6 @@
 
 #![forbid(unsafe_code)]
 
-extern crate driver as process_hub;
-
 #[cfg(madsim)]
 mod cluster;
 #[cfg(madsim)]

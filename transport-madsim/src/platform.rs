@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use driver::{NodeHandle, StartNodeError};
 use madsim::net::NetSim;
 use madsim::runtime::{Handle, Runtime};
 use madsim::task::NodeId;
 use madsim::time::Instant;
-use process_hub::{NodeHandle, StartNodeError};
 use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, Simulator, Task, ip, name};
 
 use crate::{Madsim, MadsimTcp};

@@ -3,10 +3,10 @@
 use std::future::Future;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use driver::Runtime;
+use driver::core::Time;
 use madsim::rand::RngCore;
 use madsim::time::Instant;
-use process_hub::Runtime;
-use process_hub::core::Time;
 
 /// The simulation's executor, clocks and randomness. Tasks run on the simulated machine on which they are spawned.
 #[derive(Clone, Debug)]

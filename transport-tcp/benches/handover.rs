@@ -16,8 +16,8 @@ mod states;
 
 use std::time::{Duration, Instant};
 
-use process_hub::core::config::{HubConfig, Migration};
-use process_hub::core::id::{ChildId, HubId};
+use driver::core::config::{HubConfig, Migration};
+use driver::core::id::{ChildId, HubId};
 
 /// The timeout for every wait in these benchmarks.
 const LIMIT: Duration = Duration::from_secs(120);

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use process_hub::prelude::*;
+use driver::prelude::*;
 use process_hub_tcp::Node;
 use tokio::sync::{Notify, broadcast};
 use tokio::task::JoinSet;

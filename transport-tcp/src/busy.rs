@@ -7,7 +7,7 @@ use std::pin::{Pin, pin};
 use std::task::{Context, Poll};
 use std::time::{Duration, Instant, SystemTime};
 
-use process_hub::{ConnectError, Connection, Transport};
+use driver::{ConnectError, Connection, Transport};
 use process_hub_core::id::Addr;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 

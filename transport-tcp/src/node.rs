@@ -6,9 +6,9 @@ use std::path::PathBuf;
 use std::pin::Pin;
 use std::time::Duration;
 
-use process_hub::record::{RecordSink, Sink};
-use process_hub::saved::{SavedStore, Store};
-use process_hub::{Cookie, CookieError, LinkLimits, NodeHandle, NodeOptions, StartNodeError};
+use driver::record::{RecordSink, Sink};
+use driver::saved::{SavedStore, Store};
+use driver::{Cookie, CookieError, LinkLimits, NodeHandle, NodeOptions, StartNodeError};
 use process_hub_core::config::MembershipConfig;
 use process_hub_core::id::{Addr, Boot, IdError, NodeId};
 use process_hub_core::spec::Labels;
@@ -220,7 +220,7 @@ impl NodeBuilder {
     }
 
     /// Records the node's inputs so that its run can be replayed. The files go into `dir`, and take about `limit` bytes
-    /// in total. See [`process_hub::record`] and [`RecordFiles`]. Default: off.
+    /// in total. See [`driver::record`] and [`RecordFiles`]. Default: off.
     pub fn record(mut self, dir: impl Into<PathBuf>, limit: u64) -> Self {
         self.record = Some(Record::Files { dir: dir.into(), limit });
         self
@@ -234,7 +234,7 @@ impl NodeBuilder {
     }
 
     /// Saves the declared children (those that should be running) in this directory and restores them from there, so
-    /// that they survive the loss of all nodes. See [`process_hub::saved`] and [`DataDir`]. Default: off.
+    /// that they survive the loss of all nodes. See [`driver::saved`] and [`DataDir`]. Default: off.
     pub fn data_dir(mut self, dir: impl Into<PathBuf>) -> Self {
         self.data = Some(Data::Dir(dir.into()));
         self
@@ -286,12 +286,12 @@ impl NodeBuilder {
         let started = match files {
             Some(files) => {
                 let tls = secured(files, &options).await?;
-                process_hub::start(options, runtime, Busy::new(tls, window)).await
+                driver::start(options, runtime, Busy::new(tls, window)).await
             }
-            None => process_hub::start(options, runtime, Busy::new(Tcp, window)).await,
+            None => driver::start(options, runtime, Busy::new(Tcp, window)).await,
         };
         #[cfg(not(feature = "tls"))]
-        let started = process_hub::start(options, runtime, Busy::new(Tcp, window)).await;
+        let started = driver::start(options, runtime, Busy::new(Tcp, window)).await;
         started.map_err(|error| match error {
             StartNodeError::Listen { source, .. } if source.kind() == io::ErrorKind::AddrInUse => {
                 StartError::PortInUse { addr: listen }

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread::{self, JoinHandle};
 
-use process_hub::record::{Head, Piece, RecordSink, SegmentWriter};
+use driver::record::{Head, Piece, RecordSink, SegmentWriter};
 use process_hub_core::id::NodeId;
 use process_hub_core::wire::record::Beginning;
 
@@ -268,7 +268,7 @@ mod tests {
     use std::process::Command;
     use std::time::Duration;
 
-    use process_hub::record::{Recorded, Segment};
+    use driver::record::{Recorded, Segment};
     use process_hub_core::config::NodeConfig;
     use process_hub_core::id::{Addr, Boot};
 

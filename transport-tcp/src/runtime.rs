@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use process_hub::Runtime;
+use driver::Runtime;
 use process_hub_core::{LoadSample, Time};
 use tokio::runtime::Handle;
 

@@ -7,7 +7,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
+use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use process_hub_core::id::Addr;
 use tokio::net::{TcpListener, TcpStream, lookup_host};
 use tokio::task::JoinSet;

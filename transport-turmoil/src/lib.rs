@@ -16,8 +16,6 @@
 
 #![forbid(unsafe_code)]
 
-extern crate driver as process_hub;
-
 mod platform;
 mod runtime;
 mod transport;

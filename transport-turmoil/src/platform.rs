@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
-use process_hub::{NodeHandle, StartNodeError};
+use driver::{NodeHandle, StartNodeError};
 use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, Simulator, Task, ip};
 
 use crate::{Turmoil, TurmoilTcp, runtime};

@@ -3,8 +3,8 @@
 use std::net::SocketAddr;
 use std::{fmt, io};
 
-use process_hub::core::id::Addr;
-use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
+use driver::core::id::Addr;
+use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use turmoil::net::{TcpListener, TcpStream};
 
 /// Simulated TCP over IPv4. Addresses are `HOST:PORT`, and a node listens at the name or IP address of its host.

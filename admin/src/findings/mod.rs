@@ -10,7 +10,7 @@ mod work_checks;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use checks::check;
-use process_hub::layer::Symptom;
+use driver::layer::Symptom;
 use serde::Serialize;
 
 /// How grave a finding is.

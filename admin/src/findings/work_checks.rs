@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use process_hub::layer::Symptom;
+use driver::layer::Symptom;
 use process_hub_core::wire::PROTOCOL;
 
 use super::Level::{Error, Note, Warning};

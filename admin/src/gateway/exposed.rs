@@ -4,10 +4,10 @@ use std::fmt;
 use std::marker::PhantomData;
 
 use axum::response::sse::Event;
+use driver::{ChildId, EventId, Publisher};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::BoxStream;
-use process_hub::{ChildId, EventId, Publisher};
 use process_hub_durable::{Durable, DurableError, Durables, MessageTo, QueryTo};
 use serde::Serialize;
 use serde::de::DeserializeOwned;

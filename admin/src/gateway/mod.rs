@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::Router;
-use process_hub::Hub;
+use driver::Hub;
 use process_hub_durable::{Durable, DurableHub};
 /// The crate that derives schemas. Its `#[derive(JsonSchema)]` needs this name in scope.
 #[cfg(feature = "schemas")]

@@ -8,7 +8,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::{HubId, NodeFailure, NodeHandle};
+use driver::{HubId, NodeFailure, NodeHandle};
 
 use crate::Probes;
 pub use signals::Signals;
@@ -25,7 +25,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// signal interrupts them, and forces the leave.
 ///
 /// ```no_run
-/// # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+/// # async fn example(node: driver::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
 /// # use process_hub_admin::leave_on_signal;
 /// leave_on_signal(&node).await?;
 /// # Ok(())

@@ -4,8 +4,8 @@
 
 use std::time::{Duration, Instant};
 
-use process_hub::layer::Layer;
-use process_hub::{Hub, HubId, LeaveError, NodeHandle, NotReady};
+use driver::layer::Layer;
+use driver::{Hub, HubId, LeaveError, NodeHandle, NotReady};
 use process_hub_core::{LastCopies, NotTaking};
 
 use super::{LeaveOnSignal, Options, SignalLeaveError, names};
@@ -145,7 +145,7 @@ fn has_begun(node: &NodeHandle) -> bool {
 
 /// Whether the hub would lose its quorum if this node left now.
 fn is_needed(hub: &Hub) -> bool {
-    let ends = |margin: process_hub::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
+    let ends = |margin: driver::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
     hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
 }
 

@@ -1,6 +1,6 @@
 //! Decodes UTF-8 text, and reports other encodings with a helpful error.
 
-use process_hub::layer::foreign;
+use driver::layer::foreign;
 
 /// The reason why some bytes are not valid UTF-8 text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]

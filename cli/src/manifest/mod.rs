@@ -26,7 +26,7 @@ mod values;
 use std::collections::HashSet;
 use std::path::Path;
 
-use process_hub::Child;
+use driver::Child;
 use process_hub_core::id::{ChildId, Kind};
 use process_hub_core::spec::Restart;
 use process_hub_tcp::kinds::{Counter, Echo};

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use clap::ValueEnum;
-use process_hub::{Hub, HubConfig, Migration, Redundancy};
+use driver::{Hub, HubConfig, Migration, Redundancy};
 use process_hub_core::config::Model;
 use serde::{Deserialize, Serialize};
 

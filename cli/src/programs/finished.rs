@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildId, ChildSpec, Hub, SpecExt};
+use driver::{ChildId, ChildSpec, Hub, SpecExt};
 use process_hub_tcp::kinds::Echo;
 
 const EVERY: Duration = Duration::from_millis(250);

@@ -4,7 +4,7 @@
 use std::net::ToSocketAddrs;
 use std::time::Duration;
 
-use process_hub::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
+use driver::{ChildId, ChildLookup, Distribution, Hub, HubConfig, Lock, NotReady, Partition};
 use process_hub_admin::shared::is_loopback;
 use process_hub_core::steering::Obstacle;
 

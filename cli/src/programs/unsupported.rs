@@ -3,7 +3,7 @@
 
 use std::process::ExitCode;
 
-use process_hub::{Hub, HubBuilder, HubConfig};
+use driver::{Hub, HubBuilder, HubConfig};
 
 use super::allowed::AllowList;
 use crate::args::NodeArgs;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use axum::Router;
 use axum::routing::get;
-use process_hub::{Child, ChildError, Context, NodeHandle, Restart, SpecExt};
+use driver::{Child, ChildError, Context, NodeHandle, Restart, SpecExt};
 use process_hub_core::config::HubConfig;
 use process_hub_core::spec::ChildSpec;
 use process_hub_durable::store::Sqlite;

@@ -4,8 +4,8 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use process_hub::record::{Recorded, Segment};
-use process_hub::saved::{SavedFile, SavedWriter, StateFile};
+use driver::record::{Recorded, Segment};
+use driver::saved::{SavedFile, SavedWriter, StateFile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 

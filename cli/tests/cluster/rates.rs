@@ -9,7 +9,7 @@ use axum::extract::{Path, State};
 use axum::http::header::RETRY_AFTER;
 use axum::http::{HeaderMap, HeaderValue, StatusCode};
 use axum::routing::post;
-use process_hub::{Hub, HubConfig, NodeHandle};
+use driver::{Hub, HubConfig, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::simulation::without_audit;
 use process_hub_durable::store::{Memory, Sqlite};

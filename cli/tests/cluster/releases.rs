@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use process_hub::{HubConfig, NodeHandle};
+use driver::{HubConfig, NodeHandle};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;

@@ -1,6 +1,6 @@
 //! Searches and reindexes a user's kind from the command line.
 
-use process_hub::HubConfig;
+use driver::HubConfig;
 use process_hub_durable::Index;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;

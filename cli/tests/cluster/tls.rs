@@ -5,7 +5,7 @@ mod cert_identity;
 
 use std::time::Duration;
 
-use process_hub::conformance;
+use driver::conformance;
 use process_hub_tcp::{Tls, TlsFiles, Tokio};
 use proptest::prelude::*;
 use proptest::test_runner::RngSeed;

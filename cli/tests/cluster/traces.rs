@@ -1,10 +1,10 @@
 //! Tests that the admin API continues the trace in a client's `traceparent` header.
 
+use driver::layer::current_trace;
+use driver::opentelemetry::trace::TracerProvider;
+use driver::prelude::*;
+use driver::tracing_opentelemetry;
 use opentelemetry_sdk::trace::SdkTracerProvider;
-use process_hub::layer::current_trace;
-use process_hub::opentelemetry::trace::TracerProvider;
-use process_hub::prelude::*;
-use process_hub::tracing_opentelemetry;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::Node;

@@ -7,8 +7,8 @@ use smol_str::{SmolStr, format_smolstr};
 
 use super::{Calls, Routes};
 use crate::config::limits;
+use crate::coordinator::{Step, bounded};
 use crate::driver::{CallKey, Effect, QueuedMessage};
-use crate::hub::{Step, bounded};
 use crate::id::{Boot, ChildId, Member, NodeId, Pid};
 use crate::peers::Topology;
 use crate::protocol::{HubMessage, RowState};

@@ -12,7 +12,7 @@ use core::time::Duration;
 use super::callers::Fate;
 use super::{Calls, Routes};
 use crate::config::limits;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, Pid};
 use crate::peers::Topology;
 use crate::protocol::{CallInquiry, CallReport, HubMessage};

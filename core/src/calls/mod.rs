@@ -23,10 +23,10 @@ use bytes::Bytes;
 use smallvec::SmallVec;
 
 use crate::config::{HubConfig, limits};
+use crate::coordinator::Step;
 use crate::driver::{CallKey, QueuedMessage, Reply, Trace, TraceContext};
-use crate::handover::Buffers;
-use crate::hub::Step;
 use crate::id::{Boot, ChildId, Member, Pid};
+use crate::migration::Buffers;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;
 use crate::registry::{Key, Registry};

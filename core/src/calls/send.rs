@@ -11,8 +11,8 @@ use smallvec::{SmallVec, smallvec};
 
 use super::{Call, Calls, Routes, Sent};
 use crate::config::limits;
+use crate::coordinator::Step;
 use crate::driver::{CallKey, QueuedMessage, Request, Trace, TraceContext};
-use crate::hub::Step;
 use crate::id::{ChildId, Member, Pid, RequestId};
 use crate::protocol::{HubMessage, Phase, RowState};
 use crate::registry::{Key, ME, Record, Registry, Row};

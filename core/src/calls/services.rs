@@ -4,8 +4,8 @@
 use super::send::message;
 use super::{Call, Calls, Sent};
 use crate::config::limits;
+use crate::coordinator::Step;
 use crate::driver::{CallKey, Effect, QueuedMessage, Trace};
-use crate::hub::Step;
 use crate::id::{ChildId, NodeId, Pid};
 use crate::peers::Topology;
 use crate::request::CallError;

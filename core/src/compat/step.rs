@@ -7,8 +7,8 @@ use super::effect::Effects;
 use super::input::{ChildEvent, Input, Request};
 use super::message::HubMessage;
 use crate::config::ConfigError;
+use crate::coordinator::{self, Hub};
 use crate::driver::{self, LoadSample, Packet};
-use crate::hub::{self, Hub};
 use crate::id::{Member, RequestId};
 use crate::node::Node;
 use crate::time::Time;
@@ -37,24 +37,24 @@ pub enum HubInput {
 
 impl HubInput {
     /// Converts this input to the current type; `None` for a message that exceeds the limits of the wire.
-    fn raise(self) -> Option<hub::HubInput> {
+    fn raise(self) -> Option<coordinator::HubInput> {
         Some(match self {
-            Self::Tick => hub::HubInput::Tick,
-            Self::MemberUp(member) => hub::HubInput::MemberUp(member),
-            Self::MemberDown(member) => hub::HubInput::MemberDown(member),
-            Self::MemberLeft(member) => hub::HubInput::MemberLeft(member),
-            Self::Reachable(member) => hub::HubInput::Reachable(member),
-            Self::Raised(member) => hub::HubInput::Raised(member),
-            Self::Message { from, body } => hub::HubInput::Message { from, body: body.raise()? },
-            Self::Relayed { origin, body } => hub::HubInput::Relayed { origin, body: body.raise()? },
-            Self::Request { id, request } => hub::HubInput::Request { id, request: request.into() },
-            Self::Child { sequence, event } => hub::HubInput::Child { sequence, event: event.into() },
-            Self::Load(sample) => hub::HubInput::Load(sample),
-            Self::Leave => hub::HubInput::Leave,
-            Self::Close => hub::HubInput::Close,
-            Self::Congested(member) => hub::HubInput::Congested(member),
-            Self::Drained(member) => hub::HubInput::Drained(member),
-            Self::Altering { wanted } => hub::HubInput::Altering { wanted },
+            Self::Tick => coordinator::HubInput::Tick,
+            Self::MemberUp(member) => coordinator::HubInput::MemberUp(member),
+            Self::MemberDown(member) => coordinator::HubInput::MemberDown(member),
+            Self::MemberLeft(member) => coordinator::HubInput::MemberLeft(member),
+            Self::Reachable(member) => coordinator::HubInput::Reachable(member),
+            Self::Raised(member) => coordinator::HubInput::Raised(member),
+            Self::Message { from, body } => coordinator::HubInput::Message { from, body: body.raise()? },
+            Self::Relayed { origin, body } => coordinator::HubInput::Relayed { origin, body: body.raise()? },
+            Self::Request { id, request } => coordinator::HubInput::Request { id, request: request.into() },
+            Self::Child { sequence, event } => coordinator::HubInput::Child { sequence, event: event.into() },
+            Self::Load(sample) => coordinator::HubInput::Load(sample),
+            Self::Leave => coordinator::HubInput::Leave,
+            Self::Close => coordinator::HubInput::Close,
+            Self::Congested(member) => coordinator::HubInput::Congested(member),
+            Self::Drained(member) => coordinator::HubInput::Drained(member),
+            Self::Altering { wanted } => coordinator::HubInput::Altering { wanted },
         })
     }
 }

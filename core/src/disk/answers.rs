@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
+use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
-use crate::hub::Step;
 use crate::id::RequestId;
 use crate::steering::{SteerError, Steered};
 use crate::time::Time;

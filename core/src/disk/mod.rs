@@ -18,8 +18,8 @@ use alloc::vec::Vec;
 pub use state::SavedState;
 pub(crate) use state::Sections;
 
+use crate::coordinator::Step;
 use crate::driver::Effect;
-use crate::hub::Step;
 use crate::id::{HubId, Member};
 use crate::peers::readiness::NotReady;
 use crate::protocol::Attributes;

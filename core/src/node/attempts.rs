@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::hub::Hub;
+use crate::coordinator::Hub;
 use crate::id::{HubId, NodeId, RequestId};
 use crate::node::{MemberState, Node};
 use crate::peers::apart::{LastCopies, NotTaking, Stance};

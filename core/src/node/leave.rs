@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use super::Node;
 use super::attempts::{self, Attempt};
+use crate::coordinator::{Hub, HubInput};
 use crate::driver::{Effect, Effects, Lane, Packet, Reply, Request};
-use crate::hub::{Hub, HubInput};
 use crate::id::{HubId, Member, RequestId};
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;

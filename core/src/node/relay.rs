@@ -3,8 +3,8 @@
 use core::mem;
 
 use super::Node;
+use crate::coordinator::HubInput;
 use crate::driver::{Effect, Effects, Lane, Packet};
-use crate::hub::HubInput;
 use crate::id::{HubId, Member, NodeId};
 use crate::protocol::{HubMessage, Message};
 use crate::swim::Route;

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::config::limits;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::protocol::HubMessage;

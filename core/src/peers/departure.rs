@@ -12,7 +12,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::config::HubConfig;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::apart::LastCopies;
 use crate::peers::flapping::BackOff;

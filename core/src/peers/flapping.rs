@@ -8,7 +8,7 @@ use alloc::collections::BTreeMap;
 use core::time::Duration;
 
 use crate::config::limits;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Presence, Topology};

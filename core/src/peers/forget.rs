@@ -4,8 +4,8 @@
 use alloc::vec::Vec;
 use core::fmt;
 
+use crate::coordinator::Step;
 use crate::hook::HookEvent;
-use crate::hub::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;

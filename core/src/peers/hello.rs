@@ -1,7 +1,7 @@
 //! Hello messages, with which two members check that their hubs are compatible, and exchange their positions in each
 //! other's streams of changes.
 
-use crate::hub::Delivery;
+use crate::coordinator::Delivery;
 use crate::peers::Presence;
 use crate::peers::incarnations::Incarnation;
 use crate::peers::peer::Peer;

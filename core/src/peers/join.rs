@@ -7,7 +7,7 @@ use super::peer::Peer;
 use super::readiness::{NotReady, WasReady};
 use super::{Peers, Presence, SEARCH, Topology};
 use crate::config::{HubConfig, Migration};
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::protocol::{Phase, Standing};
 use crate::quorum::Quorum;

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::coordinator::Step;
 use crate::hook::HookEvent;
-use crate::hub::Step;
 use crate::id::{Boot, Member};
 use crate::protocol::{Attributes, Mark, Phase};
 use crate::settings::Difference;

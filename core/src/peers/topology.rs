@@ -4,7 +4,7 @@ use alloc::collections::BTreeMap;
 
 use super::Peers;
 use super::peer::Peer;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::view::View;

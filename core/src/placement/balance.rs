@@ -4,9 +4,9 @@
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, LoadBalancer};
+use crate::coordinator::Step;
 use crate::driver::{Effect, LoadSample};
 use crate::hook::HookEvent;
-use crate::hub::Step;
 use crate::id::NodeId;
 use crate::placement::Placement;
 use crate::protocol::HubMessage;

@@ -7,9 +7,9 @@ use core::time::Duration;
 use smol_str::SmolStr;
 
 use crate::config::{Migration, Model};
+use crate::coordinator::Step;
 use crate::driver::StopReason;
 use crate::hook::HookEvent;
-use crate::hub::Step;
 use crate::placement::Placement;
 use crate::protocol::{Act, RowState};
 use crate::registry::Key;

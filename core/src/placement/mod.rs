@@ -5,7 +5,7 @@
 //! |---|---|
 //! | `targets`, `decide` | pure functions: where the copies belong, and which grants bring them there |
 //! | `home` | gathers the claims, sends and withdraws grants |
-//! | `obey` | receives grants, and says which one `hub/reconcile.rs` carries out |
+//! | `obey` | receives grants, and says which one `coordinator/reconcile.rs` carries out |
 //! | `defer` | lets a busy instance defer its move |
 //! | `notice` | lets the user's handlers run before a move |
 //! | `grants` | the pending grants of the installed view |

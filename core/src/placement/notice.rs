@@ -5,9 +5,9 @@ use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
+use crate::coordinator::Step;
 use crate::driver::{Effect, StopReason};
 use crate::hook::TopologyChange;
-use crate::hub::Step;
 use crate::id::{ChildId, NodeId};
 use crate::placement::Placement;
 use crate::protocol::Act;

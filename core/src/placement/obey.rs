@@ -4,8 +4,8 @@
 use super::Placement;
 use super::grants::Received;
 use crate::config::Migration;
-use crate::hub::Step;
-use crate::hub::work::Work;
+use crate::coordinator::Step;
+use crate::coordinator::work::Work;
 use crate::id::NodeId;
 use crate::protocol::{Act, WireGrant};
 use crate::registry::{Dot, Key, Record, Row};

@@ -3,8 +3,8 @@
 use alloc::vec::Vec;
 
 use crate::config::{Distribution, limits};
-use crate::hub::Step;
-use crate::hub::work::Work;
+use crate::coordinator::Step;
+use crate::coordinator::work::Work;
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::placement::Placement;
 use crate::placement::moves::{Moving, Stage};

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 
 use super::{Quorum, Verdict};
 use crate::config::{Partition, limits};
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{HubId, Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;

@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 
 use super::Quorum;
 use super::switch::first_size;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Boot, Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;

@@ -3,7 +3,7 @@
 use alloc::vec::Vec;
 
 use super::{Answer, Confirm, Purpose, Quorum, Recovery, Verdict, tokens};
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::peer::Peer;

@@ -8,7 +8,7 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 
 use super::Quorum;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::peers::Topology;
 use crate::peers::incarnations::Incarnations;

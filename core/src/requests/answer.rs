@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use crate::config::HubConfig;
+use crate::coordinator::Step;
 use crate::driver::Reply;
-use crate::hub::Step;
 use crate::peers::peer::Peer;
 use crate::protocol::Phase;
 use crate::request::{OnFailure, StartError, StartOutcome, StopError};

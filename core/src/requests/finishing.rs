@@ -10,7 +10,7 @@ use core::time::Duration;
 
 use crate::calls::Calls;
 use crate::config::limits;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, Pid};
 use crate::peers::Topology;
 use crate::protocol::{HubMessage, WireGone};

@@ -12,8 +12,8 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::limits;
+use crate::coordinator::Step;
 use crate::driver::{CallKey, Effect, Reply};
-use crate::hub::Step;
 use crate::id::{ChildId, Kind, RequestId};
 use crate::protocol::{Decision, RowState};
 use crate::registry::{Key, Record};

@@ -1,6 +1,6 @@
 //! Open starts, stops and get-or-starts. Each has one deadline and gets exactly one answer.
 //!
-//! Requests decide what to declare and remove. `hub/requests.rs` makes those changes, and broadcasts them.
+//! Requests decide what to declare and remove. `coordinator/requests.rs` makes those changes, and broadcasts them.
 
 mod answer;
 mod copies;

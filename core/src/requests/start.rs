@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use smol_str::format_smolstr;
 
 use crate::config::{Distribution, limits};
+use crate::coordinator::Step;
 use crate::driver::Reply;
-use crate::hub::Step;
 use crate::id::{ChildId, NodeId};
 use crate::protocol::{Decision, Phase};
 use crate::registry::{Dot, Key, Record, Registry};

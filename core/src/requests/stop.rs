@@ -6,8 +6,8 @@ use alloc::vec::Vec;
 use smallvec::SmallVec;
 
 use crate::config::limits;
+use crate::coordinator::Step;
 use crate::driver::{Effect, Reply};
-use crate::hub::Step;
 use crate::id::{ChildId, NodeId, RequestId};
 use crate::peers::Topology;
 use crate::protocol::Phase;

@@ -12,7 +12,7 @@
 //! | `agree` | when a node adopts or writes a generation |
 //! | `orders` | how operators' orders override the configuration, and their form on the disk |
 //! | `command` | when an order begins and ends |
-//! | `switch` | a change of the effective settings, which `hub/settings.rs` carries to the other parts |
+//! | `switch` | a change of the effective settings, which `coordinator/settings.rs` carries to the other parts |
 //! | `report` | the report for operators |
 
 mod agree;

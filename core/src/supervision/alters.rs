@@ -5,8 +5,8 @@ use alloc::sync::Arc;
 use core::time::Duration;
 
 use crate::config::limits;
+use crate::coordinator::Step;
 use crate::driver::Effect;
-use crate::hub::Step;
 use crate::registry::Registry;
 use crate::spec::ChildSpec;
 use crate::supervision::Supervisor;

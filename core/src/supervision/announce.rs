@@ -5,9 +5,9 @@ use alloc::vec::Vec;
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
+use crate::coordinator::Step;
 use crate::driver::Effect;
 use crate::hook::{HookEvent, StartedChild};
-use crate::hub::Step;
 use crate::id::{ChildId, NodeId, Pid};
 use crate::registry::{Dot, Key, Registry, Row};
 use crate::site::Site;

@@ -3,9 +3,9 @@
 use smol_str::SmolStr;
 
 use crate::config::HubConfig;
+use crate::coordinator::{Step, bounded};
 use crate::driver::{ExitReason, StopReason};
 use crate::hook::HookEvent;
-use crate::hub::{Step, bounded};
 use crate::protocol::RowState;
 use crate::registry::{Dot, Key, Row};
 use crate::site::Site;

@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use smol_str::SmolStr;
 
-use crate::hub::{Step, bounded};
+use crate::coordinator::{Step, bounded};
 use crate::id::NodeId;
 use crate::registry::Key;
 use crate::supervision::Supervisor;

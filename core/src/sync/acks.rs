@@ -5,7 +5,7 @@
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::NodeId;
 use crate::ordered::OrderedSet;
 use crate::peers::Peers;

@@ -4,7 +4,7 @@
 use alloc::sync::Arc;
 
 use crate::config::HubConfig;
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::Peers;
 use crate::peers::peer::Peer;

@@ -4,7 +4,7 @@ use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::time::Duration;
 
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::Member;
 use crate::protocol::{Batch, Hello, HubMessage, Mark};
 use crate::registry::{HostIx, Registry};

@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::config::{HubConfig, limits};
-use crate::hub::Step;
+use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::{Peers, Presence};
 use crate::protocol::{HubMessage, Phase, WireAssign, WireContext, WireDot, WireEntry};

@@ -5,8 +5,8 @@
 use alloc::vec::Vec;
 
 use crate::config::HubConfig;
+use crate::coordinator::Step;
 use crate::hook::{HookEvent, TopologyChange};
-use crate::hub::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};

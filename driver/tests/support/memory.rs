@@ -5,8 +5,8 @@ use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::id::Addr;
-use process_hub::{Channel, ConnectError, Connection, Listener, Peer, Transport};
+use driver::core::id::Addr;
+use driver::{Channel, ConnectError, Connection, Listener, Peer, Transport};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream, ReadHalf, WriteHalf};
 use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;

@@ -10,9 +10,9 @@ mod runtime;
 
 use std::time::Duration;
 
-use process_hub::core::config::HubConfig;
-use process_hub::core::id::{ChildId, HubId, NodeId};
-use process_hub::{Child, ChildError, Context, Cookie, Hub, NodeHandle, NodeOptions};
+use driver::core::config::HubConfig;
+use driver::core::id::{ChildId, HubId, NodeId};
+use driver::{Child, ChildError, Context, Cookie, Hub, NodeHandle, NodeOptions};
 use serde::{Deserialize, Serialize};
 
 pub use memory::Network;
@@ -86,7 +86,7 @@ pub fn options(name: &str, join: &[&str]) -> NodeOptions {
 
 /// Starts a node on `network`. Its name is also its listen address.
 pub async fn node(network: &Network, name: &str, join: &[&str]) -> NodeHandle {
-    process_hub::start(options(name, join), TestRuntime::current(), network.clone()).await.unwrap()
+    driver::start(options(name, join), TestRuntime::current(), network.clone()).await.unwrap()
 }
 
 /// The default configuration of the hub `demo`.

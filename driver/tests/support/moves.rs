@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use process_hub::prelude::*;
+use driver::prelude::*;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use xxhash_rust::xxh3::xxh3_64_with_seed;

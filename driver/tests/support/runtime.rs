@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use process_hub::Runtime;
-use process_hub::core::Time;
+use driver::Runtime;
+use driver::core::Time;
 use tokio::time::Instant;
 
 /// A tokio runtime whose clock starts when this value is created. All `TestRuntime`s share one sequence of random

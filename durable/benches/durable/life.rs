@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use deadpool_postgres::Pool;
+use driver::{Hub, HubConfig, HubId, NodeHandle};
 use futures_util::future::join_all;
-use process_hub::{Hub, HubConfig, HubId, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::{AnyStore, Postgres, Sqlite};
 use process_hub_durable::{Budget, Log};

@@ -13,8 +13,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use deadpool_postgres::{Manager, Pool};
+use driver::{ChildError, Hub, HubConfig, HubId, NodeHandle};
 use futures_util::future::join_all;
-use process_hub::{ChildError, Hub, HubConfig, HubId, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::AnyStore;
 use process_hub_tcp::Node;
@@ -51,7 +51,7 @@ fn noise(seed: u64, len: usize) -> Vec<u8> {
 }
 
 fn scatter(number: u64, below: u64) -> u64 {
-    process_hub::core::hashing::stable_hash(&number.to_le_bytes()) % below
+    driver::core::hashing::stable_hash(&number.to_le_bytes()) % below
 }
 
 impl Durable for Document {
@@ -118,7 +118,7 @@ impl Cluster {
         let hub = hub.state_store(AnyStore::from_url(url).unwrap()).durable::<Document>().start().await.unwrap();
         hub.ready().await.unwrap();
         for id in (0..256).map(|shard| format!("document.shard.{shard}").parse().unwrap()) {
-            let is_placed = |why: process_hub::core::steering::Explanation| {
+            let is_placed = |why: driver::core::steering::Explanation| {
                 hub.child(&id).pid().map(|pid| pid.node) == why.owners.first().cloned()
             };
             while !hub.operator().explain(&id).await.is_ok_and(is_placed) {

@@ -1,6 +1,6 @@
 //! Searches among a million children, beside the same searches among 100,000.
 
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Index, Search};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use process_hub::{ChildId, HubConfig, HubId};
+use driver::{ChildId, HubConfig, HubId};
 use process_hub_durable::prelude::*;
 use process_hub_durable::simulation::{Holds, time_locks, without_audit};
 use process_hub_durable::store::{

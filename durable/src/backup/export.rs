@@ -1,17 +1,17 @@
 //! Reads children for an export.
 
 use bytes::Bytes;
-use process_hub::ChildId;
-use process_hub::core::hashing::stable_hash;
+use driver::ChildId;
+use driver::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, Found, INBOX, invalid};
-use crate::driver::one_each;
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, ExportPage, read_head, require_own_store};
 use crate::record::export::{Collector, End, Mark, Part, seal};
 use crate::record::{Record, decode_value, encode_value};
 use crate::store::{ListPage, StateStore, Version};
+use crate::tasks::one_each;
 
 /// A page ends once it has this many bytes, or has read this many ids.
 const PAGE_BYTES: usize = 4 << 20;

@@ -3,10 +3,9 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 
 use super::{Archive, Found, INBOX, Maintenance, invalid, refused};
-use crate::driver::{lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, Imported};
 use crate::machine::space;
@@ -15,6 +14,7 @@ use crate::record::export::{End, Mark, Part, area_of, unseal};
 use crate::record::import::{Present, Step, data};
 use crate::record::rows::Area;
 use crate::store::{RowWrite, StateStore, Version, Write, Written};
+use crate::tasks::{lock, one_each};
 
 /// The writes that one child still needs, and the version that the next expects.
 struct Writes {

@@ -2,8 +2,8 @@
 //! the format's number in one byte, the message encoded like format 3 of a record, and the same hash as a record has.
 
 use bytes::Bytes;
-use process_hub::ChildId;
-use process_hub::core::hashing::stable_hash;
+use driver::ChildId;
+use driver::core::hashing::stable_hash;
 
 use super::{Archive, RecordPage, VersionPage, invalid};
 use crate::error::DurableError;

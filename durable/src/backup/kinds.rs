@@ -3,10 +3,9 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use process_hub::{ChildId, Hub};
+use driver::{ChildId, Hub};
 
 use super::{Archive, INBOX, Maintenance, invalid};
-use crate::driver::{Node, is_label_of, is_name, is_shard, is_store_label, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, DurableHub, Erasure, require_own_store};
 use crate::index::Index;
@@ -14,6 +13,7 @@ use crate::machine::{Control, Mark, space};
 use crate::record::Record;
 use crate::record::rows::PREFIX;
 use crate::store::{ListPage, RowPage, RowRead, RowWrite, Select, StateStore, Write, Written};
+use crate::tasks::{DurableLayer, is_label_of, is_name, is_shard, is_store_label, one_each};
 
 /// How many rows one write of a purge removes.
 const PURGED_ROWS: usize = 1_024;
@@ -104,7 +104,7 @@ impl Archive {
 
     /// No node cleans up after these children, so their rows are removed here. Rule 30: a head is removed with its last
     /// rows. Until then it refuses calls, like the head of an unfinished import.
-    async fn purge_children(&self, node: &Node, kind: &str, mut ids: Vec<ChildId>) -> Result<(), DurableError> {
+    async fn purge_children(&self, node: &DurableLayer, kind: &str, mut ids: Vec<ChildId>) -> Result<(), DurableError> {
         let rows = self.store.rows().filter(|_| self.terms().has_rows);
         let unfinished = Record { is_importing: true, ..Record::default() }.row(true, 0);
         let index = Index::change(&Index::unknown(), &None).filter(|_| rows.is_some());
@@ -164,7 +164,7 @@ pub async fn retire(hub: &Hub, kind: &str) -> Result<usize, DurableError> {
 }
 
 /// This node's kinds, and the kinds that have shards.
-pub(super) fn declared_kinds(node: &Node) -> BTreeSet<String> {
+pub(super) fn declared_kinds(node: &DurableLayer) -> BTreeSet<String> {
     let mut kinds: BTreeSet<_> = node.state.names.iter().map(ToString::to_string).collect();
     let _ = node.layer.page(None, 0, |row| {
         kinds.extend(row.spec().filter(|spec| is_shard(spec)).map(|spec| spec.kind.to_string()));
@@ -174,7 +174,7 @@ pub(super) fn declared_kinds(node: &Node) -> BTreeSet<String> {
 }
 
 /// Fails unless the labels of every other node show its kinds. A node drops these labels when it loses its store.
-async fn require_known_kinds(node: &Node) -> Result<(), DurableError> {
+async fn require_known_kinds(node: &DurableLayer) -> Result<(), DurableError> {
     let checkup = node.layer.checkup().await;
     // The protocol of a node that is down counts as 0.
     if let Some(absent) = checkup.as_ref().and_then(|checkup| checkup.nodes_below(1).next()) {

@@ -3,16 +3,16 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{NodeId, Runtime};
+use driver::{NodeId, Runtime};
 
 use super::kinds::declared_kinds;
 use super::moving::Origin;
 use super::{Archive, INBOX, Maintenance};
-use crate::driver::{Node, is_shard, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::{Durables, require_own_store};
 use crate::machine::{LEASE, Mark};
 use crate::record::encode_value;
+use crate::tasks::{DurableLayer, is_shard, lock};
 
 /// How long the nodes may take to stop their shards. One that cannot reach the store needs 30 s.
 const STOPPING: Duration = Duration::from_secs(50);
@@ -142,7 +142,7 @@ impl Durables {
 }
 
 /// Fails if a node may be of a release that knows no maintenance. Once format 3 is enabled, a node that is down is not.
-async fn require_upgraded(node: &Node) -> Result<(), DurableError> {
+async fn require_upgraded(node: &DurableLayer) -> Result<(), DurableError> {
     let (members, may_extend) = (node.layer.hub().members(), node.terms().may_extend());
     let checkup = node.layer.checkup().await;
     let older = checkup.iter().flat_map(|checkup| checkup.nodes_below(Mark::Rows.protocol()).cloned());
@@ -157,7 +157,7 @@ async fn require_upgraded(node: &Node) -> Result<(), DurableError> {
 }
 
 /// A node that runs a shard.
-fn shard_host(node: &Node) -> Option<NodeId> {
+fn shard_host(node: &DurableLayer) -> Option<NodeId> {
     let mut host = None;
     let _ = node.layer.page(None, 0, |row| {
         if host.is_none() && row.spec().is_some_and(is_shard) {

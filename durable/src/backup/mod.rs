@@ -24,7 +24,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use process_hub::{ChildId, Runtime};
+use driver::{ChildId, Runtime};
 use rand::RngExt;
 use rand_chacha::ChaCha12Rng;
 
@@ -33,12 +33,12 @@ pub use self::inbox::INBOX;
 pub use self::kinds::retire;
 pub use self::maintenance::Pause;
 pub use self::snapshot::Snapshot;
-use crate::driver::{Node, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 pub use crate::machine::Maintenance;
 use crate::machine::{Mark, space};
 use crate::record::import::Terms;
 use crate::store::{AnyStore, Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, StoreId, Version};
+use crate::tasks::{DurableLayer, lock, one_each};
 use crate::wire::{Refusal, Why};
 
 /// A hub's children as they are stored, of any of its [kinds](Archive::kinds). No method wakes a child. Returned by
@@ -53,7 +53,7 @@ pub struct Archive {
 
 #[derive(Clone)]
 enum Via {
-    Node(Node),
+    Node(DurableLayer),
     /// The target of a move.
     Alone(Terms, Arc<Mutex<ChaCha12Rng>>),
 }
@@ -62,7 +62,7 @@ enum Via {
 type Found = Option<(Version, Bytes)>;
 
 impl Archive {
-    pub(crate) fn of(node: &Node) -> Self {
+    pub(crate) fn of(node: &DurableLayer) -> Self {
         let (store, hub) = (node.state.store.clone(), node.layer.hub().id().to_string());
         Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false }
     }
@@ -75,7 +75,7 @@ impl Archive {
         lock(&node.state.health).identity()
     }
 
-    fn node(&self) -> Option<&Node> {
+    fn node(&self) -> Option<&DurableLayer> {
         if let Via::Node(node) = &self.via { Some(node) } else { None }
     }
 

@@ -9,13 +9,13 @@ use rand_chacha::ChaCha12Rng;
 use serde::{Deserialize, Serialize};
 
 use super::{Archive, INBOX, Via, invalid};
-use crate::driver::{Node, lock, one_each};
 use crate::error::DurableError;
 use crate::machine::{CONTROL, Control, Maintenance};
 use crate::record::import::Terms;
 use crate::record::{decode_value, millis};
 use crate::simulation::Sizes;
 use crate::store::{AnyStore, StateStore, StoreId, Version, Write, Written};
+use crate::tasks::{DurableLayer, lock, one_each};
 
 /// The content of [`Pause::origin`](super::Pause::origin).
 #[derive(Serialize, Deserialize)]
@@ -27,7 +27,7 @@ pub(super) struct Origin {
 }
 
 impl Origin {
-    pub(super) fn new(node: &Node, control: Control) -> Self {
+    pub(super) fn new(node: &DurableLayer, control: Control) -> Self {
         let store = lock(&node.state.health).identity().map_or(0, |identity| identity.0);
         Self { cluster: node.layer.cluster().to_owned(), hub: node.layer.hub().id().to_string(), store, control }
     }

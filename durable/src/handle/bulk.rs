@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::{ChildId, layer};
 use futures_util::future::join_all;
-use process_hub::{ChildId, layer};
 use serde_json::{Map, Value};
 
 use super::Durables;

@@ -6,15 +6,15 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::core::hashing::stable_hash;
-use process_hub::{CallError, CallRefusal, Runtime};
+use driver::core::hashing::stable_hash;
+use driver::{CallError, CallRefusal, Runtime};
 use smol_str::SmolStr;
 
-use crate::driver::{Node, Payload, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Delivery, Maintenance};
 use crate::record::{Origin, Outcome, RequestId, Scheduled, millis};
 use crate::simulation::{Asked, CallName, Ended};
+use crate::tasks::{DurableLayer, Payload, lock};
 use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Refusal, Request, Stop, Why};
 
 /// For how long a request is repeated by default.
@@ -73,7 +73,7 @@ struct Awaited<'a> {
 }
 
 impl<'a> Awaited<'a> {
-    fn new(node: &'a Node, address: &'a Address) -> (Self, CallKey) {
+    fn new(node: &'a DurableLayer, address: &'a Address) -> (Self, CallKey) {
         let table = &node.state.numbers[node.state.config.stripe(address.shard)];
         let mut numbers = lock(table);
         let number = numbers.next;
@@ -97,7 +97,7 @@ impl Drop for Awaited<'_> {
     }
 }
 
-impl Node {
+impl DurableLayer {
     pub(super) async fn request(
         &self,
         address: &Address,

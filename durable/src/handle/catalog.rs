@@ -5,16 +5,16 @@ use std::fmt;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 
 use super::calling::{Ask, TIMEOUT};
 use crate::backup::Archive;
-use crate::driver::{Node, SHORTEST_KEYS, lock, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::spill::{Agenda, Names, names_from, request_name};
 use crate::record::{Record, RecordInfo, decode_value, millis};
 use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, Version};
+use crate::tasks::{DurableLayer, SHORTEST_KEYS, lock, one_each};
 use crate::wire::{Refusal, Why};
 
 /// The maximum number of ids that one listing returns.
@@ -28,7 +28,7 @@ pub(crate) const BATCH: usize = 64;
 ///
 /// A listing or an export is not a snapshot: it includes each child that exists throughout, as it was at some moment.
 #[derive(Clone)]
-pub struct Durables(Option<Node>);
+pub struct Durables(Option<DurableLayer>);
 
 /// A part of an export.
 #[derive(Clone, Debug, Default)]
@@ -54,22 +54,22 @@ pub struct Imported {
 }
 
 impl Durables {
-    pub(super) fn new(node: Option<Node>) -> Self {
+    pub(super) fn new(node: Option<DurableLayer>) -> Self {
         Self(node)
     }
 
-    pub(crate) fn node(&self) -> Option<&Node> {
+    pub(crate) fn node(&self) -> Option<&DurableLayer> {
         self.0.as_ref()
     }
 
     /// Whether calls through this node reach a node that can use the store. Unlike
-    /// [`Hub::readiness`](process_hub::Hub::readiness), this needs no quorum. A hub without durable kinds passes.
+    /// [`Hub::readiness`](driver::Hub::readiness), this needs no quorum. A hub without durable kinds passes.
     ///
     /// # Errors
     /// The reason why some or all calls would fail.
     pub fn readiness(&self) -> Result<(), DurableError> {
         let Some(node) = self.node() else { return Ok(()) };
-        if node.layer.hub().readiness() == Err(process_hub::NotReady::Leaving) {
+        if node.layer.hub().readiness() == Err(driver::NotReady::Leaving) {
             return Err(DurableError::new(ErrorKind::Closed, "this node leaves the hub: ask another node"));
         }
         require_own_store(node)?;
@@ -111,7 +111,7 @@ impl Durables {
     /// For how long the oldest alarm or unsent message of this node's children has been due.
     #[must_use]
     pub fn overdue(&self) -> Duration {
-        let alarms = self.0.iter().flat_map(Node::gauges).map(|gauges| gauges.overdue);
+        let alarms = self.0.iter().flat_map(DurableLayer::gauges).map(|gauges| gauges.overdue);
         alarms.fold(self.backlog().oldest_unsent, Duration::max)
     }
 
@@ -177,7 +177,7 @@ impl Durables {
     /// The node to which this one sends a child's calls, while they cannot go through its shard.
     #[doc(hidden)]
     #[must_use]
-    pub fn detour(&self, kind: &str, id: &ChildId) -> Option<process_hub::NodeId> {
+    pub fn detour(&self, kind: &str, id: &ChildId) -> Option<driver::NodeId> {
         let node = self.node()?;
         node.route(node.kind(kind).ok()?, id).detour
     }
@@ -230,12 +230,12 @@ impl Durables {
     }
 
     /// The node, if its store is open.
-    pub(crate) fn open_node(&self) -> Result<&Node, DurableError> {
+    pub(crate) fn open_node(&self) -> Result<&DurableLayer, DurableError> {
         let lacks = || DurableError::new(ErrorKind::UnknownKind, "the hub has no store: give it one");
         self.0.as_ref().ok_or_else(lacks).and_then(|node| require_open(node).map(|()| node))
     }
 
-    pub(super) fn address(&self, kind: &str, id: &str) -> Result<(Node, Address), DurableError> {
+    pub(super) fn address(&self, kind: &str, id: &str) -> Result<(DurableLayer, Address), DurableError> {
         let node = self.0.as_ref().ok_or_else(|| DurableError::unknown_kind(kind, &[]))?;
         let id = ChildId::new(id).map_err(|error| DurableError::new(ErrorKind::Invalid, error))?;
         Ok((node.clone(), Address::new(node.kind(kind)?, id)))
@@ -278,7 +278,7 @@ impl Durables {
     }
 
     /// The node and the index of a kind, if the node's store is open.
-    pub(super) fn with_store(&self, kind: &str) -> Result<(&Node, usize), DurableError> {
+    pub(super) fn with_store(&self, kind: &str) -> Result<(&DurableLayer, usize), DurableError> {
         let node = self.0.as_ref().ok_or_else(|| DurableError::unknown_kind(kind, &[]))?;
         let kind = node.kind(kind)?;
         require_open(node)?;
@@ -292,13 +292,13 @@ impl fmt::Debug for Durables {
     }
 }
 
-fn require_open(node: &Node) -> Result<(), DurableError> {
+fn require_open(node: &DurableLayer) -> Result<(), DurableError> {
     let health = lock(&node.state.health);
     health.failure().filter(|_| health.identity().is_none()).map_or(Ok(()), |error| Err(error.clone().into()))
 }
 
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
-pub(crate) fn require_own_store(node: &Node) -> Result<(), DurableError> {
+pub(crate) fn require_own_store(node: &DurableLayer) -> Result<(), DurableError> {
     node.state.other_store.map(DurableError::clone).map_or(Ok(()), Err)
 }
 
@@ -314,12 +314,12 @@ pub(crate) fn unreadable(refusal: Refusal) -> DurableError {
     DurableError::new(if refusal.why == Why::Newer { ErrorKind::Newer } else { ErrorKind::Unreadable }, refusal.text)
 }
 
-fn key(node: &Node, kind: usize, id: &ChildId) -> Key {
+fn key(node: &DurableLayer, kind: usize, id: &ChildId) -> Key {
     Key { space: node.state.config.kinds[kind].space.clone(), id: id.clone() }
 }
 
 pub(super) async fn load(
-    node: &Node,
+    node: &DurableLayer,
     kind: usize,
     ids: &[ChildId],
 ) -> Result<Vec<Option<(Version, Bytes)>>, DurableError> {

@@ -6,17 +6,17 @@ use std::marker::PhantomData;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
+use driver::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
 use serde::Serialize;
 
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
-use crate::driver::Node;
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::machine::{Address, Mark};
 use crate::messages::{MessageTo, QueryTo};
 use crate::record::request_digest;
+use crate::tasks::DurableLayer;
 use crate::wire::{MAX_MESSAGE, MAX_PRINCIPAL};
 
 /// Calls one durable child, on any node, and wakes it if it sleeps. Cheap to clone.
@@ -24,7 +24,7 @@ use crate::wire::{MAX_MESSAGE, MAX_PRINCIPAL};
 /// Each method retries its request until the timeout, even if the child moves, a node crashes or the store is down.
 /// Concurrent calls may be handled in any order.
 pub struct DurableRef<D> {
-    node: Node,
+    node: DurableLayer,
     address: Address,
     timeout: Duration,
     /// The digest from [`DurableRef::for_request`].
@@ -34,7 +34,7 @@ pub struct DurableRef<D> {
 }
 
 impl<D: Durable> DurableRef<D> {
-    pub(super) fn new(node: Node, address: Address) -> Self {
+    pub(super) fn new(node: DurableLayer, address: Address) -> Self {
         Self { node, address, timeout: TIMEOUT, request: None, extras: Extras::default(), kind: PhantomData }
     }
 

@@ -1,9 +1,9 @@
 //! Erases the children under a prefix. This node reads the store to find their data, and each child's host removes it.
 
 use bytes::Bytes;
+use driver::ChildId;
+use driver::layer::Position;
 use futures_util::future::join_all;
-use process_hub::ChildId;
-use process_hub::layer::Position;
 use serde::{Deserialize, Serialize};
 
 use super::Durables;
@@ -12,12 +12,12 @@ use super::catalog::{BATCH, read_head, require_own_store};
 use super::prefixes::as_id;
 use super::requests::require_protocol_6;
 use crate::backup::INBOX;
-use crate::driver::{Node, is_name};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Page};
 use crate::record::rows::{PREFIX, event_key};
 use crate::record::{Record, erased_row};
 use crate::store::ListPage;
+use crate::tasks::{DurableLayer, is_name};
 
 /// How many rows of keys one step names at most.
 const KEY_ROWS: usize = 256;
@@ -173,7 +173,7 @@ impl Durables {
     /// Counts a child if it has data, and erases that if `erases` is set.
     async fn visit(
         &self,
-        node: &Node,
+        node: &DurableLayer,
         kind: &str,
         id: &ChildId,
         body: Option<Bytes>,
@@ -213,7 +213,7 @@ impl Durables {
     }
 }
 
-impl Node {
+impl DurableLayer {
     async fn erase_step(&self, address: &Address, rows: Vec<Bytes>) -> Result<(), DurableError> {
         self.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF).await.map(drop)
     }

@@ -2,9 +2,9 @@
 
 use super::{Durables, Erasure, require_own_store};
 use crate::backup::INBOX;
-use crate::driver::Node;
 use crate::error::DurableError;
 use crate::store::inbox::{InboxBacklog, InboxChange, InboxMessage, InboxRead};
+use crate::tasks::DurableLayer;
 
 impl Durables {
     /// How many messages wait in the inbox, for each kind that has any.
@@ -45,12 +45,12 @@ impl Durables {
         Ok(self.inbox_node()?.change_inbox(&InboxChange::Drop(numbers.to_vec())).await?)
     }
 
-    fn inbox_node(&self) -> Result<&Node, DurableError> {
+    fn inbox_node(&self) -> Result<&DurableLayer, DurableError> {
         self.open_node().and_then(|node| require_own_store(node).map(|()| node))
     }
 }
 
-impl Node {
+impl DurableLayer {
     async fn inbox_page(
         &self,
         kind: Option<&str>,

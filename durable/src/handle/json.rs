@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::layer::{self, Position};
+use driver::layer::{self, Position};
 use serde_json::Value;
 
 use super::Durables;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::{ChildId, Runtime};
+use driver::{ChildId, Runtime};
 
 use super::Durables;
 use super::calling::{Ask, TIMEOUT};

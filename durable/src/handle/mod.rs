@@ -24,23 +24,23 @@ pub(crate) use calling::{LONGEST_ATTEMPT, Numbers};
 pub(crate) use catalog::{BATCH, read_head, require_own_store, unreadable};
 pub use catalog::{Durables, ExportPage, Imported};
 pub use child_ref::DurableRef;
+use driver::layer::Layer;
+use driver::{Hub, HubBuilder};
 pub use erasing::{Erasure, ErasurePage};
 pub use limits::ActivityInfo;
 pub use messages::{MessageBacklog, SenderPage};
-use process_hub::layer::Layer;
-use process_hub::{Hub, HubBuilder};
 pub use searching::Reindexed;
 
-use crate::driver::{Node, Setup, Shard, Typed};
 use crate::error::DurableError;
 use crate::kind::Durable;
 use crate::machine::Budget;
 use crate::store::{AnyStore, StateStore};
+use crate::tasks::{DurableLayer, Setup, Shard, Typed};
 
 mod sealed {
     pub trait Sealed {}
-    impl Sealed for process_hub::Hub {}
-    impl Sealed for process_hub::HubBuilder {}
+    impl Sealed for driver::Hub {}
+    impl Sealed for driver::HubBuilder {}
 }
 
 /// Adds durable children to a [`HubBuilder`].
@@ -91,6 +91,6 @@ pub trait DurableHub: sealed::Sealed {
 
 impl DurableHub for Hub {
     fn durables(&self) -> Durables {
-        Durables::new(Node::of(Layer::of(self)))
+        Durables::new(DurableLayer::of(Layer::of(self)))
     }
 }

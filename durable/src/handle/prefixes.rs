@@ -1,12 +1,12 @@
 //! Reads the records whose ids begin with a prefix. These reads go to the store, and wake no child.
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 
-use crate::driver::{Node, one_each};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::space;
 use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore};
+use crate::tasks::{DurableLayer, one_each};
 
 /// How many ids one page has at most.
 const PAGE: usize = 1_024;
@@ -17,7 +17,7 @@ pub(super) fn as_id(prefix: &str) -> Result<Option<ChildId>, DurableError> {
     (!prefix.is_empty()).then(|| ChildId::new(prefix)).transpose().map_err(invalid)
 }
 
-impl Node {
+impl DurableLayer {
     /// The next ids of a kind that begin with `prefix`. The first may be the prefix itself, which need not have a record.
     pub(super) async fn ids_under(
         &self,

@@ -2,11 +2,11 @@
 
 use super::Durables;
 use super::calling::{Ask, TIMEOUT};
-use crate::driver::Node;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Mark;
 use crate::record::spill::{names_from, request_name};
 use crate::record::{RequestId, Scheduled};
+use crate::tasks::DurableLayer;
 
 impl Durables {
     /// Removes a pending activity or ask, given its [id](crate::PendingInfo::id). **The child gets no result.** Returns
@@ -85,7 +85,7 @@ fn request_id(text: &str) -> Result<RequestId, DurableError> {
     RequestId::from_str_radix(text, 16).map_err(|_| DurableError::new(ErrorKind::Invalid, problem))
 }
 
-pub(super) fn require_protocol_6(node: &Node) -> Result<(), DurableError> {
+pub(super) fn require_protocol_6(node: &DurableLayer) -> Result<(), DurableError> {
     let problem = "this needs protocol 6 on all nodes: upgrade or forget the other nodes";
     if node.terms().mark < Mark::Six { Err(DurableError::new(ErrorKind::Store, problem)) } else { Ok(()) }
 }

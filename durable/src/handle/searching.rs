@@ -2,18 +2,18 @@
 
 use std::sync::Arc;
 
-use process_hub::{ChildId, Runtime};
+use driver::{ChildId, Runtime};
 use serde::{Deserialize, Serialize};
 
 use super::Durables;
 use super::calling::TIMEOUT;
 use super::catalog::{BATCH, load, require_own_store};
-use crate::driver::{Node, stored_control};
 use crate::error::{DurableError, ErrorKind};
 use crate::index::{Index, IndexVersions, Search, SearchPage};
 use crate::machine::{Address, Maintenance};
 use crate::record::Record;
 use crate::store::{IndexStore, RowWrite, StoreError, StoreTrouble, Write, Written};
+use crate::tasks::{DurableLayer, stored_control};
 
 /// How many children one step of a reindex looks at.
 const PAGE: usize = 1_024;
@@ -91,7 +91,7 @@ impl Durables {
         Ok(Reindexed { next: ids.get(PAGE - 1).cloned(), ..step })
     }
 
-    fn with_index(&self, name: &str) -> Result<(&Node, usize), DurableError> {
+    fn with_index(&self, name: &str) -> Result<(&DurableLayer, usize), DurableError> {
         let (node, kind) = self.with_store(name)?;
         require_own_store(node)?;
         if node.state.config.kinds[kind].index_version == 0 {
@@ -102,7 +102,7 @@ impl Durables {
     }
 }
 
-impl Node {
+impl DurableLayer {
     fn index_store(&self) -> Result<&dyn IndexStore, StoreError> {
         let lacks = || StoreError::new(StoreTrouble::Misconfigured, "`RowStore::index` gives no index");
         self.state.rows.as_ref().and_then(|rows| rows.index()).ok_or_else(lacks)

@@ -5,19 +5,19 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::layer::{Position, Task};
-use process_hub::{CallError, EventId, Runtime, Subscription};
+use driver::layer::{Position, Task};
+use driver::{CallError, EventId, Runtime, Subscription};
 use serde::de::DeserializeOwned;
 
 use super::Durables;
 use super::calling::TIMEOUT;
 use super::catalog::{require_own_store, unreadable};
-use crate::driver::{Node, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::Record;
 use crate::record::rows::{Name, PREFIX, event_key};
 use crate::store::{Loaded, Read, Select, Version};
+use crate::tasks::{DurableLayer, lock};
 
 /// How many stored events one read returns at most, and the pause after one that has failed.
 const PAGE: usize = 1_000;
@@ -59,7 +59,7 @@ impl Durables {
     }
 }
 
-impl Node {
+impl DurableLayer {
     pub(super) async fn subscribe<E>(
         &self,
         address: &Address,

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
-use process_hub::ChildId;
+use driver::ChildId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

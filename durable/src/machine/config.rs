@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::control::SLACK;

@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 /// How long the store may fail, or answer nothing.
 pub(crate) const SILENCE: Duration = Duration::from_secs(2);

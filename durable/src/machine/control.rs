@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use process_hub::ChildId;
-use process_hub::core::Time;
+use driver::ChildId;
+use driver::core::Time;
 use serde::{Deserialize, Serialize};
 
 use super::{Config, Now, Settings, space};
@@ -226,7 +226,7 @@ pub(crate) struct Controller {
 }
 
 impl Controller {
-    pub(crate) fn new(hub: &str, me: String) -> Result<Self, process_hub::IdError> {
+    pub(crate) fn new(hub: &str, me: String) -> Result<Self, driver::IdError> {
         let key = Key { space: space(hub, CONTROL.0), id: ChildId::new(CONTROL.1)? };
         Ok(Self { key, me, seen: None, stranger: (String::new(), 0, true), held: None, has_lost_limits: false })
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::Maintenance;
 use crate::store::{StoreError, StoreId, StoreTrouble};

@@ -19,7 +19,7 @@
 macro_rules! reached {
     ($limit:ident $(, if $condition:expr)?) => {
         #[cfg(test)]
-        crate::machine::life::limits::count(crate::machine::life::limits::Limit::$limit, &[$($condition)?]);
+        crate::machine::sim::limits::count(crate::machine::sim::limits::Limit::$limit, &[$($condition)?]);
     };
 }
 
@@ -30,13 +30,13 @@ mod contact;
 mod control;
 mod health;
 mod host;
-#[cfg(test)]
-mod life;
 mod paging;
 mod permits;
 pub(crate) mod relay;
 pub(crate) mod roster;
 mod scanner;
+#[cfg(test)]
+mod sim;
 #[cfg(test)]
 mod tests;
 mod throttle;
@@ -51,13 +51,13 @@ pub(crate) use config::{Config, KindConfig, Policy, Settings, space};
 pub(crate) use contact::{Contact, SILENCE};
 pub use control::Maintenance;
 pub(crate) use control::{CONTROL, Control, Controller, LEASE, Mark, Warning};
+use driver::ChildId;
+use driver::core::Time;
+use driver::layer::Position;
 pub(crate) use health::{Health, PROBE_EVERY, STAND_IN_LEASE};
 pub(crate) use host::{Gauges, Host, Input};
 pub(crate) use paging::{Changes, Page};
 pub(crate) use permits::{Permit, Runners};
-use process_hub::ChildId;
-use process_hub::core::Time;
-use process_hub::layer::Position;
 use smol_str::SmolStr;
 pub(crate) use vacating::Vacating;
 

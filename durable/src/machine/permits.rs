@@ -8,7 +8,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Mutex;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::throttle::Throttle;
 use super::{Address, Config, Settings};
@@ -247,7 +247,7 @@ impl Permits {
 
 #[cfg(test)]
 mod tests {
-    use process_hub::ChildId;
+    use driver::ChildId;
 
     use super::*;
 

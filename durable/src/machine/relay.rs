@@ -9,7 +9,7 @@ mod tests;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::{Config, Now};
 use crate::record::{Schedule, brief};

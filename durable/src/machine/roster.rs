@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::core::Time;
-use process_hub::core::hashing::{Ring, Spread, stable_hash};
-use process_hub::{ChildId, NodeId};
+use driver::core::Time;
+use driver::core::hashing::{Ring, Spread, stable_hash};
+use driver::{ChildId, NodeId};
 
 /// How long a shard may run nowhere before it gets a stand-in. An ordinary start or move is quicker.
 const VACANCY: Duration = Duration::from_millis(200);

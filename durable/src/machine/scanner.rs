@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::{Config, Now};
 use crate::record::millis;

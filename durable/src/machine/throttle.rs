@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use crate::requests::Rate;
 

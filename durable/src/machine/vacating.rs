@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 /// After this long without a move, the remaining shards count as staying.
 const STALL: Duration = Duration::from_secs(2);

@@ -13,7 +13,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use process_hub::core::hashing::stable_hash;
+use driver::core::hashing::stable_hash;
 use serde::de::{self, DeserializeOwned};
 
 use self::answers::Probe;

@@ -6,8 +6,8 @@
 
 use std::fmt;
 
-use process_hub::core::hashing::stable_hash;
-use process_hub::layer;
+use driver::core::hashing::stable_hash;
+use driver::layer;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Serialize};
 

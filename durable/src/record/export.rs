@@ -4,7 +4,7 @@
 //! Format 2 *seals* either form: `PHP`, the number 2, the hash of `KIND/ID` in eight bytes, and the record or part.
 
 use bytes::Bytes;
-use process_hub::core::hashing::stable_hash;
+use driver::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 
 use super::import::Terms;

@@ -13,8 +13,8 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub::core::hashing::stable_hash;
-use process_hub::layer;
+use driver::core::hashing::stable_hash;
+use driver::layer;
 use serde::de::DeserializeOwned;
 use serde::{Serialize, Serializer};
 use smol_str::SmolStr;

@@ -1,7 +1,7 @@
 //! Summaries of a record, for users and operators.
 
 use bytes::Bytes;
-use process_hub::{ChildId, layer};
+use driver::{ChildId, layer};
 use smol_str::SmolStr;
 
 use super::{Pending, Record, RequestId, Schedule, Sent, Stage};

@@ -36,8 +36,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::ChildId;
-use process_hub::layer::Position;
+use driver::ChildId;
+use driver::layer::Position;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

@@ -1,7 +1,7 @@
 //! A child's pending requests: its activities and asks, from the turn that makes one to the turn that handles its result.
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

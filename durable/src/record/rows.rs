@@ -18,7 +18,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub::layer::Position;
+use driver::layer::Position;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

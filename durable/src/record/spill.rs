@@ -19,7 +19,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub::core::hashing::stable_hash;
+use driver::core::hashing::stable_hash;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;
 

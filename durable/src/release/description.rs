@@ -72,7 +72,7 @@ impl Release {
             Problems(vec![Problem::new("the description", format!("{text}: let the last release write it again"))])
         };
         let last: Description = serde_json::from_str(last.trim_start_matches('\u{feff}')).map_err(|error| {
-            invalid(process_hub::layer::foreign(last.as_bytes()).map_or_else(|| error.to_string(), str::to_owned))
+            invalid(driver::layer::foreign(last.as_bytes()).map_or_else(|| error.to_string(), str::to_owned))
         })?;
         if last.format != FORMAT {
             return Err(invalid(format!("it has format {}, not {FORMAT}", last.format)));

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use process_hub::layer;
+use driver::layer;
 use serde::{Deserialize, Serialize};
 
 use super::shape::Shape;

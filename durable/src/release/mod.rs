@@ -14,14 +14,13 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use process_hub::layer;
+use driver::layer;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use self::compare::Fault;
 use self::shape::{Found, Given, Samples, Shape};
 pub use self::store::StoreCheck;
-use crate::driver::{AnyKind, Typed, read_state};
 use crate::index::{Declared, Index};
 use crate::kind::Durable;
 use crate::record::rows::Layout;
@@ -29,6 +28,7 @@ use crate::record::{State, encode_value, is_default};
 use crate::requests::{Activity, Results};
 use crate::rows::table::Table;
 use crate::rows::{Log, Map, MapKey};
+use crate::tasks::{AnyKind, Typed, read_state};
 
 /// The durable kinds of one release of your program.
 ///

@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use bytes::Bytes;
-use process_hub::ChildId;
+use driver::ChildId;
 
 use super::{Part, Problem, Problems, Release};
-use crate::driver::{one_each, stored_control};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::BATCH;
 use crate::machine::space;
@@ -16,6 +15,7 @@ use crate::record::rows::{Layout, Name};
 use crate::record::spill::{Item, is_item};
 use crate::record::{Keys, MAX_RECORD, Pending, Record, Sent, Stage, decode_value};
 use crate::store::{Key, ListPage, Listing, Loaded, Read, RowRead, StateStore};
+use crate::tasks::{one_each, stored_control};
 
 const ROWS_PER_READ: usize = 1_000;
 

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::{ChildId, Hub, MissingResource, layer};
 use futures_util::future::BoxFuture;
-use process_hub::{ChildId, Hub, MissingResource, layer};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use smol_str::SmolStr;

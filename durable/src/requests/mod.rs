@@ -8,7 +8,7 @@ mod limits;
 use std::fmt;
 
 use bytes::Bytes;
-use process_hub::{CodecError, layer};
+use driver::{CodecError, layer};
 use serde::de::DeserializeOwned;
 
 pub use self::activity::{Activity, ActivityError, Attempt};

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::{Bound, Deref, Range, RangeBounds, RangeInclusive};
 
-use process_hub::ChildError;
+use driver::ChildError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

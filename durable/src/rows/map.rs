@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use std::ops::{Bound, Deref, RangeBounds, RangeInclusive};
 
 use bytes::Bytes;
-use process_hub::ChildError;
+use driver::ChildError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 

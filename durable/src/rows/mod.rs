@@ -11,7 +11,7 @@ use std::fmt;
 use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
-use process_hub::layer;
+use driver::layer;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use smol_str::SmolStr;
@@ -20,13 +20,13 @@ pub use self::key::MapKey;
 pub use self::log::{Log, LogRef};
 pub use self::map::{Map, MapRef};
 use self::table::{Table, Versions};
-use crate::driver::{Reader, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::machine::{Changes, Page, Ran};
 use crate::record::Order;
 use crate::record::rows::{Bounds, Layout};
 use crate::store::{Entry, Select};
+use crate::tasks::{Reader, lock};
 use crate::wire::Refusal;
 
 const MAX_KEY: usize = 1 << 10;

@@ -3,8 +3,8 @@
 use std::fmt;
 use std::sync::Arc;
 
+use driver::ChildId;
 use futures_util::future::BoxFuture;
-use process_hub::ChildId;
 
 use super::{
     Due, ListPage, Listing, Loaded, Profile, Read, RowStore, Scan, StateStore, StoreError, StoreId, Write, Written,

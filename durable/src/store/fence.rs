@@ -3,7 +3,7 @@
 //!
 //! Rule 81: the fence is the due time of the hub's control record, so one write sets or ends both the mark and the fence.
 
-use process_hub::ChildId;
+use driver::ChildId;
 use smol_str::SmolStr;
 
 use super::{Key, StoreError, StoreTrouble};

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeInclusive};
 
+use driver::ChildId;
 use futures_util::future::BoxFuture;
-use process_hub::ChildId;
 use smol_str::SmolStr;
 
 use super::StoreError;
@@ -76,5 +76,5 @@ impl IndexPage {
 /// The name of the SQL index or trigger that tracks the heads of one space.
 #[cfg(any(feature = "sqlite", feature = "postgres"))]
 pub(super) fn tracker(space: &str) -> String {
-    format!("process_hub_indexed_{:016x}", process_hub::core::hashing::stable_hash(space.as_bytes()))
+    format!("process_hub_indexed_{:016x}", driver::core::hashing::stable_hash(space.as_bytes()))
 }

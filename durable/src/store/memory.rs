@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::future::ready;
 use std::sync::{Arc, Mutex, OnceLock};
 
+use driver::ChildId;
 use futures_util::future::BoxFuture;
-use process_hub::ChildId;
 
 use super::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, InboxTable};
 use super::index_table::IndexTable;
@@ -14,7 +14,7 @@ use super::{
     AnyStore, Due, IndexPage, IndexRead, IndexStore, Key, Listing, Loaded, Profile, Read, Row, RowPage, RowRead,
     RowStore, RowWrite, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version, Write, Written, fence,
 };
-use crate::driver::lock;
+use crate::tasks::lock;
 
 /// A store for tests, with rows and indexes. Clones share their contents, so several nodes in one process can use it, and
 /// a node can restart on it. **Everything is lost when the process ends.**

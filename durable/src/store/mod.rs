@@ -35,14 +35,14 @@ use std::time::Duration;
 
 pub use any::AnyStore;
 use bytes::Bytes;
+use driver::ChildId;
+use driver::core::hashing::stable_hash;
+use driver::layer::Symptom;
 pub use inbox::InboxStore;
 pub use index::{IndexPage, IndexRead, IndexStore};
 pub use memory::Memory;
 #[cfg(feature = "postgres")]
 pub use postgres::Postgres;
-use process_hub::ChildId;
-use process_hub::core::hashing::stable_hash;
-use process_hub::layer::Symptom;
 pub use rows::{Entry, RowPage, RowRead, RowStore, RowWrite, Select};
 #[cfg(feature = "s3")]
 pub use s3::S3;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Postgres;
 use serde::{Deserialize, Serialize};

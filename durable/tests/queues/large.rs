@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
+use driver::{ChildId, Hub, NodeHandle};
 use futures_util::future::{BoxFuture, join_all, join4};
-use process_hub::{ChildId, Hub, NodeHandle};
 use process_hub_durable::StateStore;
 use process_hub_durable::prelude::*;
 use process_hub_durable::simulation::without_audit;

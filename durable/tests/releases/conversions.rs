@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use process_hub::ChildError;
+use driver::ChildError;
 use process_hub_durable::prelude::*;
 use process_hub_durable::release::{Release, Types};
 use process_hub_durable::{Log, Map, OldState};

@@ -1,7 +1,7 @@
 //! A release adds an indexed name, and is rolled back.
 
-use process_hub::layer::Layer;
-use process_hub::{Hub, NodeHandle, Runtime};
+use driver::layer::Layer;
+use driver::{Hub, NodeHandle, Runtime};
 use process_hub_durable::prelude::*;
 use process_hub_durable::{ErrorKind, Index, Search, StateStore};
 use serde::{Deserialize, Serialize};

@@ -2,7 +2,7 @@
 
 use std::marker::PhantomData;
 
-use process_hub::Hub;
+use driver::Hub;
 use process_hub_durable::ErrorKind;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;

@@ -10,7 +10,7 @@ mod methods;
 mod requests;
 mod rows;
 
-use process_hub::{Hub, NodeHandle};
+use driver::{Hub, NodeHandle};
 use process_hub_durable::StateStore;
 use process_hub_durable::prelude::*;
 

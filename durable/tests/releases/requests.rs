@@ -3,7 +3,7 @@
 use std::marker::PhantomData;
 use std::time::Duration;
 
-use process_hub::Hub;
+use driver::Hub;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;
 use process_hub_durable::{Activity, ActivityError, Attempt, ErrorKind, PendingInfo, Results};

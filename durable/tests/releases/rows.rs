@@ -1,6 +1,6 @@
 //! Releases change the values and the keys of maps and logs.
 
-use process_hub::ChildError;
+use driver::ChildError;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Memory;
 use process_hub_durable::{ErrorKind, Log, Map, OldState};

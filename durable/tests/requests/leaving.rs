@@ -1,6 +1,6 @@
 //! Attempts on a node that leaves, drains or crashes. Their timeout is longer than any wait of these tests.
 
-use process_hub::NotReady;
+use driver::NotReady;
 
 use super::*;
 
@@ -108,7 +108,7 @@ async fn a_leave_that_would_lose_last_copies_interrupts_no_attempt() {
     let _outsider = node("n2", Some(&office.node)).await;
     until("the other node is up", async || !office.node.last_copies().await.unwrap().is_empty()).await;
     let refused = office.node.try_leave(Duration::from_secs(3)).await;
-    assert!(matches!(refused, Err(process_hub::LeaveError::LastCopies(_))), "{refused:?}");
+    assert!(matches!(refused, Err(driver::LeaveError::LastCopies(_))), "{refused:?}");
     office.outside.gate.add_permits(1);
     assert_eq!((office.results("a", 1).await, office.attempts()), (vec!["\"done\"".to_owned()], keys));
 }
@@ -118,7 +118,7 @@ async fn a_hurried_leave_does_not_wait_for_attempts() {
     let dir = TempDir::new().unwrap();
     let office = Office::open(&dir).await;
     office.begin("slow fine").await;
-    let layer = process_hub::layer::Layer::of(&office.hub);
+    let layer = driver::layer::Layer::of(&office.hub);
     let meanwhile = async {
         office.hub.readiness_when(|now| now == Err(NotReady::Leaving)).await.unwrap_err();
         assert!(!layer.has_begun_to_leave());

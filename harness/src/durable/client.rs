@@ -5,7 +5,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub::{ChildId, Runtime};
+use driver::{ChildId, Runtime};
 use process_hub_durable::{Durable, DurableError, DurableHub, DurableRef, ErrorKind, MessageTo, QueryTo, simulation};
 use rand::RngExt;
 

@@ -6,7 +6,7 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use process_hub::{ChildError, ChildId, Runtime};
+use driver::{ChildError, ChildId, Runtime};
 use process_hub_durable::DurableHub;
 use process_hub_durable::backup::{Archive, Maintenance};
 use process_hub_durable::simulation::{Tables, key, open_archive, receiver_of};

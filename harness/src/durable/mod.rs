@@ -13,7 +13,7 @@ mod unnoticed;
 
 use std::sync::Arc;
 
-use process_hub::{HubBuilder, Runtime};
+use driver::{HubBuilder, Runtime};
 use process_hub_durable::simulation::{Sizes, observe, unanswered};
 
 use self::store::Connection;

@@ -7,8 +7,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::{ChildId, Runtime};
 use futures_util::future::BoxFuture;
-use process_hub::{ChildId, Runtime};
 use process_hub_durable::ActivityError;
 use process_hub_durable::simulation::{Applied, Asked, Ended, Observer, Tables, epoch};
 use process_hub_durable::store::{

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
+use driver::core::spec::ChildSpec;
+use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 

@@ -5,8 +5,8 @@ use std::process::{Child as Process, ChildStdin, ChildStdout, Command, Stdio};
 use std::time::Instant;
 
 use bytes::Bytes;
-use process_hub::core::spec::ChildSpec;
-use process_hub::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
+use driver::core::spec::ChildSpec;
+use driver::{Child, ChildError, Context, Hub, NodeHandle, SpecExt, State};
 use process_hub_tcp::Node;
 use serde::{Deserialize, Serialize};
 

@@ -9,7 +9,7 @@ use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
 use std::sync::{Arc, Mutex};
 use std::thread::{self, JoinHandle};
 
-use process_hub::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
+use driver::saved::{SavedState, SavedStateStore, StateFile, StateFileError, StateWrite};
 use process_hub_core::id::HubId;
 
 use super::{DataDirError, UNFINISHED, check_place, file_name, last_writes, locked, sync_dir};

@@ -1,6 +1,6 @@
 //! A child that replies with the message that it received.
 
-use process_hub::{Child, ChildError, Context, Encoding};
+use driver::{Child, ChildError, Context, Encoding};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser};
 use serde_json::Value;
 

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::{Duration, SystemTime};
 
-use process_hub::{Channel, ConnectError, Connection, Peer, Transport};
+use driver::{Channel, ConnectError, Connection, Peer, Transport};
 use process_hub_core::id::Addr;
 use tokio::net::TcpStream;
 use tokio_rustls::rustls::pki_types::ServerName;
@@ -312,7 +312,7 @@ mod tests {
 
     use std::path::Path;
 
-    use process_hub::Listener;
+    use driver::Listener;
     use rcgen::string::Ia5String;
     use rcgen::{CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose as Usage, IsCa, KeyPair, SanType};
     use tempfile::TempDir;

@@ -5,7 +5,7 @@
 mod broken;
 mod on_smol;
 
-use process_hub::conformance::{self, Violations};
+use driver::conformance::{self, Violations};
 use process_hub_tcp::{Tcp, Tokio};
 
 #[tokio::test(flavor = "multi_thread")]

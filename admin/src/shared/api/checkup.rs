@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::SystemTime;
 
-use process_hub::layer::Symptom;
+use driver::layer::Symptom;
 use serde::{Deserialize, Serialize};
 
 use super::backup::Reason;

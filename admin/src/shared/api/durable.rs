@@ -1,7 +1,7 @@
 //! The JSON of the routes for durable children.
 
 use data_encoding::BASE64;
-use process_hub::ChildId;
+use driver::ChildId;
 use process_hub_durable::{Imported, PendingInfo};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;

@@ -2,7 +2,7 @@
 
 use std::io::{BufRead, Read};
 
-use process_hub::ChildId;
+use driver::ChildId;
 use serde::Deserialize;
 
 use crate::input::decode;

@@ -3,7 +3,7 @@
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use process_hub::ChildId;
+use driver::ChildId;
 use process_hub_durable::DurableError;
 use process_hub_durable::backup::Archive;
 use serde_json::Value;

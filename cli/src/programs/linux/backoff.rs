@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::ChildId;
+use driver::ChildId;
 use process_hub_core::Time;
 
 pub(super) const FIRST: Duration = Duration::from_secs(1);

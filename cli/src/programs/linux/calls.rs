@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use process_hub::{ChildError, Responder};
+use driver::{ChildError, Responder};
 use process_hub_core::config::limits;
 use process_hub_tcp::kinds::AnyJson;
 use serde_json::{Map, Value};

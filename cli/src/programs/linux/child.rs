@@ -5,8 +5,8 @@ use std::ffi::OsString;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use process_hub::layer::{Layer, Symptom};
-use process_hub::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
+use driver::layer::{Layer, Symptom};
+use driver::{Child, ChildError, ChildId, Context, Hub, NotReady, Runtime, StartCause, StopCause};
 use process_hub_core::Time;
 use process_hub_core::spec::Labels;
 use process_hub_tcp::kinds::AnyJson;

@@ -10,7 +10,7 @@ use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use process_hub::Hub;
+use driver::Hub;
 
 use crate::programs::allowed::Allowed;
 

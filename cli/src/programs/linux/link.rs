@@ -12,8 +12,8 @@ use std::process::Child;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use process_hub::layer::{Layer, Symptom};
-use process_hub::{ChildId, Hub, Runtime};
+use driver::layer::{Layer, Symptom};
+use driver::{ChildId, Hub, Runtime};
 use rustix::process::Pid;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf, pipe};

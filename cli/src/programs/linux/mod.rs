@@ -10,8 +10,8 @@ mod output;
 use std::sync::Arc;
 use std::time::Duration;
 
-use process_hub::layer::{Layer, Symptom};
-use process_hub::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
+use driver::layer::{Layer, Symptom};
+use driver::{ChildError, ChildSpec, Hub, HubBuilder, HubConfig, HubId, Runtime, SpecExt};
 use process_hub_admin::shared::SettingCheck;
 use process_hub_core::spec::Labels;
 

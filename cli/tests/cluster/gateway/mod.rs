@@ -10,7 +10,7 @@ mod types;
 
 use std::time::Duration;
 
-use process_hub::{Hub, HubConfig, NodeHandle, Publisher};
+use driver::{Hub, HubConfig, NodeHandle, Publisher};
 use process_hub_admin::gateway::{Exposed, Gateway, Grant, Tokens, Verb};
 use process_hub_client::{Client, Error};
 use process_hub_durable::Index;

@@ -1,6 +1,6 @@
 //! Routes with types: statuses, schemas, principals, and children that must exist.
 
-use process_hub::ChildError;
+use driver::ChildError;
 use process_hub_admin::gateway::schemars::JsonSchema;
 use process_hub_admin::gateway::{Endpoint, Fallback, Field, Public, schemars};
 use process_hub_client::{Call, Kind, Query};

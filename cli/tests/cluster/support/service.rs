@@ -7,7 +7,7 @@ use std::marker::PhantomData;
 use std::process::Command;
 use std::time::Duration;
 
-use process_hub::{Child, ChildError, Context, OldArgs, State};
+use driver::{Child, ChildError, Context, OldArgs, State};
 use process_hub_core::config::{HubConfig, Migration};
 use process_hub_tcp::Node;
 use process_hub_tcp::admin::Admin;

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::thread::{self, sleep};
 use std::time::{Duration, SystemTime};
 
+use driver::prelude::*;
 use metrics_exporter_prometheus::PrometheusBuilder;
-use process_hub::prelude::*;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::Sqlite;
 use process_hub_tcp::admin::Admin;

@@ -1,8 +1,8 @@
 //! Runs a single [`Hub`] against the model of its instances, for tests that bring their own network and schedule.
 
 use super::{Due, Instance, Instances};
+use crate::coordinator::{Hub, HubInput};
 use crate::driver::{Effect, Effects, Packet};
-use crate::hub::{Hub, HubInput};
 use crate::id::Member;
 use crate::protocol::{HubMessage, Message};
 use crate::time::Time;

@@ -1,8 +1,8 @@
 //! Tests of lease rounds on one node, `a`: inputs, and the exact messages that they cause.
 
 use super::*;
+use crate::coordinator::Step;
 use crate::driver::{Effect, Effects, Packet};
-use crate::hub::Step;
 use crate::peers::incarnations::Incarnations;
 use crate::peers::peer::Peer;
 use crate::peers::{Peers, Topology};

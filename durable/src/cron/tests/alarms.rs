@@ -2,7 +2,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
-use process_hub::ChildError;
+use driver::ChildError;
 use serde::{Deserialize, Serialize};
 
 use super::ms;

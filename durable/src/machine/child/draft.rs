@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::core::Time;
-use process_hub::layer::Position;
+use driver::core::Time;
+use driver::layer::Position;
 use smol_str::SmolStr;
 
 use super::inbox::Taken;

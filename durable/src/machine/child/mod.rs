@@ -49,7 +49,7 @@ mod waking;
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use self::activities::Claims;
 use self::audit::Audit;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::core::Time;
+use driver::core::Time;
 use smol_str::SmolStr;
 
 use super::{Child, Retry, Step};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::draft::Draft;
 use super::refilling::Wanted;

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::Step;
 use crate::machine::Delivery;

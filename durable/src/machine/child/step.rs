@@ -27,7 +27,7 @@ pub(in crate::machine) struct Shared {
     pub(in crate::machine) fetches: Batcher<RowRead>,
     pub(in crate::machine) writes: Batcher<RowWrite>,
     /// Whether a step may have freed a permit, or let a child wait for one.
-    pub(in crate::machine) needs_coordinator: bool,
+    pub(in crate::machine) needs_scheduler: bool,
 }
 
 pub(in crate::machine) struct Step<'a> {
@@ -55,7 +55,7 @@ impl<'a> Step<'a> {
     }
 
     pub(super) fn permits_mut(&mut self) -> Guard<'a, Permits> {
-        self.shared.needs_coordinator = true;
+        self.shared.needs_scheduler = true;
         Permits::at(self.permits, self.now.time)
     }
 

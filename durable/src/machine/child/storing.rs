@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use process_hub::core::Time;
+use driver::core::Time;
 
 use super::draft::{Draft, Stored};
 use super::slots::Deliveries;

@@ -7,13 +7,13 @@
 //! | part | holds | is locked |
 //! |---|---|---|
 //! | `stripe` | the awake children of some shards | for each step of such a child |
-//! | `coordinator` | the budget, timers, scans and batches of the node | for a batch, a wake or a tick; for each step while the node is near a limit |
-//! | `permits` | the limits of activities | by the coordinator, and by children with activities |
+//! | `scheduler` | the budget, timers, scans and batches of the node | for a batch, a wake or a tick; for each step while the node is near a limit |
+//! | `permits` | the limits of activities | by the scheduler, and by children with activities |
 //!
-//! A thread takes locks in the order coordinator, one stripe, permits. On one thread a host is deterministic.
+//! A thread takes locks in the order scheduler, one stripe, permits. On one thread a host is deterministic.
 
-mod coordinator;
 mod queue;
+mod scheduler;
 mod signals;
 mod stripe;
 mod usage;
@@ -22,9 +22,9 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub::core::Time;
+use driver::core::Time;
 
-use self::coordinator::Coordinator;
+use self::scheduler::Scheduler;
 use self::signals::Signals;
 use self::stripe::{Stripe, Urgency};
 use self::usage::Usage;
@@ -87,7 +87,7 @@ pub(crate) struct Gauges {
 #[derive(Debug)]
 pub(crate) struct Host {
     config: Config,
-    coordinator: Mutex<Coordinator>,
+    scheduler: Mutex<Scheduler>,
     stripes: Vec<Mutex<Stripe>>,
     permits: Mutex<Permits>,
     signals: Signals,
@@ -112,7 +112,7 @@ impl Host {
     pub(crate) fn new(config: Config, seed: [u8; 32]) -> Self {
         invariant!((1..=64).contains(&config.sizes.stripes) && config.kinds.len() <= 64, "a set has only 64 bits");
         Self {
-            coordinator: Mutex::new(Coordinator::new(&config)),
+            scheduler: Mutex::new(Scheduler::new(&config)),
             stripes: (0..config.sizes.stripes).map(|index| Mutex::new(Stripe::new(index, &config, seed))).collect(),
             permits: Mutex::new(Permits::new(&config)),
             signals: Signals::new(),
@@ -180,7 +180,7 @@ impl Host {
                 permits.release(permit);
             }),
             Input::Referred(permit) => self.coordinate(cx, |_, cx| cx.permits().release(permit)),
-            Input::Tick => self.coordinate(cx, Coordinator::tick),
+            Input::Tick => self.coordinate(cx, Scheduler::tick),
         }
     }
 
@@ -188,21 +188,21 @@ impl Host {
         lock(&self.stripes[self.config.stripe(shard)])
     }
 
-    /// Makes a change under the coordinator's lock, and begins all work that can begin then.
+    /// Makes a change under the scheduler's lock, and begins all work that can begin then.
     fn coordinate<'a>(
         &self,
         cx: &mut Context<'a>,
-        change: impl FnOnce(&mut Coordinator, &mut Context<'a>),
+        change: impl FnOnce(&mut Scheduler, &mut Context<'a>),
     ) -> Option<Time> {
-        let mut coordinator = lock(&self.coordinator);
-        cx.now = cx.now.or_later(coordinator.now);
-        coordinator.now = cx.now;
-        coordinator.collect(self);
-        change(&mut coordinator, cx);
-        coordinator.advance(cx)
+        let mut scheduler = lock(&self.scheduler);
+        cx.now = cx.now.or_later(scheduler.now);
+        scheduler.now = cx.now;
+        scheduler.collect(self);
+        change(&mut scheduler, cx);
+        scheduler.advance(cx)
     }
 
-    /// Rule 120: far from all limits, no check of the coordinator could refuse a call.
+    /// Rule 120: far from all limits, no check of the scheduler could refuse a call.
     fn call(&self, address: &Address, id: CallId, request: Request, cx: &mut Context<'_>) -> Option<Time> {
         if self.signals.is_tight.get() {
             return self.coordinate(cx, |it, cx| it.call(address, id, request, cx));
@@ -230,18 +230,18 @@ impl Host {
     /// The caller must end the batch with [`Host::coordinate`].
     fn pass_in_batch(&self, address: &Address, event: Event, cx: &mut Context<'_>) {
         if self.pass(self.stripe(address.shard), address, event, cx) == Urgency::Now {
-            let mut coordinator = lock(&self.coordinator);
-            coordinator.collect(self);
-            coordinator.signal(self);
+            let mut scheduler = lock(&self.scheduler);
+            scheduler.collect(self);
+            scheduler.signal(self);
         }
     }
 
     /// When the host next needs [`Input::Tick`].
     #[cfg(test)]
     pub(crate) fn deadline(&self, now: Now) -> Option<Time> {
-        let mut coordinator = lock(&self.coordinator);
-        coordinator.collect(self);
-        coordinator.deadline(self, now)
+        let mut scheduler = lock(&self.scheduler);
+        scheduler.collect(self);
+        scheduler.deadline(self, now)
     }
 
     /// Whether the children of these shards have finished their calls and writes.
@@ -250,12 +250,12 @@ impl Host {
     }
 
     pub(crate) fn is_hosted(&self, kind: usize, shard: u8) -> bool {
-        lock(&self.coordinator).is_hosted(kind, shard)
+        lock(&self.scheduler).is_hosted(kind, shard)
     }
 
     pub(crate) fn hosted_shards(&self, kind: usize) -> usize {
-        let coordinator = lock(&self.coordinator);
-        (0..=u8::MAX).filter(|shard| coordinator.is_hosted(kind, *shard)).count()
+        let scheduler = lock(&self.scheduler);
+        (0..=u8::MAX).filter(|shard| scheduler.is_hosted(kind, *shard)).count()
     }
 
     /// Whether all work of a kind has moved to other nodes, apart from running attempts.
@@ -284,11 +284,11 @@ impl Host {
     }
 
     pub(crate) fn settings(&self) -> Arc<Settings> {
-        lock(&self.coordinator).settings.clone()
+        lock(&self.scheduler).settings.clone()
     }
 
     pub(crate) fn gauges(&self, now: Now, kind: usize) -> Gauges {
-        let (overdue, backlog) = lock(&self.coordinator).arrears(now, kind);
+        let (overdue, backlog) = lock(&self.scheduler).arrears(now, kind);
         let usage = self.usage(|stripe| stripe.kinds[kind].current);
         Gauges { awake: usage.awake, bytes: usage.bytes, overdue, backlog }
     }

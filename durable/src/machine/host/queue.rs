@@ -88,7 +88,7 @@ impl Timers {
 
 #[cfg(test)]
 mod tests {
-    use process_hub::ChildId;
+    use driver::ChildId;
 
     use super::*;
 

@@ -1,12 +1,12 @@
-//! The flags through which a stripe learns, without a lock, whether the coordinator needs its news now.
+//! The flags through which a stripe learns, without a lock, whether the scheduler needs its news now.
 //!
-//! Rule 121: a stripe first marks its news, and then reads the flags. The coordinator first raises a flag, and then looks
+//! Rule 121: a stripe first marks its news, and then reads the flags. The scheduler first raises a flag, and then looks
 //! for marks. All accesses have one order, so at least one of the two sees the other's write.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::sync::atomic::{AtomicBool, AtomicU64};
 
-use process_hub::core::Time;
+use driver::core::Time;
 
 #[derive(Debug)]
 pub(super) struct Flag(AtomicBool);
@@ -25,7 +25,7 @@ impl Flag {
 #[derive(Debug)]
 #[repr(align(128))]
 pub(super) struct Signals {
-    /// Whether the node is near a limit, so that each step goes through the coordinator.
+    /// Whether the node is near a limit, so that each step goes through the scheduler.
     pub(super) is_tight: Flag,
     /// Whether the busy children alone take more memory than the budget.
     pub(super) is_over_budget: Flag,

@@ -1,11 +1,11 @@
 //! The awake children of some shards, behind one lock. A stripe decides nothing for the node. It keeps the results of
-//! its children's steps as *news*, until the coordinator collects them.
+//! its children's steps as *news*, until the scheduler collects them.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::ChildId;
-use process_hub::core::Time;
+use driver::ChildId;
+use driver::core::Time;
 use rand::SeedableRng;
 use rand_chacha::ChaCha12Rng;
 
@@ -19,7 +19,7 @@ use crate::machine::scanner::horizon_ms;
 use crate::machine::{Address, Config, Effect, Note, Now, Runners, Settings};
 use crate::record::Backlog;
 
-/// How soon the coordinator needs a stripe's news.
+/// How soon the scheduler needs a stripe's news.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Urgency {
     /// With the answer to a batch under way, or with the planned tick.
@@ -38,7 +38,7 @@ pub(super) struct Schedule {
     pub(super) is_hosted: bool,
 }
 
-/// A usage, and its value when the coordinator last collected it.
+/// A usage, and its value when the scheduler last collected it.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tally {
     pub(super) current: Usage,
@@ -89,7 +89,7 @@ impl Stripe {
             reads: Batcher::new(),
             fetches: Batcher::new(),
             writes: Batcher::new(),
-            needs_coordinator: false,
+            needs_scheduler: false,
         };
         Self {
             index,
@@ -167,7 +167,7 @@ impl Stripe {
         child.step(event, &mut step);
         (cx.while_locked)(&mut cx.effects[first_effect..]);
         // The referral of a child that has moved waits until the child is settled.
-        self.shared.needs_coordinator |= !is_hosted;
+        self.shared.needs_scheduler |= !is_hosted;
         let config = &self.shared.config;
         if child.wants_room() && !wanted_room {
             self.loading.push(address.clone());
@@ -211,12 +211,12 @@ impl Stripe {
         self.changed_kinds |= 1 << kind;
     }
 
-    /// Ends a step that has run without the coordinator.
+    /// Ends a step that has run without the scheduler.
     pub(super) fn announce(&mut self, signals: &Signals) -> Urgency {
         if !std::mem::replace(&mut self.is_marked, true) {
             signals.mark(self.index);
         }
-        let (Shared { config, reads, fetches, writes, needs_coordinator, .. }, total) = (&self.shared, &self.total);
+        let (Shared { config, reads, fetches, writes, needs_scheduler, .. }, total) = (&self.shared, &self.total);
         if signals.is_tight.get() || total.current.has_outgrown(&total.reported, config) {
             return Urgency::Now;
         }
@@ -225,20 +225,19 @@ impl Stripe {
         let tick_at = signals.tick_at();
         let is_unplanned = [self.ticks.first(), self.idle.first()].into_iter().flatten().any(|at| at < tick_at);
         let has_work = !self.loading.is_empty() || !self.schedules.is_empty() || tick_at <= self.now.time;
-        if may_send || is_unplanned || has_work || *needs_coordinator || total.current.has_other_slots(&total.reported)
-        {
+        if may_send || is_unplanned || has_work || *needs_scheduler || total.current.has_other_slots(&total.reported) {
             return Urgency::AfterStep;
         }
         Urgency::Later
     }
 
-    /// Calls `report` with each kind whose usage may have changed, and with that usage before and after. The coordinator
+    /// Calls `report` with each kind whose usage may have changed, and with that usage before and after. The scheduler
     /// must take all other news too.
     pub(super) fn report(&mut self, mut report: impl FnMut(usize, Usage, Usage)) {
         for kind in ones(std::mem::take(&mut self.changed_kinds)) {
             let Tally { current, reported } = &mut self.kinds[kind];
             report(kind, std::mem::replace(reported, *current), *current);
         }
-        (self.total.reported, self.is_marked, self.shared.needs_coordinator) = (self.total.current, false, false);
+        (self.total.reported, self.is_marked, self.shared.needs_scheduler) = (self.total.current, false, false);
     }
 }

@@ -1,4 +1,4 @@
-//! The limits of a node hold for all its stripes together, and no stripe keeps news that the coordinator needs.
+//! The limits of a node hold for all its stripes together, and no stripe keeps news that the scheduler needs.
 
 use std::sync::Barrier;
 
@@ -107,7 +107,7 @@ fn a_call_that_expires_before_the_planned_tick_gets_its_own() {
 }
 
 #[test]
-fn calls_to_awake_children_take_the_coordinator_only_for_their_batches() {
+fn calls_to_awake_children_take_the_scheduler_only_for_their_batches() {
     let mut bench = striped(|_| {});
     ids().iter().for_each(|id| bench.wake(id));
     let ((), holds) = crate::locks::time_locks(|| {
@@ -116,7 +116,7 @@ fn calls_to_awake_children_take_the_coordinator_only_for_their_batches() {
             bench.ran(id, 1, Vec::new());
         }
     });
-    let shared = holds.iter().filter(|((name, _), _)| name.ends_with("Coordinator"));
+    let shared = holds.iter().filter(|((name, _), _)| name.ends_with("Scheduler"));
     assert_eq!(shared.map(|(_, (count, _))| *count).collect::<Vec<_>>(), [1]);
 }
 

@@ -20,8 +20,8 @@ use std::fmt::Debug;
 use std::hash::BuildHasher;
 
 use bytes::Bytes;
+use driver::ChildId;
 use futures_util::future::join_all;
-use process_hub::ChildId;
 use smol_str::{SmolStr, format_smolstr};
 
 use super::{Key, Row, StateStore, StoreError, StoreId, StoreTrouble, Version, Write};

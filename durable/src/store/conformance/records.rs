@@ -1,7 +1,7 @@
 //! Conditional writes, listings and scans of records.
 
+use driver::ChildId;
 use futures_util::future::join_all;
-use process_hub::ChildId;
 
 use super::{Checked, Space, equal, random, row};
 use crate::record::MAX_RECORD;

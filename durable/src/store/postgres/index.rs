@@ -11,10 +11,10 @@ use tokio_postgres::error::SqlState;
 use super::connection::Parameter;
 use super::probe::ONE_AT_A_TIME;
 use super::{Postgres, column, signed};
-use crate::driver::lock;
 use crate::index::IndexValue;
 use crate::store::index::tracker;
 use crate::store::{IndexPage, IndexRead, IndexStore, StoreError};
+use crate::tasks::lock;
 
 const TABLE: &str = "ALTER TABLE process_hub_children ADD COLUMN IF NOT EXISTS indexed bigint NOT NULL DEFAULT 0; \
     CREATE TABLE IF NOT EXISTS process_hub_index (space text COLLATE \"C\", id text COLLATE \"C\", \

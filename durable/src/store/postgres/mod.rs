@@ -23,7 +23,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use process_hub::ChildId;
+use driver::ChildId;
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 

@@ -2,7 +2,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 
-use process_hub::ChildId;
+use driver::ChildId;
 
 use super::Postgres;
 use super::history::Counter;

@@ -10,8 +10,8 @@
 
 use bytes::{Buf, BufMut, Bytes};
 use data_encoding::HEXLOWER;
-use process_hub::ChildId;
-use process_hub::core::hashing::stable_hash;
+use driver::ChildId;
+use driver::core::hashing::stable_hash;
 
 use crate::store::identity::Description;
 use crate::store::{Due, Key, Version};

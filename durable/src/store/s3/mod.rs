@@ -20,9 +20,9 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::ChildId;
 use futures_util::future::{join_all, ready, try_join_all};
 use futures_util::{StreamExt, TryStreamExt};
-use process_hub::ChildId;
 
 use self::bucket::{Bucket, Tag};
 use self::layout::{HEADER, Header, Marker, Standing};
@@ -31,8 +31,8 @@ use super::{
     Due, Key, ListPage, Listing, Loaded, Profile, Read, Scan, StateStore, StoreError, StoreId, StoreTrouble, Version,
     Write, Written,
 };
-use crate::driver::lock;
 use crate::record::MAX_ENCODED;
+use crate::tasks::lock;
 
 const DESCRIPTION: &str = "store";
 /// The most bytes read of a record's object. This exceeds any valid record, so an oversized one is detected without

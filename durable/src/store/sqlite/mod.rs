@@ -9,7 +9,7 @@ use std::fmt;
 use std::path::Path;
 use std::sync::Arc;
 
-use process_hub::ChildId;
+use driver::ChildId;
 use rusqlite::{Connection, OptionalExtension, TransactionBehavior, params};
 
 use self::database::{Database, begin_reads};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use driver::{ChildId, layer};
 use futures_util::future::BoxFuture;
-use process_hub::{ChildId, layer};
 use process_hub_durable::simulation::{self, First, InboxChange, InboxRead};
 use process_hub_durable::store::{InboxStore, StoreError};
 use process_hub_durable::{Durable, InboxBacklog, InboxMessage, Outgoing};

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
-use process_hub::ChildError;
+use driver::ChildError;
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Activity, ActivityError, Attempt, Results};
 use serde::{Deserialize, Serialize};

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use clap::Parser;
-use process_hub::prelude::*;
+use driver::prelude::*;
 use process_hub_durable::Budget;
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::AnyStore;

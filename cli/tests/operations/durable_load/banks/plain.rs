@@ -5,7 +5,7 @@ mod node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::{ChildError, Publisher};
+use driver::{ChildError, Publisher};
 use process_hub_durable::prelude::*;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

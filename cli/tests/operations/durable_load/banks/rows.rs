@@ -6,7 +6,7 @@ mod node;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use process_hub::prelude::*;
+use driver::prelude::*;
 use process_hub_durable::prelude::*;
 use process_hub_durable::{Log, Map, Rows};
 use serde::{Deserialize, Serialize};

@@ -17,7 +17,7 @@ mod writes;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use process_hub::core::Time;
+use driver::core::Time;
 use smol_str::SmolStr;
 
 use self::writes::{Changes, Fate};

@@ -1,0 +1,192 @@
+//! Read-only queries: operators' settings, the reasons for a child's placement, and the moves that a change would
+//! cause.
+
+use alloc::vec::Vec;
+
+use crate::config::Distribution;
+use crate::coordinator::Hub;
+use crate::id::{Boot, ChildId, NodeId};
+use crate::peers::apart::Mismatch;
+use crate::protocol::{Attributes, Phase, RowState};
+use crate::registry::{Key, RangeStart, Record};
+use crate::steering::{Change, Copy, Explanation, Move, NodeSteering, Obstacle, Plan, Rule, SteerError, Steering};
+use crate::time::Time;
+use crate::view::{Members, Seat, View};
+
+impl Hub {
+    /// Operators' placement settings, as this node knows them.
+    #[must_use]
+    pub fn steering(&self) -> Steering {
+        let nodes = self.view.members().iter().map(|(node, seat)| {
+            let Attributes { weight, labels, cordoned, draining, .. } = seat.attributes.clone();
+            (node.clone(), NodeSteering { weight, labels, cordoned, draining })
+        });
+        Steering { paused: self.placement.is_paused(), nodes: nodes.collect() }
+    }
+
+    /// Why a child is where it is, as this node sees it. Changes nothing.
+    ///
+    /// # Errors
+    /// [`SteerError::NotFound`] if the registry has neither a spec nor a running instance of the child.
+    pub fn explain(&self, id: &ChildId) -> Result<Explanation, SteerError> {
+        let key = Key::new(id);
+        let record = self.registry.record(&key).ok_or_else(|| SteerError::NotFound(id.clone()))?;
+        let owners = match record.subject(&key) {
+            Some(subject) => self.view.owners(&subject).into_iter().cloned().collect(),
+            None => Vec::new(),
+        };
+        let seen = record.rows().iter().filter(|row| self.registry.is_visible(row.host) && !row.is_waiting());
+        let copies: Vec<Copy> = seen
+            .map(|row| Copy { pid: self.registry.pid(row), role: row.role, serves: row.state == RowState::Running })
+            .collect();
+        let obstacles = self.obstacles(&key, record, &owners, &copies);
+        Ok(Explanation { id: id.clone(), rule: self.rule(&key, record), owners, copies, obstacles })
+    }
+
+    fn rule(&self, key: &Key, record: &Record) -> Rule {
+        let assigned = record.winner().and_then(|start| start.assigned.as_deref());
+        let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
+        let avoided = |node: &NodeId| {
+            assigned.filter(|assigned| !assigned.nodes.contains(node))?;
+            Some((node.clone(), self.placement.failing_on(site!(self), node, key)?.reason().clone()))
+        };
+        let avoided: Vec<_> = self.view.members().keys().filter_map(avoided).collect();
+        match (&self.config.distribution, assigned) {
+            (_, Some(assigned)) if !avoided.is_empty() => {
+                Rule::Avoiding { nodes: assigned.nodes.clone(), by: assigned.by.clone(), avoided }
+            }
+            (Distribution::ConsistentHashing, None) => Rule::Ring { hash: key.hash },
+            (Distribution::Guided, Some(assigned)) if assigned.version == 0 => Rule::Mapping(assigned.nodes.clone()),
+            (Distribution::CentralizedLoadBalancer(_), Some(assigned)) => Rule::Balancer(assigned.nodes.clone()),
+            (_, Some(assigned)) => Rule::Assigned { nodes: assigned.nodes.clone(), by: assigned.by.clone() },
+            (Distribution::CentralizedLoadBalancer(_), None) => Rule::Unassigned,
+            (_, None) => Rule::Other,
+        }
+    }
+
+    fn obstacles(&self, key: &Key, record: &Record, owners: &[NodeId], copies: &[Copy]) -> Vec<Obstacle> {
+        let apart = self.mismatches().into_iter();
+        let mut obstacles: Vec<Obstacle> =
+            apart.map(|Mismatch { member, fields }| Obstacle::OtherSettings { node: member.node, fields }).collect();
+        if !record.is_declared() {
+            return obstacles;
+        }
+        let misplaced: Vec<&NodeId> =
+            copies.iter().map(|copy| &copy.pid.node).filter(|node| !owners.contains(node)).collect();
+        let missing: Vec<&NodeId> =
+            owners.iter().filter(|owner| !copies.iter().any(|copy| copy.serves && copy.pid.node == **owner)).collect();
+        if self.quorum.is_locked() {
+            obstacles.push(Obstacle::Locked);
+        }
+        if owners.is_empty() {
+            obstacles.push(Obstacle::NoOwner);
+        }
+        if misplaced.is_empty() && missing.is_empty() {
+            return obstacles;
+        }
+        if !self.view.is_complete() {
+            obstacles.push(Obstacle::ViewIncomplete(self.view.silent(&self.peers, &self.settings).cloned().collect()));
+        }
+        if self.placement.is_paused() && !misplaced.is_empty() {
+            obstacles.push(Obstacle::Paused);
+        }
+        let failed = self.supervisor.last_failure(key).filter(|(node, _)| self.view.members().contains_key(node));
+        let unable = missing.iter().copied().filter(|owner| failed.is_none_or(|(node, _)| node != *owner));
+        let unable =
+            unable.filter_map(|owner| Some((owner, self.placement.unfit_on(site!(self), owner, key)?.reason())));
+        for (node, reason) in failed.map(|(node, reason)| (node, reason)).into_iter().chain(unable) {
+            obstacles.push(Obstacle::Failed { node: node.clone(), reason: reason.clone() });
+        }
+        if let Some((to, reason)) = self.supervisor.failed_handover(key).filter(|(to, _)| missing.contains(&to)) {
+            obstacles.push(Obstacle::HandoverFailed { node: to.clone(), reason: reason.clone() });
+        }
+        obstacles.extend(misplaced.into_iter().cloned().map(Obstacle::Occupied));
+        if self.supervisor.is_held(key) {
+            let runs = record.mine().is_some_and(|mine| mine.state == RowState::Running);
+            obstacles.push(if runs { Obstacle::Deferred } else { Obstacle::BackOff });
+        } else if record.mine().is_some_and(|mine| self.placement.holds_move(mine.sequence)) {
+            obstacles.push(Obstacle::Deferred);
+        }
+        if self.migrations.waits(key) {
+            obstacles.push(Obstacle::Queued);
+        }
+        obstacles.extend(missing.into_iter().cloned().map(Obstacle::Starting));
+        obstacles
+    }
+
+    /// Lists the moves that a membership change would cause, as this node sees it. Changes nothing. The cost grows with
+    /// the number of moves, or with the number of all children if owners depend on more than the ring.
+    ///
+    /// # Errors
+    /// [`SteerError::NotAMember`] if the change adds a node that is already a member, or otherwise names a node that is
+    /// not.
+    pub fn plan(&self, change: &Change) -> Result<Plan, SteerError> {
+        let mut after = self.view.clone();
+        after.install(self.changed_members(change)?, Time::ZERO);
+        let ranges = match self.view.is_complete() {
+            true => after.completed(&self.registry.children(self.config.few())),
+            false => alloc::vec![(0, u64::MAX)],
+        };
+        let mut plan = Plan::default();
+        for (from, to) in ranges {
+            for (key, record) in self.registry.range(&RangeStart::Hash(from), to) {
+                let Some(planned) = moves(&self.view, &after, key, record) else { continue };
+                plan.total += 1;
+                if plan.moves.len() < Plan::MOST {
+                    plan.moves.push(planned);
+                }
+            }
+        }
+        Ok(plan)
+    }
+
+    fn changed_members(&self, change: &Change) -> Result<Members, SteerError> {
+        let mut members = self.view.members().clone();
+        match change {
+            Change::Join { node, weight, labels } => {
+                let attributes =
+                    Attributes { weight: *weight, labels: labels.iter().collect(), ..Attributes::default() };
+                let seat = Seat { boot: Boot(0), phase: Phase::Ready, attributes };
+                if members.insert(node.clone(), seat).is_some() {
+                    return Err(SteerError::NotAMember(node.clone()));
+                }
+            }
+            Change::Leave(node) => {
+                members.remove(node).ok_or_else(|| SteerError::NotAMember(node.clone()))?;
+            }
+            Change::Weight { node, weight } => {
+                let seat = members.get_mut(node).ok_or_else(|| SteerError::NotAMember(node.clone()))?;
+                seat.attributes.weight = *weight;
+            }
+        }
+        Ok(members)
+    }
+
+    /// The member that chooses nodes for children, if there is one and all agree on it.
+    #[must_use]
+    pub fn leader(&self) -> Option<&NodeId> {
+        site!(self).balancing().and_then(|_| self.view.leader()).filter(|_| self.view.is_complete())
+    }
+
+    /// The orders (grants) that this node would issue as the member that decides the child's placement; empty if
+    /// nothing needs to change. `None` if another node decides, or if not all members have confirmed the view. Changes
+    /// no state.
+    #[cfg(any(test, feature = "buggify"))]
+    #[must_use]
+    pub fn decides(&self, id: &ChildId) -> Option<Vec<crate::Grant>> {
+        let key = Key::new(id);
+        site!(self).may_decide(&key).then(|| self.placement.decision(site!(self), &key).into_grants())
+    }
+}
+
+/// The move that a child would make if the view (the set of members) changed from `before` to `after`; `None` if its
+/// owners stay the same.
+fn moves(before: &View, after: &View, key: &Key, record: &Record) -> Option<Move> {
+    let subject = record.subject(key)?;
+    let (from, to) = (before.owners(&subject), after.owners(&subject));
+    let mut sorted = (from.clone(), to.clone());
+    sorted.0.sort_unstable();
+    sorted.1.sort_unstable();
+    let names = |nodes: crate::view::Owners<'_>| nodes.into_iter().cloned().collect();
+    (sorted.0 != sorted.1).then(|| Move { id: key.id.clone(), from: names(from), to: names(to) })
+}

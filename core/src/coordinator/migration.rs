@@ -1,0 +1,238 @@
+//! Makes the changes to local instances, their rows and their messages that handovers ask for.
+
+use alloc::vec::Vec;
+
+use bytes::Bytes;
+use smol_str::SmolStr;
+
+use crate::coordinator::{Hub, Step};
+use crate::driver::{Effect, QueuedMessage, StopReason};
+use crate::migration::{Next, RETRY, Target, emit_serve};
+use crate::protocol::{Act, HubMessage, RowState};
+use crate::registry::Key;
+use crate::supervision::announce_started;
+use crate::time::Time;
+
+impl Hub {
+    /// Makes the change to a local instance that its handover needs.
+    pub(super) fn carry_out(&mut self, step: &mut Step<'_>, sequence: u64, next: Option<Next>) {
+        let Some(next) = next else { return };
+        let Some(key) = &self.supervisor.key_of(sequence) else { return };
+        match next {
+            Next::Wait => {}
+            Next::Stop(why) => self.stop_instance(step, key, sequence, why),
+            Next::Save(ask) => {
+                if self.begin_to_stop(step, key, sequence, StopReason::Locked)
+                    && let Some((attempt, deadline)) = ask
+                {
+                    let (hub, id) = (step.hub.clone(), key.id.clone());
+                    step.fx.push(Effect::TakeState { hub, id, sequence, attempt, deadline });
+                }
+            }
+            Next::Discard => {
+                self.stop_instance(step, key, sequence, StopReason::Locked);
+                self.migrations.end_source(sequence);
+            }
+            Next::Release => self.drop_claim(step, sequence),
+            Next::BackOff => self.supervisor.hold(key, step.now + RETRY),
+            Next::Thaw => self.thaw(step, key, sequence),
+            Next::Retry(wait) => {
+                self.supervisor.hold(key, step.now + wait);
+                if !sabotaged!(self, StayFrozen) {
+                    self.thaw(step, key, sequence);
+                }
+            }
+            Next::Resume { lost, backs_off } => self.resume(step, key, sequence, lost, backs_off),
+            Next::Bounce(messages) => {
+                for message in messages {
+                    self.calls.bounce(step, routes!(self), key, sequence, message);
+                }
+            }
+            Next::Reclaim => self.reclaim(step, key, sequence),
+            Next::Serve => self.serve(step, key, sequence),
+            Next::Abort => self.abort_standby(step, key, sequence),
+            Next::Reject(answer) => {
+                self.abort_standby(step, key, sequence);
+                step.send(&answer.0, answer.1);
+            }
+        }
+    }
+
+    /// Lets the copies of this leaving node wait for a member that can take their states.
+    pub(crate) fn await_takers(&mut self, until: Time) {
+        self.migrations.await_takers(until);
+    }
+
+    /// Lets those copies end, if their deadline is `by` or earlier.
+    pub(crate) fn end_wait_for_takers(&mut self, by: Time) {
+        if self.migrations.end_wait_for_takers(by) {
+            self.work.reconcile_all();
+        }
+    }
+
+    /// Handles the snapshot, or the error, that a copy has returned.
+    pub(super) fn child_state(
+        &mut self,
+        step: &mut Step<'_>,
+        sequence: u64,
+        attempt: u32,
+        state: Result<Bytes, SmolStr>,
+        queued: Vec<QueuedMessage>,
+    ) {
+        let Some(local) = self.supervisor.get(sequence) else { return };
+        let (key, ending) = (local.key.clone(), local.stop.is_some());
+        for call in queued.iter().filter_map(|message| message.call.as_ref()) {
+            self.calls.take_back(sequence, call);
+        }
+        if !self.migrations.awaits_snapshot(sequence, attempt) {
+            reached!(SnapshotTooLate);
+            // The attempt was aborted meanwhile: deliver the returned messages again.
+            for message in queued {
+                if ending {
+                    self.calls.bounce(step, routes!(self), &key, sequence, message)
+                } else {
+                    self.calls.hand(step, &key.id, sequence, message)
+                }
+            }
+            return;
+        }
+        self.migrations.unread(sequence, queued);
+        if self.migrations.is_saving(sequence) {
+            self.leave_source(step, &key, sequence);
+        }
+        let next = self.migrations.snapshot_taken(step, site!(self), &key, sequence, state);
+        self.carry_out(step, sequence, next);
+    }
+
+    /// Lets a frozen copy serve again, and delivers its buffered messages.
+    fn thaw(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        for message in self.migrations.unfreeze(step, site!(self), key, sequence) {
+            self.calls.hand(step, &key.id, sequence, message);
+        }
+        step.look_at(key);
+    }
+
+    /// Resumes this node's copy with a new fencing token, because its successor was lost after `Commit` was sent.
+    fn resume(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64, lost: Target, backs_off: bool) {
+        invariant!(
+            self.view.has(&lost.0) || !self.quorum.is_leased() || self.view.is_complete(),
+            "[resume] a copy resumes while its lost successor's lease may last"
+        );
+        if !self.renew_token(step, key) {
+            return;
+        }
+        self.migrations.note_serving(key, sequence);
+        reached!(FrozenCopyResumes);
+        reached!(ResumedUnderLeases, if self.quorum.is_leased());
+        self.migrations.abandon(sequence, lost);
+        if backs_off {
+            self.supervisor.hold(key, step.now + RETRY);
+        }
+        self.thaw(step, key, sequence);
+        self.publish(key);
+        self.changed(step, &key.id);
+        self.calls.retry_waiting(step, routes!(self), key);
+    }
+
+    /// Routes the buffered messages of an ending copy again.
+    pub(super) fn leave_source(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        for message in self.migrations.close_buffer(step, &self.config, sequence) {
+            self.calls.bounce(step, routes!(self), key, sequence, message);
+        }
+    }
+
+    /// Keeps the state of an ended copy for the child's next owner, and announces the copy's registry row as `Kept`.
+    pub(super) fn keep(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        self.migrations.keep_state(step.now, site!(self), key, sequence);
+        self.supervisor.keep(sequence);
+        self.registry.edit_mine(key, |row| row.state = RowState::Kept);
+        self.publish(key);
+        step.look_at(key);
+    }
+
+    /// Starts a copy with the state that this node has kept.
+    fn reclaim(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        if self.quorum.next_token().is_none() {
+            // No fencing token can be issued until the members confirm the view again. Wait for that: without a token
+            // the copy would not start, and the state would be lost.
+            self.reopen_view(step);
+            return self.work.wait(key);
+        }
+        let left = self.migrations.end_source(sequence);
+        self.remove_instance(step, sequence);
+        if let Some((begun, left)) = self.start_instance(step, key, &Act::StandBy { inherits: true }).zip(left) {
+            self.migrations.inherit(step.now, begun, (self.me.clone(), sequence), left);
+        }
+        self.publish(key);
+    }
+
+    /// Handles a standby that has come up.
+    pub(super) fn standby_started(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        // A copy that takes over a state kept on this node needs nothing from other nodes, so the registry shows it as
+        // `Starting`, not `Standby`, until it serves.
+        let is_sent = !self.migrations.inherits(sequence);
+        if is_sent {
+            self.registry.edit_mine(key, |row| row.state = RowState::Standby);
+        }
+        let Some(row) = self.publish(key) else { return };
+        announce_started(step, &self.registry, key, row.dot(), Ok(self.registry.pid(&row)));
+        if is_sent {
+            let next = self.migrations.give_if_complete(step, site!(self), key, sequence);
+            self.carry_out(step, sequence, next);
+        }
+        step.look_at(key);
+    }
+
+    fn serve(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        invariant!(!self.quorum.is_locked(), "[lock] a standby serves in a locked hub");
+        invariant!(
+            self.migrations.has_state_to_serve(sequence) || sabotaged!(self, ServeUnread),
+            "[state-first] a standby serves without its state"
+        );
+        let is_outdated = self.migrations.standby_view(sequence) != Some(self.view.serial());
+        reached!(TokenRenewedToServe, if is_outdated);
+        // If the view (list of members) has changed since this copy's fencing token was issued, renew the token:
+        // another member may have issued a higher one.
+        if is_outdated && !self.renew_token(step, key) {
+            return;
+        }
+        self.migrations.standby_serves(key, sequence);
+        self.registry.edit_mine(key, |row| row.state = RowState::Running);
+        let Some(row) = self.publish(key) else { return };
+        emit_serve(step, &self.registry, key);
+        self.child_is_up(step, key, &row);
+        step.look_at(key);
+    }
+
+    /// Stops a standby that can no longer serve. Its replacement waits for a back-off.
+    fn abort_standby(&mut self, step: &mut Step<'_>, key: &Key, sequence: u64) {
+        if sabotaged!(self, KeepStandby) {
+            return;
+        }
+        self.supervisor.hold(key, step.now + RETRY);
+        self.stop_instance(step, key, sequence, StopReason::NotNeeded);
+    }
+
+    /// Answers the members' requests for this node's history, once all members have confirmed the current view. From
+    /// then on, this node knows which instances and states those members have before it starts any child.
+    pub(super) fn report_history(&mut self, step: &mut Step<'_>) {
+        for (to, since) in self.migrations.take_questions(site!(self)) {
+            let takeovers = self.migrations.takeovers(site!(self), &to.node, since);
+            if !takeovers.is_empty() {
+                self.stop_unneeded(step, takeovers);
+                self.migrations.history_asked(&to.node, self.view.name(), since);
+                continue;
+            }
+            let history = self.migrations.history_for(site!(self), &to.node, since);
+            // The report lists these standbys as never having served. Stop them, so that a `Commit` that is still on
+            // its way cannot make them serve.
+            let standbys = history.unserved.iter().copied().filter(|at| self.migrations.taker(*at).is_some());
+            self.stop_unneeded(step, standbys.collect());
+            step.send(&to, HubMessage::History { view: self.view.name(), history });
+        }
+    }
+
+    fn stop_unneeded(&mut self, step: &mut Step<'_>, instances: Vec<u64>) {
+        instances.into_iter().for_each(|at| self.carry_out(step, at, Some(Next::Stop(StopReason::NotNeeded))));
+    }
+}

@@ -1,0 +1,297 @@
+//! Carries to all parts that a member comes, sends a hello, becomes reachable again, or goes.
+
+use alloc::vec::Vec;
+
+use crate::coordinator::work::Job;
+use crate::coordinator::{Delivery, Hub, Step};
+use crate::hook::HookEvent;
+use crate::id::{Member, NodeId};
+use crate::peers::peer::Peer;
+use crate::protocol::{Hello, HubMessage, Phase, WireLife, WireTerms};
+use crate::registry::HostIx;
+use crate::settings::Difference;
+use crate::sync::stream::Inbound;
+use crate::time::Time;
+
+impl Hub {
+    /// Handles a member that came up: sends it a hello to find out whether it runs this hub.
+    pub(super) fn member_up(&mut self, step: &mut Step<'_>, member: Member) {
+        if member.node == self.me.node {
+            return;
+        }
+        if self.presence.has_withdrawn() {
+            return step.send(&member, HubMessage::Bye);
+        }
+        match self.peers.get(&member.node) {
+            Some(peer) if peer.member.boot >= member.boot => return,
+            Some(peer) => {
+                let before = peer.member.clone();
+                self.drop_peer(step, &before);
+            }
+            None => {}
+        }
+        let node = member.node.clone();
+        self.peers.insert(Peer::new(member, step.now));
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.resume_retracted(&node);
+        }
+        self.send_hello(step, &node, true);
+        step.came_up = Some(node);
+        self.refresh_view(step);
+    }
+
+    /// Handles a member that is down: hides its instances in the registry, and switches to a view without it.
+    pub(super) fn member_down(&mut self, step: &mut Step<'_>, member: &Member) {
+        if self.drop_peer(step, member) {
+            self.refresh_view(step);
+        }
+    }
+
+    /// Treats a member as having left gracefully, even if its `Leaving` phase reached only other nodes.
+    pub(super) fn member_left(&mut self, step: &mut Step<'_>, member: &Member) {
+        if let Some(peer) = self.peers.of_mut(member) {
+            peer.advance_phase(Phase::Leaving, false);
+        }
+        // The quorum allows a limited number of node names. Release any place among them that was reserved for this
+        // member.
+        self.quorum.return_place(member);
+        self.member_down(step, member);
+        self.quorum.note_leavers(core::slice::from_ref(member));
+        self.review_leavers(step);
+        // The member that shrinks the quorum may have missed the goodbye.
+        if let Some(first) = self.view.first_ready().and_then(|node| self.peers.get(node)) {
+            self.quorum.send_leavers(step, topology!(self), &first.member);
+        }
+    }
+
+    pub(super) fn drop_peer(&mut self, step: &mut Step<'_>, member: &Member) -> bool {
+        if self.peers.of(member).is_none() {
+            return false;
+        }
+        self.requests.doubt_stops(topology!(self), &member.node);
+        let Some(peer) = self.peers.remove(&member.node) else { return false };
+        self.presence.peer_dropped(self.phase, &mut self.peers, &peer);
+        self.presence.count_crash(step.now, &self.quorum, &peer);
+        if sabotaged!(self, RetractInsteadOfFilter) {
+            self.defects.retracted.insert(member.clone(), peer.channel.inbound().clone());
+        }
+        self.forget_rows(peer.channel.inbound(), member);
+        if sabotaged!(self, CountBrokenOff) {
+            self.count_broken_off(&member.node);
+        }
+        self.sync.forget(&member.node);
+        self.placement.forget(&member.node);
+        self.calls.member_down(step, member);
+        self.requests.recount();
+        true
+    }
+
+    /// Ignores a peer until its next hello, and hides its instances in the registry.
+    pub(super) fn reset_peer(&mut self, now: Time, node: &NodeId) {
+        self.requests.doubt_stops(topology!(self), node);
+        let Some(peer) = self.peers.get_mut(node) else { return };
+        let (rows, member) = (peer.reset(now), peer.member.clone());
+        self.forget_rows(&rows, &member);
+        self.presence.forget_lone_instances(&mut self.peers);
+    }
+
+    /// Hides a member's instance records (rows) and queues their removal. In a large registry the removal begins with
+    /// the hash ranges that the member owns, which hold most of its records.
+    fn forget_rows(&mut self, inbound: &Inbound, member: &Member) {
+        for host in inbound.all_rows() {
+            self.retire(host, member);
+        }
+    }
+
+    pub(super) fn retire(&mut self, host: HostIx, member: &Member) {
+        self.registry.retire(host);
+        if self.registry.rows_of(host) > 0 {
+            if self.registry.len() > self.config.pass() {
+                self.work.add_ranges(self.view.arcs_of(&member.node), Job::Sweep(host));
+            }
+            self.work.add_ranges([(0, u64::MAX)], Job::Sweep(host));
+        }
+    }
+
+    /// Repeats the hellos and stream messages that peers have not answered in time.
+    pub(super) fn expire_peers(&mut self, step: &mut Step<'_>) {
+        let is_due = |deadline: Option<Time>| deadline.is_some_and(|deadline| deadline <= step.now);
+        let due = self.peers.values().filter(|peer| is_due(peer.deadline()));
+        let due: Vec<_> = due.map(|peer| (peer.member.node.clone(), is_due(peer.hello_deadline()))).collect();
+        for (node, greets) in due {
+            if greets {
+                self.send_hello(step, &node, true);
+            }
+            if self.peers.channel_mut(&node).is_some_and(|channel| channel.expire(step.now)) {
+                self.retry(step, &node);
+            }
+        }
+    }
+
+    /// Handles a new route to a member: retransmits at once the messages that the old route may have lost.
+    pub(super) fn reachable(&mut self, step: &mut Step<'_>, member: &Member) {
+        let Some(peer) = self.peers.of(member) else { return };
+        // A member often comes up together with its link. A second hello would restart the streams and the comparisons.
+        // Only a hello of the same step is sure to take the new link.
+        let is_repeat = step.came_up.as_ref() == Some(&member.node) && self.peers.are_many(&self.config, step.now);
+        let (is_accepted, greets) = (peer.is_accepted(), peer.hello_deadline().is_some() && !is_repeat);
+        if greets {
+            self.send_hello(step, &member.node, true);
+        }
+        if is_accepted && let Some(channel) = self.peers.channel_mut(&member.node) {
+            channel.set_congested(false);
+            channel.resend(step);
+            self.sync.restart_comparison(&member.node);
+            self.migrations.repeat_to(member, step.now);
+            if self.quorum.needed().is_some() {
+                // Resend the quorum's list of node names. Changes to it are sent only once, outside the retransmitted
+                // stream, so they may have been lost too.
+                self.quorum.send_memory(step, member);
+                self.quorum.ask_member(step, topology!(self), &member.node);
+            }
+        }
+        self.calls.recover(step, topology!(self), member);
+    }
+
+    /// Pauses the stream of changes to a member whose link is congested and drops messages.
+    pub(super) fn congested(&mut self, member: &Member) {
+        if let Some(peer) = self.peers.of_mut(member) {
+            peer.channel.set_congested(true);
+        }
+    }
+
+    /// Resumes the stream to a member after congestion.
+    pub(super) fn drained(&mut self, step: &mut Step<'_>, member: &Member) {
+        if let Some(peer) = self.peers.of_mut(member).filter(|peer| peer.channel.is_congested()) {
+            peer.channel.set_congested(false);
+            self.retry(step, &member.node);
+        }
+        self.calls.inquire(step, topology!(self), member);
+    }
+
+    /// Handles the report that a relay could not forward a message to `to`. The message may have been a hello, so the
+    /// next hello is sent sooner.
+    pub(crate) fn relay_failed(&mut self, now: Time, to: &Member) {
+        if let Some(peer) = self.peers.of_mut(to) {
+            peer.hello_lost(now);
+        }
+    }
+
+    pub(super) fn send_hello(&mut self, step: &mut Step<'_>, to: &NodeId, answer: bool) {
+        // Close the current batch, so that later changes go into a later batch. The peer can then detect whether they
+        // have overtaken this hello.
+        self.outbox.close();
+        let Some(peer) = self.peers.get_mut(to) else { return };
+        peer.hello_sent(step.now);
+        let (member, (position, told)) = (peer.member.clone(), peer.channel.greet(self.outbox.batches()));
+        let (config, terms) =
+            self.settings.for_hello(topology!(self), self.peers.get(to).and_then(|peer| peer.terms.as_ref()));
+        // The hellos of version 2 carry no version.
+        let protocol = Some(self.max_protocol()).filter(|version| *version > 2);
+        let hello = Hello {
+            config,
+            terms: WireTerms {
+                protocol,
+                lone: self.presence.lone_for_hello(topology!(self), &self.supervisor),
+                ..terms
+            },
+            phase: self.presence.greeting_phase(self.phase),
+            minted: self.presence.pid_boot(),
+            position,
+            told,
+            answer,
+            attributes: self.attributes.clone(),
+            memory: self.quorum.wire_memory(step.now),
+            known: self.presence.incarnations().past(&member),
+        };
+        step.send(&member, HubMessage::Hello(hello.into()));
+    }
+
+    pub(super) fn hello(&mut self, step: &mut Step<'_>, from: &NodeId, hello: Hello, delivery: Delivery) {
+        if let Some(known) = &hello.known {
+            return self.rejected(step, from, known);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        let delivery = peer.hello_arrived(&hello, delivery);
+        if let Err(differing) = self.meet_settings(step, from, &hello, delivery) {
+            return self.refuse(step, from, &hello, differing);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        self.presence.accept(&self.supervisor, peer, &hello, delivery);
+        if hello.position.is_none() && peer.channel.replace_mark(None).is_some() {
+            // The peer had accepted this node, and has dropped it since.
+            self.doubt_view(step, from);
+            self.presence.forget_lone_instances(&mut self.peers);
+        }
+        let resumed = self.peers.channel_mut(from).is_some_and(|channel| channel.resume(step.now, &hello));
+        if hello.answer {
+            self.send_hello(step, from, false);
+        }
+        if resumed {
+            self.settle_acks(from);
+            self.peers.channel_mut(from).into_iter().for_each(|channel| channel.resend(step));
+        } else {
+            self.begin_epoch(step, from, hello.position.map_or(0, |(epoch, _)| epoch));
+            // The peer enters the view before its stream begins.
+            self.sync.pulls_mut().note_gap(step.now, from);
+        }
+        // The peer has dropped any request for a registry comparison (pull) that arrived before it accepted this node,
+        // so ask again.
+        self.sync.restart_comparison(from);
+        self.sync.compare_with(from);
+        if self.peers.get(from).is_some_and(|peer| self.settings.has_my_rule(peer)) {
+            self.remember(step, from, &hello.memory);
+        }
+        self.refuse_joiner(step, from);
+        self.refresh_view(step);
+    }
+
+    /// Reports, once, a joining node that would exceed the number of node names that the quorum allows. That node stays
+    /// out of the view.
+    fn refuse_joiner(&mut self, step: &mut Step<'_>, from: &NodeId) {
+        if self.peers.get(from).is_some_and(Peer::takes_part) && !self.quorum.has_place_for(from, 0) {
+            self.report_refused(step, from);
+        }
+    }
+
+    pub(super) fn report_refused(&mut self, step: &mut Step<'_>, from: &NodeId) {
+        if let Some(peer) = self.peers.get_mut(from) {
+            peer.report_refused(step, self.quorum.places_taken());
+        }
+    }
+
+    /// Keeps a member with settings that cannot be reconciled out of the view, and reports the fields by a hook.
+    fn refuse(&mut self, step: &mut Step<'_>, from: &NodeId, hello: &Hello, fields: Vec<Difference>) {
+        if self.peers.get(from).is_some_and(Peer::is_accepted) {
+            self.reset_peer(step.now, from);
+            self.refresh_view(step);
+        }
+        let Some(peer) = self.peers.get_mut(from) else { return };
+        if peer.reject(fields.clone(), hello.phase) {
+            step.hook(HookEvent::ConfigMismatch { node: peer.member.clone(), fields });
+            self.send_hello(step, from, false);
+        }
+    }
+
+    /// Drops a message from an incarnation that is superseded, or that an operator has forgotten. If the message is a
+    /// hello, replies with the reason. If the sender has forgotten this node too, the side without a majority accepts
+    /// the rejection, since neither would otherwise learn why they stay apart.
+    pub(super) fn reject_past(&mut self, step: &mut Step<'_>, from: &Member, body: &HubMessage) {
+        let HubMessage::Hello(hello) = body else { return };
+        if hello.answer {
+            self.send_hello(step, &from.node, false);
+        }
+        let has_majority = 2 * (self.peers.accepted().count() + 1) > self.peers.len() + 1;
+        let gives_way = !has_majority && self.presence.incarnations().is_forgotten(&from.node);
+        if let Some(known) = hello.known.as_ref().filter(|_| gives_way) {
+            self.rejected(step, &from.node, known);
+        }
+    }
+
+    /// Handles a member's report that this node's incarnation is superseded or forgotten.
+    fn rejected(&mut self, step: &mut Step<'_>, by: &NodeId, known: &WireLife) {
+        if self.presence.handle_rejection(step, topology!(self), by, known) {
+            self.withdraw_forgotten(step);
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Carries out the decisions on this node's presence: it joins, leaves, raises its boot, and closes past incarnations.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use smol_str::SmolStr;
+
+use crate::coordinator::{Hub, Step};
+use crate::hook::HookEvent;
+use crate::id::{Boot, Member};
+use crate::peers::peer::Peer;
+use crate::peers::readiness::NotReady;
+use crate::protocol::{Attributes, HubMessage, Phase};
+use crate::registry::Dot;
+use crate::time::Time;
+
+const LOG: &str = "process_hub_core::hub::presence";
+
+/// A time at which every deadline has passed.
+const END_OF_TIME: Time = Time(u64::MAX);
+
+/// Once the registry tracks more node incarnations than this, unused entries are freed even while requests are open.
+const MANY: usize = 20_000;
+
+impl Hub {
+    /// Ends the joining phase, if this node may become ready.
+    pub(super) fn join(&mut self, step: &mut Step<'_>) {
+        if self.phase == Phase::Joining && self.quorum.end_startup(&self.peers) {
+            self.review(step);
+        }
+        if self.phase != Phase::Joining
+            || self.sync.is_restoring()
+            || !self.presence.try_join(step.now, &self.config, topology!(self), &self.quorum, &mut self.outbox)
+        {
+            return;
+        }
+        self.phase = Phase::Ready;
+        self.calls.reject_undeclared(step, &self.registry);
+        // Send this node's seniority together with its new phase, so that all members that have it in their view
+        // agree on its seniority.
+        let highest = self.peers.values().map(|peer| peer.attributes().seniority).max().unwrap_or(0);
+        self.describe(step, |attributes| attributes.seniority = highest.saturating_add(1));
+        self.refresh_view(step);
+    }
+
+    pub(crate) fn extend_search(&mut self, now: Time) {
+        self.presence.extend_search(now, self.phase)
+    }
+
+    pub(crate) fn set_obstacle(&mut self, now: Time, obstacle: Option<NotReady>) {
+        self.presence.set_obstacle(now, &self.config, topology!(self), &self.quorum, obstacle)
+    }
+
+    /// Changes this node's attributes, and broadcasts them.
+    pub(super) fn describe(&mut self, step: &mut Step<'_>, change: impl FnOnce(&mut Attributes)) {
+        let mut attributes = self.attributes.clone();
+        change(&mut attributes);
+        if attributes == self.attributes {
+            return;
+        }
+        attributes.version += 1;
+        let before = core::mem::replace(&mut self.attributes, attributes.clone());
+        self.outbox.attributes(attributes);
+        if self.placement.has_unsent_reports(site!(self), &before.labels) {
+            self.restart_streams(step);
+        }
+        self.refresh_view(step);
+    }
+
+    pub(super) fn leave(&mut self, step: &mut Step<'_>) {
+        if self.phase == Phase::Leaving || !self.presence.begin_leave(topology!(self), &self.quorum, &self.outbox) {
+            return;
+        }
+        let joining = core::mem::replace(&mut self.phase, Phase::Leaving) == Phase::Joining;
+        if joining {
+            self.requests.reject_all(step, cluster!(self));
+        }
+        step.hook(HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("leaving") });
+        self.outbox.phase(Phase::Leaving);
+        self.refresh_view(step);
+    }
+
+    /// Once this leaving node is idle and its first `Leaving` broadcast is acknowledged, broadcasts `Leaving` again.
+    /// The acknowledgements of the first broadcast show that all calls to this node have arrived; those of the second
+    /// show that its answers have arrived.
+    pub(super) fn send_goodbye(&mut self) {
+        if self.phase == Phase::Leaving && !self.presence.has_parted() && self.is_idle_and_acknowledged() {
+            invariant!(
+                self.supervisor.runs_none(),
+                "[goodbye] a node sends its goodbye while an instance may still answer"
+            );
+            self.presence.part();
+            self.outbox.phase(Phase::Leaving);
+        }
+    }
+
+    /// Whether this node has finished leaving: none of its instances remains, and the other members have all its
+    /// replies.
+    #[must_use]
+    pub fn has_left(&self) -> bool {
+        let has_parted = || self.presence.has_parted() && self.is_idle_and_acknowledged();
+        (self.leaves_locked() || has_parted()) && self.disk.open_requests() == 0
+    }
+
+    /// Whether this node leaves a locked hub in which it has no instance. It then waits for no other member.
+    pub(crate) fn leaves_locked(&self) -> bool {
+        self.phase == Phase::Leaving && self.quorum.is_locked() && self.supervisor.is_empty()
+    }
+
+    /// Whether nothing runs here, all changes are sent and acknowledged, and all casts are forwarded.
+    fn is_idle_and_acknowledged(&self) -> bool {
+        self.has_ended()
+            && !self.has_changes_to_send()
+            && self.in_flight() == 0
+            && !self.presence.is_needed(&self.peers, &self.quorum, &self.outbox)
+            && (self.presence.all_partners_leave(topology!(self))
+                || !(self.requests.may_undo() || self.calls.holds_casts()))
+    }
+
+    /// Whether this leaving node runs no instance and will start none, and no member waits for a state that it keeps.
+    pub(super) fn has_ended(&self) -> bool {
+        let ended = self.view.is_complete() && self.work.is_done() && self.supervisor.is_empty();
+        ended || (self.supervisor.runs_none() && self.presence.all_peers_leave(&self.peers))
+    }
+
+    /// Closes the hub on this node, and answers every waiting caller as if its deadline had passed.
+    pub(super) fn close(&mut self, step: &mut Step<'_>) {
+        while let Some(number) = self.requests.next_expired(END_OF_TIME) {
+            if self.requests.is_undoing(number) {
+                // Finish the rollback now, because no other node would.
+                self.stop_slice(step, number, usize::MAX);
+            }
+            self.expire_request(step, number);
+        }
+        self.calls.expire(step, END_OF_TIME, usize::MAX);
+        self.advance_getters(step);
+        self.getters.abandon(step);
+        self.placement.abandon_moves(step);
+        self.disk.answer_due(step, END_OF_TIME);
+        self.migrations.report_unproven(step, site!(self));
+        self.reconcile_named(step);
+        // The stops of a rollback must precede `Bye`, whatever the rate limit.
+        self.sync.hurry();
+        self.sync.hurry_acks();
+        self.sync.flush(step, own!(self), &mut self.peers, &mut self.outbox);
+        // Even a locked node may have been granted a lease, for which the members would otherwise wait.
+        self.release_lease(step, |hub| hub.supervisor.runs_none());
+        self.peers.values().for_each(|peer| step.send(&peer.member, HubMessage::Bye));
+    }
+
+    /// Called when this node has raised its boot (incarnation number) above that of an earlier process with the same
+    /// name. Existing pids and ids of child starts keep the old boot.
+    pub(super) fn raised(&mut self, step: &mut Step<'_>, me: Member) {
+        self.registry.rename_me(me.clone());
+        self.presence.raised(&me);
+        self.me = me;
+        self.refresh_view(step);
+    }
+
+    pub(crate) fn take_outlived(&mut self) -> Option<Boot> {
+        self.presence.take_outlived()
+    }
+
+    /// Reissues this node's child starts under a boot (incarnation number) above `closed`; otherwise they would count
+    /// as removed once a node compacts the incarnations up to `closed`. Needed when this node's clock was set back.
+    pub(super) fn mint_above(&mut self, closed: Boot) {
+        let (former, new) = self.presence.raise_start_boot(&self.me, closed);
+        self.outbox.close();
+        let Some((live, known_as)) = self.registry.rename_origin(&former, &new) else { return };
+        if former.boot == closed && !live.is_empty() {
+            tracing::warn!(
+                target: LOG,
+                hub = %self.config.id, children = live.len(),
+                "other nodes have forgotten this node and dropped the record of its starts, so it declares its children \
+                 again: stop those again that were stopped while it was away"
+            );
+        }
+        for (key, dot) in live {
+            self.outbox.count_op();
+            let Some(start) = self.registry.start(&key, dot) else { continue };
+            self.outbox.restate(&self.registry, start);
+            let former = Dot::new(known_as, dot.counter());
+            self.outbox.stop(&self.registry, &key.id, &[former]);
+            self.placement.rename_start(&key, dot, former);
+            self.placement.announce_unfit(site!(self), &mut self.outbox, &key);
+            if let Some(row) = self.registry.mine(&key).filter(|row| row.published && row.dot() == dot) {
+                self.outbox.row(&self.registry, &key.id, row);
+            }
+        }
+        self.work.reconcile_all();
+        self.requests.starts_repeated(self.outbox.op());
+    }
+
+    /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees
+    /// their indices in the registry.
+    pub(super) fn compact(&mut self) {
+        self.presence.close_past(&self.config, &self.me, &mut self.registry);
+        // An incarnation's index (origin) cannot be freed while a request, move or grant refers to one of its child
+        // starts. Finding those references takes a scan, so a node with open requests, moves or grants waits until it
+        // tracks more than `MANY` incarnations.
+        let idle = self.requests.len() + self.placement.moves().len() == 0 && self.placement.grants().is_empty();
+        if (idle || self.registry.lives() > MANY) && !self.sync.pulls().keeps_context() {
+            let named: BTreeSet<u16> = self
+                .requests
+                .dots()
+                .chain(self.placement.moves().on_the_way.dots())
+                .chain(self.placement.grants().starts())
+                .map(Dot::origin)
+                .collect();
+            self.sync.drop_closed_tombstones(&self.registry);
+            // Close the current batch first: its table of incarnations is keyed by the indices that are about to be
+            // reused.
+            self.outbox.close();
+            self.registry.reclaim(|origin| named.contains(&origin));
+        }
+    }
+
+    /// After an operator has forgotten a node name, sends a hello to each member. That prompts them to compare
+    /// registries with this node, so they learn of it before their next periodic sync.
+    pub(super) fn announce_forgotten(&mut self, step: &mut Step<'_>) {
+        if self.presence.take_news() {
+            self.peers.names(Peer::is_accepted).iter().for_each(|node| self.send_hello(step, node, false));
+        }
+    }
+
+    pub(crate) fn introduce_absent(&mut self, member: &Member) {
+        self.presence.introduce_absent(self.phase, &self.quorum, member)
+    }
+
+    /// Withdraws this node from the hub and ends its instances, after an operator has marked it as forgotten. If it
+    /// stayed, some members would accept it and others would not, so they could never agree on a view.
+    pub(super) fn withdraw_forgotten(&mut self, step: &mut Step<'_>) {
+        let members: Vec<Member> = self.peers.values().map(|peer| peer.member.clone()).collect();
+        for member in members {
+            step.send(&member, HubMessage::Bye);
+            self.drop_peer(step, &member);
+        }
+        self.leave(step);
+        // Refresh the view explicitly: `leave` does not if the node was leaving already, and its children would then
+        // keep waiting for the other members.
+        self.refresh_view(step);
+    }
+}

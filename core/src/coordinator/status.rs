@@ -1,0 +1,169 @@
+//! Read-only queries about this node among the members: its readiness, versions and settings, and whether it may leave.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use crate::calls::Calls;
+use crate::config::HubConfig;
+use crate::coordinator::Hub;
+use crate::id::NodeId;
+use crate::peers::apart::Mismatch;
+use crate::peers::departure::NeededForQuorum;
+use crate::peers::forget::Crowded;
+use crate::peers::peer::Peer;
+use crate::peers::readiness::NotReady;
+use crate::peers::{Peers, Presence};
+use crate::protocol::{Phase, RowState, Standing};
+use crate::registry::Key;
+use crate::steering::SharedSettings;
+use crate::supervision::Supervisor;
+
+impl Hub {
+    pub(crate) fn presence(&self) -> &Presence {
+        &self.presence
+    }
+
+    pub(crate) fn peers(&self) -> &Peers {
+        &self.peers
+    }
+
+    /// Whether this node has joined the hub, has its registry, and is known to all other members. It can then accept
+    /// requests, and another node can be restarted. A ready node stays ready until it loses its quorum or leaves.
+    ///
+    /// # Errors
+    /// The reason why the node is not ready.
+    pub fn readiness(&self) -> Result<(), NotReady> {
+        let readiness = self.presence.readiness(&self.config, topology!(self), &self.quorum);
+        readiness.map_err(|why| self.disk.explain(why, self.quorum.standing() == Standing::Counted))
+    }
+
+    /// The number of the last write that the driver has confirmed with
+    /// [`Input::Persisted`](crate::driver::Input::Persisted); 0 before the first.
+    #[must_use]
+    pub fn confirmed_write(&self) -> u64 {
+        self.disk.confirmed()
+    }
+
+    pub(crate) fn requested_write(&self) -> u64 {
+        self.disk.requested()
+    }
+
+    pub(crate) fn calls(&self) -> &Calls {
+        &self.calls
+    }
+
+    /// The details of how the hub would lose its quorum if this node left now. `None` if the quorum would hold, if it
+    /// is lost already, or if all members are leaving.
+    #[must_use]
+    pub fn needed_for_quorum(&self) -> Option<NeededForQuorum> {
+        self.presence.needed_for_quorum(&self.config, topology!(self), &self.quorum)
+    }
+
+    /// Whether this node wishes to leave, and waits because the quorum needs it.
+    #[must_use]
+    pub fn waits_to_leave(&self) -> bool {
+        self.presence.wishes_to_leave()
+            && self.presence.needed_for_quorum(&self.config, topology!(self), &self.quorum).is_some()
+    }
+
+    /// Whether the quorum needs this node, or may need it because some members have not answered its wish to leave.
+    pub(crate) fn awaits_turn(&self) -> bool {
+        self.presence.objection(&self.config, topology!(self), &self.quorum, true).is_some()
+    }
+
+    /// Whether the declared children would be lost with this node: it has no disk, and no member stays or joins.
+    pub(crate) fn lacks_heir(&self) -> bool {
+        let stays = |peer: &Peer| matches!(peer.phase(), Some(Phase::Joining | Phase::Ready));
+        !self.has_disk() && !self.registry.is_empty() && !self.peers.values().any(stays)
+    }
+
+    /// Whether a former member is up, and has not said yet whether it runs the hub.
+    pub(crate) fn awaits_former_member(&self) -> bool {
+        let is_silent = |peer: &&Peer| !peer.is_accepted() && peer.mismatch().is_none();
+        self.peers.values().filter(is_silent).any(|peer| self.presence.incarnations().get(&peer.member.node).is_some())
+    }
+
+    pub(crate) fn has_margin(&self) -> bool {
+        self.quorum.has_margin()
+    }
+
+    /// How many children run on this node and have no running copy on any node that is not leaving.
+    pub(crate) fn last_copies(&self) -> u64 {
+        let elsewhere = |key: &Key| {
+            self.registry
+                .theirs(key)
+                .filter(|row| row.state == RowState::Running)
+                .any(|row| !self.view.is_leaving(self.registry.node_of(row)))
+        };
+        let here = self.supervisor.iter().filter(|(_, local)| !local.kept && !elsewhere(&local.key));
+        here.count() as u64
+    }
+
+    /// The members that run this hub with other settings, sorted by name. The hub reports each by a
+    /// [`ConfigMismatch`](crate::hook::HookEvent::ConfigMismatch) event when it meets the member.
+    #[must_use]
+    pub fn mismatches(&self) -> Vec<Mismatch> {
+        let differing = |peer: &Peer| Some(Mismatch { fields: peer.mismatch()?.clone(), member: peer.member.clone() });
+        self.peers.values().filter_map(differing).collect()
+    }
+
+    /// The size of this hub's history of nodes, if an operator should reduce it.
+    #[must_use]
+    pub fn crowded(&self) -> Option<Crowded> {
+        self.presence.crowded(topology!(self), &self.registry)
+    }
+
+    /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
+    pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
+        self.presence.incarnations().names()
+    }
+
+    /// The highest protocol version that this node speaks.
+    #[must_use]
+    pub fn max_protocol(&self) -> u16 {
+        self.options.max_protocol
+    }
+
+    /// The protocol version that the hub uses: the highest that all members of the installed view speak.
+    ///
+    /// Hellos carry the versions, so it rises as soon as the last older node leaves the view, and falls if one joins.
+    #[must_use]
+    pub fn protocol(&self) -> u16 {
+        topology!(self).protocol()
+    }
+
+    /// The highest protocol version of each member of the installed view, and of this node.
+    #[must_use]
+    pub fn protocols(&self) -> BTreeMap<NodeId, u16> {
+        topology!(self).protocols()
+    }
+
+    /// The configuration that this node asks for: the one that it opened the hub with, after applying operators'
+    /// overrides. [`Hub::config`] is the effective configuration.
+    #[must_use]
+    pub fn wish(&self) -> &HubConfig {
+        self.settings.wish()
+    }
+
+    /// The effective values of the settings that members must agree on, and the values that members ask for but that
+    /// are not in effect yet.
+    #[must_use]
+    pub fn settings(&self) -> SharedSettings {
+        self.settings.report(&self.config, topology!(self), &self.quorum, self.has_disk())
+    }
+
+    pub(crate) fn supervisor(&self) -> &Supervisor {
+        &self.supervisor
+    }
+
+    pub(crate) fn protocol_of(&self, node: &NodeId) -> u16 {
+        topology!(self).protocol_of(node)
+    }
+
+    /// How many states this node has dropped although their children should still run. Each loss was reported by a
+    /// [`MigrationFailed`](crate::hook::HookEvent::MigrationFailed) event.
+    #[must_use]
+    pub fn lost_states(&self) -> u64 {
+        self.migrations.lost_states()
+    }
+}

@@ -1,0 +1,169 @@
+//! Routes operators' requests to the parts, and saves those that must outlast a restart.
+
+use crate::coordinator::{Hub, Step};
+use crate::hashing::MAX_WEIGHT;
+use crate::id::RequestId;
+use crate::protocol::{Pause, Phase};
+use crate::spec::Labels;
+use crate::steering::{Steer, SteerError, Steered};
+
+impl Hub {
+    pub(super) fn steer(&mut self, step: &mut Step<'_>, id: RequestId, act: Steer) {
+        let lasts =
+            matches!(act, Steer::Cordon | Steer::Uncordon | Steer::Undrain | Steer::Weight(_) | Steer::Labels(_))
+                || matches!(act, Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. });
+        let done = match act {
+            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
+            Steer::DeferMove { sequence, limit } => {
+                self.placement.set_deferral(step, &self.supervisor, sequence, limit);
+                Ok(())
+            }
+            _ if self.phase == Phase::Leaving => Err(SteerError::Leaving),
+            Steer::Migrate { .. } | Steer::Drain { .. } if self.quorum.is_locked() => {
+                Err(SteerError::Locked(self.config.id.clone()))
+            }
+            // Reject these requests while joining. The node does not know the hub's current state yet, such as the
+            // latest pause, so its change could lose to an earlier change with a higher version.
+            Steer::Migrate { .. } | Steer::Pause | Steer::Resume | Steer::Set { .. } | Steer::Unset { .. }
+                if self.phase == Phase::Joining =>
+            {
+                Err(SteerError::Joining(self.config.id.clone()))
+            }
+            Steer::Migrate { id: child, to, timeout } => {
+                let (deadline, open) = (step.now + timeout, self.open_requests());
+                match self.placement.migrate(step, site!(self), &mut self.outbox, id, &child, to, deadline, open) {
+                    Ok(()) => return,
+                    Err(error) => Err(error),
+                }
+            }
+            Steer::Drain { deadline } => match self.drain(step) {
+                Ok(()) => return self.placement.await_drain(id, step.now + deadline),
+                Err(error) => Err(error),
+            },
+            Steer::Cordon => {
+                self.describe(step, |attributes| attributes.cordoned = true);
+                Ok(())
+            }
+            Steer::Uncordon => {
+                self.describe(step, |attributes| attributes.cordoned = false);
+                Ok(())
+            }
+            Steer::Undrain => {
+                self.describe(step, |attributes| attributes.draining = false);
+                Ok(())
+            }
+            Steer::Weight(weight) => self.set_weight(step, weight),
+            Steer::Labels(labels) => self.replace_labels(step, &labels, self.disk.offered().clone()),
+            Steer::Offer { labels, on } => self.offer_labels(step, &labels, on),
+            Steer::Set { name, value } => self
+                .settings
+                .order_setting(&self.config, topology!(self), &self.quorum, &name, &value)
+                .map(|switch| self.switch_settings(step, switch, None)),
+            Steer::Unset { name } => self
+                .settings
+                .withdraw_order(&self.config, topology!(self), &self.quorum, &name)
+                .map(|switch| self.switch_settings(step, switch, None)),
+            Steer::Forget { node } => {
+                let forgotten = self.presence.forget_name(topology!(self), &node);
+                if forgotten.is_ok() {
+                    self.compact();
+                }
+                // Succeed if the name could be removed from the quorum, even if `forget_name` failed: a name may count
+                // in the quorum although it was forgotten before, or never took part in the hub.
+                if self.retire_forgotten(step, &node) { Ok(()) } else { forgotten }
+            }
+            #[expect(deprecated, reason = "drivers of the frozen interface send it")]
+            Steer::Unreadable { id: child, reason } => {
+                self.placement.cannot_read(step, site!(self), &mut self.outbox, &child, reason)
+            }
+            Steer::Pause => {
+                self.set_pause(step, true);
+                Ok(())
+            }
+            Steer::Resume => {
+                self.set_pause(step, false);
+                Ok(())
+            }
+        };
+        match done {
+            Ok(()) if lasts => {
+                let write = self.persist(step);
+                self.disk.answer_when_saved(step, id, Steered::Done, write);
+            }
+            done => step.answer(id, done.map(|()| Steered::Done)),
+        }
+    }
+
+    fn set_weight(&mut self, step: &mut Step<'_>, weight: u32) -> Result<(), SteerError> {
+        if weight > MAX_WEIGHT {
+            return Err(SteerError::TooHeavy(weight));
+        }
+        self.describe(step, |attributes| attributes.weight = weight);
+        Ok(())
+    }
+
+    fn offer_labels(&mut self, step: &mut Step<'_>, labels: &Labels, on: bool) -> Result<(), SteerError> {
+        let lasting = self.attributes.labels.without(self.disk.offered());
+        let offered = if on { self.disk.offered().with(labels) } else { self.disk.offered().without(labels) };
+        self.replace_labels(step, &lasting, offered)
+    }
+
+    fn replace_labels(&mut self, step: &mut Step<'_>, lasting: &Labels, offered: Labels) -> Result<(), SteerError> {
+        let labels = lasting.with(&offered);
+        if !labels.are_within_limits() {
+            return Err(SteerError::BadLabels);
+        }
+        self.disk.set_offered(offered);
+        self.describe(step, |attributes| attributes.labels = labels);
+        Ok(())
+    }
+
+    fn drain(&mut self, step: &mut Step<'_>) -> Result<(), SteerError> {
+        site!(self).check_drain()?;
+        self.describe(step, |attributes| attributes.draining = true);
+        self.persist(step);
+        Ok(())
+    }
+
+    /// Advances a few operator moves, and answers those that have finished.
+    pub(super) fn advance_moves(&mut self, step: &mut Step<'_>, is_only_a_tick: bool) {
+        for dot in self.placement.moves_to_check(is_only_a_tick, self.config.few()) {
+            if let Some((key, nodes)) = self.placement.pin_when_probed(step, site!(self), dot)
+                && let Some(pin) = self.assign(step, &key, nodes)
+            {
+                self.placement.pinned(dot, pin);
+            }
+            self.placement.answer_move(step, &self.registry, dot);
+        }
+        self.answer_drains(step);
+    }
+
+    fn answer_drains(&mut self, step: &mut Step<'_>) {
+        let over =
+            !self.attributes.draining || (self.supervisor.is_empty() && self.view.is_complete() && self.work.is_done());
+        let left = self.supervisor.len() as u64;
+        for caller in self.placement.end_drains(step.now, over) {
+            let write = self.persist(step);
+            self.disk.answer_when_saved(step, caller, Steered::Drained(left), write);
+        }
+    }
+
+    fn set_pause(&mut self, step: &mut Step<'_>, paused: bool) {
+        if self.placement.is_paused() == paused {
+            return;
+        }
+        let version = self.placement.pause().as_ref().map_or(0, |pause| pause.version + 1);
+        self.apply_pause(step, Pause { version, by: self.me.node.clone(), paused });
+        self.refresh_view(step);
+    }
+
+    /// Applies a pause or resume, and returns whether it is new, which changes the view. Each member rebroadcasts it
+    /// once, since its author may fail before it reaches all.
+    pub(super) fn apply_pause(&mut self, step: &mut Step<'_>, pause: Pause) -> bool {
+        let is_new = self.placement.merge_pause(&mut self.outbox, &mut self.work, pause);
+        if is_new {
+            self.persist(step);
+        }
+        is_new
+    }
+}

@@ -1,0 +1,192 @@
+//! The timers of a hub in one table: the purpose, deadline and expiry action of each.
+
+use crate::coordinator::{Hub, Step};
+use crate::peers::peer::Peer;
+use crate::protocol::Phase;
+use crate::time::{Time, earlier};
+
+/// A reason why the hub needs a tick.
+#[derive(Clone, Copy, Debug)]
+enum Timer {
+    /// A lease needs renewal or expires, a wait for old leases ends, or a lost member stops counting as lost.
+    Quorum,
+    /// This node stops holding its mark of the view.
+    Mark,
+    /// Members that have not confirmed (marked) the new view in time are removed from it.
+    Barrier,
+    /// Runs anti-entropy and prunes old history, once per `sync_interval`.
+    Sync,
+    /// The next load sample for the load balancer is due.
+    Load,
+    /// An anti-entropy request is unanswered and must be resent.
+    Comparison,
+    /// A member has not acknowledged a batch, or not answered a hello.
+    Retransmit,
+    /// The user's handlers have not answered an `Alter`.
+    Alter,
+    /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
+    /// for a taker or after the hub was locked.
+    Handover,
+    /// The deadline of a start or a stop.
+    Request,
+    /// The deadline of a call.
+    Call,
+    /// Calls to other nodes are still unanswered, and may have been lost.
+    Inquiry,
+    /// A get-or-start ends its back-off and checks its child again.
+    GetOrStart,
+    /// It is time to announce to all members the instances that have not exited yet, and whose exit will stop their
+    /// child for good.
+    Finishing,
+    /// A child that failed, or failed to move, may be tried again.
+    BackOff,
+    /// A busy instance reaches the limit for deferring its move.
+    Deferral,
+    /// The user's handlers have not answered a `BeforeMove`.
+    Notice,
+    /// A joining node stops waiting for the next part of a restore.
+    Restore,
+    /// A joining node stops looking for others.
+    Join,
+    /// A node that waits for its turn to leave asks the members again.
+    Departure,
+    /// The deadline of an operator's move or drain.
+    Steering,
+    /// An operator's command stops waiting for the disk.
+    Disk,
+    /// The rate limit on broadcasts allows pending changes to be sent, or no broadcast has come to carry the deferred
+    /// acknowledgements.
+    Broadcast,
+}
+
+impl Timer {
+    /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
+    /// is checked.
+    const ALL: [Self; 23] = [
+        Self::Quorum,
+        Self::Mark,
+        Self::Barrier,
+        Self::Sync,
+        Self::Load,
+        Self::Comparison,
+        Self::Retransmit,
+        Self::Alter,
+        Self::Handover,
+        Self::Request,
+        Self::Call,
+        Self::Inquiry,
+        Self::GetOrStart,
+        Self::Finishing,
+        Self::BackOff,
+        Self::Deferral,
+        Self::Notice,
+        Self::Restore,
+        Self::Join,
+        Self::Departure,
+        Self::Steering,
+        Self::Disk,
+        Self::Broadcast,
+    ];
+}
+
+impl Hub {
+    /// When the hub needs its next tick; a time that has passed means at once.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Time> {
+        if self.has_work() {
+            return Some(Time::ZERO);
+        }
+        Timer::ALL.iter().fold(None, |next, timer| earlier(next, self.due_at(*timer)))
+    }
+
+    /// The earliest of the timers that a call can set.
+    pub(crate) fn next_call_timeout(&self) -> Option<Time> {
+        earlier(self.due_at(Timer::Call), self.due_at(Timer::Inquiry))
+    }
+
+    /// Handles all due timers. Each does a bounded amount of work, and is due again at once if work remains.
+    pub(super) fn tick(&mut self, step: &mut Step<'_>) {
+        self.inject_tick_defects(step);
+        for timer in Timer::ALL {
+            if self.due_at(timer).is_some_and(|at| at <= step.now) {
+                self.expire(step, timer);
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn due_at(&self, timer: Timer) -> Option<Time> {
+        let takes_part = self.phase != Phase::Joining;
+        match timer {
+            Timer::Quorum => self.quorum.deadline(takes_part),
+            Timer::Mark => self.view.held_until(),
+            Timer::Barrier => self.view.deadline().filter(|_| takes_part),
+            Timer::Sync => Some(self.sync.sync_at()),
+            Timer::Load => self.placement.load_at(),
+            Timer::Comparison => self.sync.pulls().deadline(),
+            Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
+            Timer::Alter => self.supervisor.alter_deadline(),
+            Timer::Handover => self.migrations.deadline(),
+            Timer::Request => self.requests.deadline(),
+            Timer::Call => self.calls.deadline(),
+            Timer::Inquiry => self.calls.inquiry_at(),
+            Timer::GetOrStart => self.getters.deadline(),
+            Timer::Finishing => self.finishing.deadline(),
+            Timer::BackOff => self.supervisor.deadline(),
+            Timer::Deferral => self.placement.deferrals().deadline(),
+            Timer::Notice => self.placement.notices().deadline(),
+            Timer::Departure => self.presence.wish_deadline(),
+            Timer::Restore => self.sync.restore_deadline(),
+            Timer::Join => self.presence.join_deadline(self.phase, &self.quorum).filter(|_| !self.sync.is_restoring()),
+            Timer::Steering => self.placement.moves().deadline(),
+            Timer::Disk => self.disk.deadline(),
+            Timer::Broadcast => {
+                earlier(self.has_changes_to_send().then(|| self.sync.broadcast_at()), self.sync.acks_at())
+            }
+        }
+    }
+
+    fn expire(&mut self, step: &mut Step<'_>, timer: Timer) {
+        match timer {
+            Timer::Quorum => self.expire_quorum(step),
+            Timer::Mark => self.release_mark(step),
+            Timer::Barrier => self.expire_view(step),
+            Timer::Sync => self.anti_entropy(step),
+            Timer::Load => self.placement.ask_for_load(step, site!(self)),
+            Timer::Comparison => self.sync.repeat_pulls(step, own!(self), &self.peers, &self.presence),
+            Timer::Retransmit => self.expire_peers(step),
+            Timer::Alter => self.expire_alters(step),
+            Timer::Handover => {
+                self.end_wait_for_takers(step.now);
+                let (sources, takers) = self.migrations.due(step.now, self.config.slice());
+                for sequence in sources {
+                    let next = self.migrations.expire_source(step, site!(self), sequence);
+                    self.carry_out(step, sequence, next);
+                }
+                for sequence in takers {
+                    let next = self.migrations.expire_taker(step, site!(self), sequence);
+                    self.carry_out(step, sequence, next);
+                }
+            }
+            Timer::Request => self.expire_requests(step),
+            Timer::Call => self.calls.expire(step, step.now, self.config.slice()),
+            Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
+            Timer::GetOrStart => self.expire_getters(step),
+            Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
+            Timer::BackOff => {
+                for _ in 0..self.config.pass() {
+                    let Some(key) = self.supervisor.next_due(step.now) else { break };
+                    step.look_at(&key);
+                }
+            }
+            Timer::Deferral => self.placement.expire_deferrals(step, site!(self)),
+            Timer::Notice => self.placement.expire_notices(step, site!(self)),
+            Timer::Disk => self.disk.answer_due(step, step.now),
+            Timer::Departure => self.presence.repeat_wish(step, topology!(self)),
+            Timer::Restore => self.end_restore(step),
+            // These timers need no action here. Other inputs can end the same waits, so `finish` checks them at the end
+            // of every step.
+            Timer::Join | Timer::Steering | Timer::Broadcast => {}
+        }
+    }
+}

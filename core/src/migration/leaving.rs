@@ -1,0 +1,32 @@
+//! Keeps the copies of a leaving node serving while no member can take their states. The node has checked for such a
+//! member before it began to leave, but that member may since have been cordoned or drained, or be leaving too.
+
+use crate::driver::StopReason;
+use crate::migration::Migrations;
+use crate::protocol::{Act, Phase, RowState};
+use crate::registry::{Key, Row};
+use crate::site::Site;
+use crate::time::Time;
+use crate::view::Seat;
+
+impl Migrations {
+    pub(crate) fn await_takers(&mut self, until: Time) {
+        self.awaits_takers_until = Some(until);
+    }
+
+    /// Ends the wait if its deadline is `by` or earlier. Returns whether it has ended now.
+    pub(crate) fn end_wait_for_takers(&mut self, by: Time) -> bool {
+        self.awaits_takers_until.take_if(|until| *until <= by).is_some()
+    }
+
+    /// Whether an order to end a serving copy must wait: the order would drop a state, and a member that stays may yet
+    /// take that state. If a member takes other children, labels or a mapping tie this child to this node.
+    pub(crate) fn awaits_taker(&self, site: &Site<'_>, key: &Key, mine: &Row, act: &Act) -> bool {
+        let takes = |seat: &Seat| seat.owns() && !seat.attributes.cordoned && seat.attributes.weight > 0;
+        self.awaits_takers_until.is_some()
+            && (mine.state, act) == (RowState::Running, &Act::End(StopReason::Leaving))
+            && site.way(key).hands_over
+            && site.peers.accepted().any(|peer| peer.phase() != Some(Phase::Leaving))
+            && !site.view.members().values().any(takes)
+    }
+}

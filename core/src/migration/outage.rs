@@ -1,0 +1,106 @@
+//! After an outage in which all members lost their quorum, the first members to reconnect wait up to `recovery_grace`
+//! for the others to return with their children's states, before taking over those children. The wait only preserves
+//! states; safety does not depend on it.
+
+use alloc::collections::BTreeMap;
+
+use super::Migrations;
+use super::history::Basis;
+use crate::coordinator::work::Work;
+use crate::id::{Member, NodeId};
+use crate::registry::{Dot, Key, Record, Row};
+use crate::site::Site;
+use crate::time::Time;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Outage {
+    /// The other members before the quorum was lost, each with its term (how often it had lost its quorum). Empty
+    /// unless this node is waiting for members to return.
+    members: BTreeMap<Member, u32>,
+    /// When the wait for missing members ends; `None` while the hub has no quorum.
+    until: Option<Time>,
+    /// The children that use handover and had an instance or a kept state on a lost member. Each has that member's name
+    /// and the id of the request that started the child.
+    children: BTreeMap<Key, (NodeId, Dot)>,
+    /// Whether this wait has delayed the start of a child.
+    delays: bool,
+}
+
+impl Outage {
+    /// Begins or restarts the wait for the other members when the hub loses its quorum. `last` is the last view (list
+    /// of members) that all members confirmed.
+    pub(super) fn begin(&mut self, last: &Basis) {
+        self.members.retain(|member, _| last.others.keys().all(|other| other.node != member.node));
+        self.members.extend(last.others.iter().map(|(member, term)| (member.clone(), *term)));
+        self.until = None;
+    }
+
+    pub(super) fn lasts(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    pub(super) fn delays_starts(&self) -> bool {
+        self.delays
+    }
+
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.until
+    }
+}
+
+impl Migrations {
+    /// Records that a lost member had an instance of a child, and so may still have the child's state.
+    pub(crate) fn note_lost_claim(&mut self, site: &Site<'_>, key: &Key, row: &Row) {
+        if (!site.view.is_complete() || self.outage.lasts()) && site.way(key).hands_over {
+            self.outage.children.insert(key.clone(), (site.registry.node_of(row).clone(), row.dot()));
+        }
+    }
+
+    /// Whether the start of a child that no current member has must wait for the member that ran it before the outage.
+    pub(crate) fn awaits_return(&mut self, site: &Site<'_>, work: &mut Work, key: &Key) -> bool {
+        let outage = &mut self.outage;
+        let Some((node, dot)) = outage.children.get(key).filter(|_| outage.lasts()) else { return false };
+        let is_unclaimed = |record: &Record| {
+            record.winner().is_some_and(|start| start.dot == *dot)
+                && record.rows().iter().all(|row| !site.registry.is_visible(row.host))
+        };
+        let waits = !site.view.members().contains_key(node) && site.registry.record(key).is_some_and(is_unclaimed);
+        outage.delays |= waits;
+        if waits {
+            // Recheck the child after the next membership change. Nothing else might trigger that, since the member may
+            // return without the child, and the child's owner may stay the same.
+            work.stay(key);
+        }
+        waits
+    }
+
+    /// Called when all members have confirmed a view. Ends the wait if all members are back, or if one of them never
+    /// lost its quorum. That member has already waited for the old leases to expire, as after any other loss of a node.
+    pub(super) fn review_outage(&mut self, site: &Site<'_>, work: &mut Work) {
+        let (seats, members) = (site.view.members(), &self.outage.members);
+        let never_locked = |(member, term): (&Member, &u32)| {
+            seats.get(&member.node).is_some_and(|seat| seat.attributes.term == *term)
+                && site.process_of(&member.node) == *member
+        };
+        if members.keys().all(|member| seats.contains_key(&member.node)) || members.iter().any(never_locked) {
+            self.end_outage(work);
+        }
+    }
+
+    /// Starts the grace period (`recovery_grace`) when the hub regains its quorum, and ends the wait for missing
+    /// members when that period is over.
+    pub(super) fn follow_outage(&mut self, now: Time, site: &Site<'_>, work: &mut Work) {
+        let outage = &mut self.outage;
+        if site.quorum.is_locked() {
+            outage.until = None;
+        } else if outage.lasts() && *outage.until.get_or_insert(now + site.config.recovery_grace) <= now {
+            self.end_outage(work);
+        }
+    }
+
+    fn end_outage(&mut self, work: &mut Work) {
+        if core::mem::take(&mut self.outage).lasts() {
+            work.reconcile_all();
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! After a lock (a loss of quorum), this node asks the members which children were started in its absence, and then
+//! uses or drops each state that it has kept. A state is *unproven* until then. This node also answers the same
+//! question for other nodes.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use super::history::{Basis, Finding, History, Judgement, Rule};
+use super::{Migrations, Next, REPEAT, Target};
+use crate::config::Migration;
+use crate::coordinator::Step;
+use crate::coordinator::work::Work;
+use crate::id::{Member, NodeId};
+use crate::protocol::{HubMessage, WireHistory};
+use crate::quorum::{Quorum, Verdict};
+use crate::registry::Key;
+use crate::site::Site;
+use crate::time::Time;
+
+/// The first protocol version in which members report their history.
+const SINCE_VERSION: u16 = 4;
+
+/// How long this node waits, in addition to `stop_timeout`, for the members to report which children they started in
+/// its absence. The limit is needed because a relaying node that runs an older release may never forward the question.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The states that this node kept through a loss of quorum and has not yet proven to be the newest, and the evidence
+/// about them.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Proof {
+    pub(super) history: History,
+    /// Whether `history` was given the ballot from the disk. It is not given it again after it has been cleared.
+    is_restored: bool,
+    /// The id of the view that `history` recorded last, and the ballot under which it was confirmed.
+    recorded: ((u64, u64), u64),
+    /// The last view (list of members) that all members acknowledged, if it was confirmed under leases.
+    last: Option<Basis>,
+    /// The value of `last` at the earliest loss of quorum whose kept states are still unproven.
+    basis: Option<Basis>,
+    /// The instances whose states are not yet proven to be the newest, each with the standby that was sent `Commit`, if
+    /// there was one.
+    unproven: BTreeMap<u64, Option<Target>>,
+    inquiry: Option<Inquiry>,
+    /// Each member's unanswered request for this node's history: the member's current view, and the ballot (view
+    /// number) after which to report. It is answered once this node, too, has seen all members confirm that view.
+    asked: BTreeMap<NodeId, ((u64, u64), u64)>,
+}
+
+/// This node's question to the members of one view: which children did they start in its absence?
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Inquiry {
+    view: (u64, u64),
+    reports: BTreeMap<Member, WireHistory>,
+    ask_at: Time,
+    until: Time,
+    finding: Option<Finding>,
+}
+
+impl Proof {
+    pub(super) fn last(&self) -> Option<&Basis> {
+        self.last.as_ref()
+    }
+
+    /// Records a loss of quorum. If states are still unproven from an earlier loss, `basis` keeps its older view.
+    pub(super) fn lock(&mut self) {
+        self.inquiry = None;
+        if self.unproven.is_empty() {
+            self.basis.clone_from(&self.last);
+        }
+    }
+
+    /// Whether it is possible at all to prove that the states kept through the last loss of quorum are the newest.
+    pub(super) fn is_possible(&self) -> bool {
+        self.basis.is_some()
+    }
+
+    pub(super) fn doubt(&mut self, sequence: u64, committed: Option<Target>) {
+        let known = self.unproven.entry(sequence).or_default();
+        *known = committed.or(known.take());
+    }
+
+    pub(super) fn doubts(&self, sequence: u64) -> bool {
+        self.unproven.contains_key(&sequence)
+    }
+
+    pub(super) fn unproven(&self) -> impl Iterator<Item = u64> {
+        self.unproven.keys().copied()
+    }
+
+    pub(super) fn forget(&mut self, sequence: u64) {
+        self.unproven.remove(&sequence);
+    }
+
+    /// When to repeat the question to the members that have not reported.
+    pub(super) fn deadline(&self) -> Option<Time> {
+        self.inquiry.as_ref().filter(|inquiry| inquiry.finding.is_none()).map(|inquiry| inquiry.ask_at)
+    }
+}
+
+fn leased_rule(quorum: &Quorum) -> Option<Rule> {
+    let needed = quorum.needed().filter(|_| quorum.must_confirm())?;
+    Some(Rule { epoch: quorum.known().epoch, needed })
+}
+
+/// The members of the view that can report their history, this node included.
+fn witnesses(site: &Site<'_>) -> BTreeSet<Member> {
+    let speaks = |node: &&NodeId| site.protocol_with(node) >= SINCE_VERSION;
+    site.view.members().keys().filter(speaks).map(|node| site.process_of(node)).collect()
+}
+
+impl Migrations {
+    /// Adds the current view to the history after this node has answered a lease request that asks to confirm a view
+    /// (its `ballot` is above 0). The asking member may act on that view even if this node never sees all members
+    /// acknowledge it.
+    pub(crate) fn note_confirming(&mut self, now: Time, site: &Site<'_>, asker: &Member, ballot: u64) {
+        let agrees = ballot > 0 && site.view.has(asker) && site.quorum.marked().is_some();
+        if agrees && site.quorum.verdict(now) == Verdict::Held {
+            // Use the highest known ballot, since the asker's may be old. Otherwise a restarted node
+            // would appear to have witnessed the later views.
+            self.record_view(site, ballot.max(site.quorum.known().ballot));
+        }
+    }
+
+    /// Records the current view once this node has seen all members acknowledge it.
+    pub(crate) fn note_complete_view(&mut self, site: &Site<'_>, work: &mut Work) {
+        self.proof.last = None;
+        // Skip the record if this node has released its lease: it then accepts views without a quorum's confirmation,
+        // and starts no children.
+        if !site.quorum.has_released() && self.record_view(site, site.quorum.ballot()) {
+            let others = site.view.members().iter().filter(|(node, _)| **node != site.me.node);
+            let others = others.map(|(node, seat)| (site.process_of(node), seat.attributes.term)).collect();
+            self.proof.last = leased_rule(site.quorum).map(|rule| Basis { ballot: site.quorum.ballot(), rule, others });
+            self.proof.history.complete();
+        }
+        self.review_outage(site, work);
+    }
+
+    /// Adds the current view to the history. If the settings do not keep states through a loss of quorum, clears the
+    /// history instead and returns false: the history would have a gap if the settings were changed back.
+    fn record_view(&mut self, site: &Site<'_>, ballot: u64) -> bool {
+        if let Some(restored) = site.quorum.restored_ballot()
+            && !core::mem::replace(&mut self.proof.is_restored, true)
+        {
+            self.proof.history.begin_after(restored);
+        }
+        let hands_over = site.config.migration.hands_over() || matches!(site.config.migration, Migration::Custom(_));
+        // A leaver that has released its lease still votes, and still reports the children that it has started.
+        if !hands_over || (leased_rule(site.quorum).is_none() && !site.quorum.has_released()) {
+            (self.proof.history, self.proof.recorded) = Default::default();
+            return false;
+        }
+        let view = (site.view.name(), ballot);
+        if core::mem::replace(&mut self.proof.recorded, view) != view {
+            let members = site.view.members();
+            let lacks_names = site.quorum.names().iter().any(|name| !members.contains_key(name));
+            let members = members.keys().map(|node| site.process_of(node)).collect();
+            self.proof.history.confirm(ballot, members, lacks_names);
+        }
+        true
+    }
+
+    /// Records that an instance of a child may serve on this node, so that states kept elsewhere are stale.
+    pub(crate) fn note_serving(&mut self, key: &Key, sequence: u64) {
+        self.proof.history.start(key.hash, sequence);
+    }
+
+    /// Records that an instance ended before it was up, and therefore has not made any kept state stale.
+    pub(crate) fn note_unstarted(&mut self, key: &Key, sequence: u64) {
+        self.proof.history.cancel(key.hash, sequence);
+    }
+
+    pub(crate) fn history_asked(&mut self, from: &NodeId, view: (u64, u64), since: u64) {
+        self.proof.asked.insert(from.clone(), (view, since));
+    }
+
+    /// Takes the requests for this node's history that it can answer now: each asker, with the ballot after which to
+    /// report.
+    pub(crate) fn take_questions(&mut self, site: &Site<'_>) -> Vec<(Member, u64)> {
+        if self.proof.asked.is_empty() || !site.view.is_complete() {
+            return Vec::new();
+        }
+        let asked =
+            core::mem::take(&mut self.proof.asked).into_iter().filter(|(_, (view, _))| *view == site.view.name());
+        asked.filter_map(|(node, (_, since))| Some((site.peers.get(&node)?.member.clone(), since))).collect()
+    }
+
+    /// The instances that are still starting here for children whose states `asker` holds. They must be stopped, and
+    /// the report waits until each has ended, or has come up after all.
+    pub(crate) fn takeovers(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> Vec<u64> {
+        let is_claimed = |key: &Key| {
+            let mut rows = site.registry.theirs(key);
+            rows.any(|row| *site.registry.node_of(row) == *asker) && site.way(key).hands_over
+        };
+        let is_rival = |at: &u64| {
+            site.supervisor.is_starting(*at) && site.supervisor.get(*at).is_some_and(|local| is_claimed(&local.key))
+        };
+        self.proof.history.instances(&site.process_of(asker), since).filter(is_rival).collect()
+    }
+
+    pub(crate) fn history_for(&self, site: &Site<'_>, asker: &NodeId, since: u64) -> WireHistory {
+        let witnesses = witnesses(site);
+        self.proof.history.report(&site.process_of(asker), since, |member| witnesses.contains(member))
+    }
+
+    /// Advances the recovery from a loss of quorum: the wait for missing members, and the
+    /// proof of kept states. Called in each step, after the point at which the view may have become complete (confirmed
+    /// by all members).
+    pub(crate) fn follow_lock(&mut self, step: &mut Step<'_>, site: &Site<'_>, work: &mut Work) {
+        self.follow_outage(step.now, site, work);
+        self.follow_epoch(site);
+        if self.proof.unproven.is_empty() || !site.view.is_complete() || site.quorum.is_locked() {
+            self.proof.inquiry = None;
+            return;
+        }
+        let (view, now) = (site.view.name(), step.now);
+        let begun = self.proof.inquiry.take().filter(|inquiry| inquiry.view == view);
+        let until = now + site.config.stop_timeout + REPORT_TIMEOUT;
+        let new = || Inquiry { view, reports: BTreeMap::new(), ask_at: now, until, finding: None };
+        let mut inquiry = begun.unwrap_or_else(new);
+        if inquiry.finding.is_none() {
+            inquiry.finding = self.collect_reports(step, site, &mut inquiry);
+            if inquiry.finding.is_some() {
+                work.reconcile_all();
+            }
+        }
+        self.proof.inquiry = Some(inquiry);
+    }
+
+    /// Carries the last complete view into a new epoch of the quorum, once all members have confirmed it there. A reset
+    /// or a forgotten name changes no view, and a proof across epochs would need every member instead of a quorum.
+    fn follow_epoch(&mut self, site: &Site<'_>) {
+        if let Some(last) = self.proof.last.as_mut().filter(|last| last.rule.epoch != site.quorum.known().epoch)
+            && let Some(rule) = leased_rule(site.quorum)
+            && site.quorum.is_view_in_epoch(site)
+        {
+            last.rule = rule;
+        }
+    }
+
+    /// Asks the members that have not reported. Returns the finding once all have reported, or an inconclusive one if
+    /// the time is up or no proof is possible.
+    fn collect_reports(&self, step: &mut Step<'_>, site: &Site<'_>, inquiry: &mut Inquiry) -> Option<Finding> {
+        let basis = self.proof.basis.as_ref().filter(|_| step.now < inquiry.until);
+        let Some((basis, rule)) = basis.zip(leased_rule(site.quorum)) else { return Some(Finding::default()) };
+        let is_due = |member: &Member| member.node != site.me.node && !inquiry.reports.contains_key(member);
+        let silent: Vec<Member> = witnesses(site).into_iter().filter(is_due).collect();
+        if silent.is_empty() {
+            return Some(Finding::of(basis, rule, &core::mem::take(&mut inquiry.reports)));
+        }
+        if inquiry.ask_at <= step.now {
+            reached!(HistoryAsked);
+            inquiry.ask_at = step.now + REPEAT;
+            for peer in silent.iter().filter_map(|member| site.peers.get(&member.node)) {
+                step.send(&peer.member, HubMessage::HistoryAsk { view: inquiry.view, since: basis.ballot });
+            }
+        }
+        None
+    }
+
+    pub(crate) fn history_reported(&mut self, site: &Site<'_>, from: &NodeId, view: (u64, u64), history: WireHistory) {
+        let member = site.view.members().contains_key(from).then(|| site.process_of(from));
+        let inquiry = self.proof.inquiry.as_mut();
+        if let Some((inquiry, member)) = inquiry.filter(|it| it.view == view && it.finding.is_none()).zip(member) {
+            inquiry.reports.insert(member, history);
+        }
+    }
+
+    /// If an instance's state was kept through a loss of quorum, decides whether it is still the newest. `None` if the
+    /// caller may use it.
+    pub(crate) fn prove(&mut self, step: &mut Step<'_>, site: &Site<'_>, key: &Key, sequence: u64) -> Option<Next> {
+        let proof = &self.proof;
+        let committed = proof.unproven.get(&sequence)?.clone();
+        let is_ending = site.supervisor.get(sequence).is_some_and(|local| local.stop.is_some() && !local.kept);
+        let finding = proof.inquiry.as_ref().and_then(|inquiry| inquiry.finding.as_ref());
+        let Some(finding) = finding.filter(|_| !is_ending) else { return Some(Next::Wait) };
+        let reason = match finding.judge(key.hash, committed.as_ref()) {
+            Judgement::Newest => {
+                reached!(LockedStateProven);
+                self.proof.forget(sequence);
+                let until = step.now + site.way(key).kept_for;
+                if let Some(source) = self.source_mut(sequence) {
+                    (source.until, source.tried, source.proven) = (Some(until), false, true);
+                }
+                return None;
+            }
+            Judgement::Delivered => {
+                step.delivered.extend(committed.map(|(member, _)| (member.node, key.id.clone())));
+                return self.drop_state(step, site.config, sequence);
+            }
+            Judgement::InDoubt if self.outage.lasts() => return Some(Next::Wait),
+            Judgement::InDoubt => "its successor may have served, and that node is away",
+            Judgement::Stale => "another node has taken the child over while the hub was locked here",
+            Judgement::Unknown => "the members cannot rule out that another node has run the child since the lock",
+        };
+        reached!(LockedStateDropped);
+        self.lose_state(step, site, key, sequence, reason)
+    }
+}

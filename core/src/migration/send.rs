@@ -1,0 +1,163 @@
+//! The sender's side of a transfer: it offers a state, sends its chunks, and commits once the receiver has taken it.
+
+use smol_str::SmolStr;
+
+use crate::config::{HubConfig, Partition};
+use crate::coordinator::{Step, bounded};
+use crate::hook::HookEvent;
+use crate::migration::{Header, Migrations, Next, REPEAT, Sending, Stage, Target};
+use crate::protocol::{HandoverStep, HubMessage, StateUse};
+use crate::registry::{Key, Record, Row};
+use crate::site::Site;
+
+pub(super) fn send_step(step: &mut Step<'_>, key: &Key, source: u64, attempt: u32, to: &Target, what: HandoverStep) {
+    let (member, to) = to;
+    step.send(member, HubMessage::Handover { id: key.id.clone(), source, to: *to, attempt, step: what });
+}
+
+/// Whether this hub merges the states of duplicate copies, and protocol `version` identifies each state by an id.
+pub(super) fn merges_by_id(site: &Site<'_>, version: u16) -> bool {
+    site.config.partition == Partition::Divergence && version.min(site.max_protocol) >= 4
+}
+
+impl Migrations {
+    pub(super) fn send_state(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        sequence: u64,
+        to: Target,
+        why: StateUse,
+    ) {
+        invariant!(!self.proof.doubts(sequence), "[proven] a state is offered before it is proven to be the newest");
+        let with_id = merges_by_id(site, site.protocol_of(&to.0.node));
+        // Give a merge a new attempt number, so that a late rejection of the earlier handover is not taken as its
+        // answer.
+        let renewed = (why != StateUse::Handover).then(|| self.next_attempt());
+        let Some(source) = self.source_mut(sequence) else { return };
+        source.attempt = renewed.unwrap_or(source.attempt);
+        let rows = site.registry.record(&source.key).map_or(&[][..], Record::rows);
+        let its = |row: &&Row| row.sequence == to.1 && site.registry.host(row.host).member == to.0;
+        let token = rows.iter().find(its).map_or((0, 0), |row| (row.lineage, row.token));
+        if source.stage == Stage::Kept && !core::mem::replace(&mut source.tried, true) {
+            // Restart the timeout: the state may have waited long for the successor's node to have room for the move.
+            source.until = Some(step.now + site.way(&source.key).kept_for);
+        }
+        source.proven = false;
+        source.sending.insert(Sending::new(to, token, why, step.now)).with_id = with_id;
+        self.send_parts(step, site, sequence, false);
+    }
+
+    pub(super) fn send_parts(&mut self, step: &mut Step<'_>, site: &Site<'_>, sequence: u64, again: bool) {
+        let now = step.now;
+        let wait = self.source(sequence).filter(|_| again).map(|source| {
+            let kept_for = site.way(&source.key).kept_for;
+            self.repeat_after().min(kept_for / 4).max(REPEAT)
+        });
+        let Some(source) = self.source_mut(sequence) else { return };
+        let parts = match wait {
+            Some(wait) => source.repeat(now, wait),
+            None => source.next_parts(now),
+        };
+        let (key, attempt) = (source.key.clone(), source.attempt);
+        let Some(to) = source.sending.as_ref().map(|sending| sending.to.clone()) else { return };
+        if again && sabotaged!(site.config, SayOnce) {
+            return;
+        }
+        for part in parts {
+            send_step(step, &key, sequence, attempt, &to, part);
+        }
+    }
+
+    /// Whether an answer belongs to a transfer that is not committed yet.
+    pub(super) fn awaits_answer(&self, header: Header<'_>) -> bool {
+        let source = self.source(header.source).filter(|source| source.attempt == header.attempt);
+        source
+            .and_then(|source| source.sending.as_ref())
+            .is_some_and(|sending| (&sending.to.0, sending.to.1) == (header.from, header.to) && !sending.committed)
+    }
+
+    /// Handles `Ack`: the receiver has the bytes up to `upto`, and room up to `granted`.
+    pub(super) fn chunks_acknowledged(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        sequence: u64,
+        upto: u64,
+        granted: u64,
+    ) {
+        let Some(source) = self.source_mut(sequence) else { return };
+        source.acknowledged(step.now, upto, granted);
+        if granted == 0 && source.stage == Stage::Kept {
+            // The receiver has no room yet: keep the state longer.
+            source.until = Some(step.now + site.way(&source.key).kept_for);
+        }
+        self.send_parts(step, site, sequence, false);
+    }
+
+    pub(super) fn state_was_taken(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        sequence: u64,
+        result: Result<(), SmolStr>,
+    ) -> Option<Next> {
+        let source = self.source_mut(sequence)?;
+        let key = source.key.clone();
+        let sending = source.sending.as_mut()?;
+        let (to, handover) = (sending.to.clone(), sending.why == StateUse::Handover);
+        match result {
+            Ok(()) if handover => {
+                reached!(CommitSent);
+                (sending.committed, sending.repeat_at) = (true, step.now + REPEAT);
+                if source.stage == Stage::Frozen {
+                    source.until = site.way(&key).retention.map(|retention| step.now + retention);
+                }
+                let attempt = source.attempt;
+                send_step(step, &key, sequence, attempt, &to, HandoverStep::Commit);
+                None
+            }
+            Ok(()) => {
+                step.delivered.push((to.0.node, key.id.clone()));
+                Some(Next::Release)
+            }
+            Err(reason) => {
+                let (id, node) = (key.id.clone(), to.0.node);
+                if handover {
+                    step.state_refused(&key, &node, &reason);
+                }
+                step.hook(HookEvent::MigrationFailed { id, node, reason: bounded(reason) });
+                match self.source_mut(sequence) {
+                    Some(source) if source.stage == Stage::Frozen => self.give_up(step.now, site.view, sequence),
+                    // Keep the state: the child's new owner starts another copy, which may accept it. If the state
+                    // expires first, a copy starts without it.
+                    Some(source) if handover => {
+                        source.sending = None;
+                        None
+                    }
+                    _ => {
+                        self.lost += 1;
+                        Some(Next::Release)
+                    }
+                }
+            }
+        }
+    }
+
+    /// Ends the transfer, and sends `Abort` to the receiver unless it was sent `Commit`.
+    pub(super) fn abort_sending(&mut self, step: &mut Step<'_>, config: &HubConfig, sequence: u64) {
+        let Some(source) = self.source_mut(sequence) else { return };
+        let sending = source.sending.take();
+        if let Some(sending) = sending.filter(|sending| !sending.committed) {
+            let (key, attempt) = (source.key.clone(), source.attempt);
+            send_step(step, &key, sequence, attempt, &sending.to, HandoverStep::Abort);
+            if sabotaged!(config, ReuseStandby) {
+                return;
+            }
+            if sending.why == StateUse::Handover {
+                // `Abort` may be lost, so `standby()` resends it whenever an order to move names this receiver again.
+                self.abandon(sequence, sending.to);
+            }
+        }
+    }
+}

@@ -1,0 +1,45 @@
+//! Collects the node's health report, which `process-hub doctor` reads.
+
+use std::time::{Duration, SystemTime};
+
+use process_hub_core::{Hub, Time};
+
+use crate::checkup::{Checkup, HubCheckup};
+use crate::event_loop::Driver;
+
+impl Driver {
+    pub(super) fn checkup(&self, now: Time) -> Checkup {
+        Checkup {
+            clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),
+            certificate: self.dialler.certificate_validity(),
+            joins: self.search_log.has_seeds,
+            silent_address: self.dialler.leads().silent_address(now),
+            has_previous_cookie: self.dialler.has_previous_cookie(),
+            has_data_dir: self.shared.has_store,
+            stalls: self.journal.stalls.count,
+            longest_stall: self.journal.stalls.longest,
+            hubs: self.node.hubs().map(|hub| self.hub_checkup(now, hub)).collect(),
+        }
+    }
+
+    fn hub_checkup(&self, now: Time, hub: &Hub) -> HubCheckup {
+        let id = &hub.config().id;
+        let (counts, saves) = (self.journal.counts(id), self.saver.as_ref().and_then(|saver| saver.saves(id, now)));
+        let (down_children, down_child) = self.journal.down(id);
+        let mut protocols = hub.protocols();
+        hub.remembered_nodes().for_each(|node| _ = protocols.entry(node.clone()).or_insert(0));
+        let older = protocols.iter().filter(|(_, version)| **version < process_hub_core::wire::PROTOCOL);
+        HubCheckup {
+            id: id.clone(),
+            locks: counts.locks,
+            lost_states: counts.lost_states,
+            duplicates: counts.duplicates,
+            down_children,
+            down_child: down_child.cloned(),
+            unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved),
+            crowded: hub.crowded().map(|crowded| crowded.to_string()),
+            older_nodes: older.map(|(node, _)| node.clone()).collect(),
+            protocols,
+        }
+    }
+}

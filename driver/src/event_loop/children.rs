@@ -1,0 +1,437 @@
+//! The driver's table of the instances on this node.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use process_hub_core::driver::{ChildEvent, QueuedMessage};
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::{ChildId, HubId, Member, NodeId, Pid, Token};
+use process_hub_core::spec::{ChildSpec, Role};
+use process_hub_core::steering::{Explanation, SteerError};
+use process_hub_core::{CallKey, ExitReason, StopReason, Time, invariant};
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::child::StartCause;
+use crate::event_loop::blocked::Blocked;
+use crate::event_loop::id_map::IdMap;
+use crate::event_loop::takeovers::Takeovers;
+use crate::hooks::Dispatcher;
+use crate::instance::mailbox::{Envelope, Freeze, Mailbox, Take};
+use crate::instance::{Job, KILLED_EARLY};
+use crate::runtime::AnyRuntime;
+use crate::shared::{Hub, OnBlocked};
+use crate::wakeups::Wakeups;
+
+/// All instances that have not ended, keyed by hub and sequence number, and the deadlines of the instances that are
+/// stopping.
+#[derive(Debug)]
+pub(crate) struct Children {
+    hubs: BTreeMap<HubId, Local>,
+    deadlines: BTreeMap<(Time, HubId, u64), ChildId>,
+    pub(super) wakeups: Wakeups,
+}
+
+#[derive(Debug)]
+struct Local {
+    hub: Hub,
+    hooks: Dispatcher,
+    instances: IdMap<u64, Instance>,
+    /// The instances that have an open direct route.
+    routed: IdMap<u64, ChildId>,
+    blocked: Blocked,
+    takeovers: Takeovers,
+}
+
+#[derive(Debug)]
+struct Instance {
+    mailbox: Arc<Mailbox>,
+    /// The index of the instance's kind in the hub's kinds. It can differ from the declared kind, because a
+    /// `ChildDataAlter` hook handler may change the spec.
+    kind: u32,
+    started: bool,
+    /// The `counter` field of the instance's fencing token.
+    counter: u64,
+    /// The number of the handover attempt for which the instance is frozen (handles no messages). Cleared when the
+    /// instance serves again.
+    frozen: Option<u32>,
+    /// Set once the instance was asked to stop.
+    ending: Option<Ending>,
+}
+
+/// The deadlines of a stopping instance.
+#[derive(Clone, Copy, Debug)]
+struct Ending {
+    /// The next deadline. It is first the time at which the instance is killed, and after that `last`.
+    next: Time,
+    /// When the instance is abandoned: it is reported as ended even if its task still runs.
+    last: Time,
+}
+
+/// How long before its stop deadline an instance is killed, so that its task has time to drop resources that the next
+/// instance may need. Dropping takes longer than this only if a callback blocks its thread.
+const KILL_MARGIN: Duration = Duration::from_millis(50);
+
+/// The maximum number of delayed takeovers (instances that have waited for a lost node to return) that start per hub in
+/// one pass of the driver's loop.
+const TAKEOVERS: usize = 1_024;
+
+/// Spawns the task of an instance whose kind the hub knows.
+fn spawn(wakeups: &mut Wakeups, hub: &Hub, job: Job) {
+    if let Some(kind) = hub.shared().kinds.get(&job.spec.kind) {
+        wakeups.spawn(kind.task(job));
+    }
+}
+
+impl Local {
+    fn close_route(&mut self, sequence: u64) {
+        if let Some(id) = self.routed.remove(&sequence) {
+            self.hub.shared().routes.close(&id);
+        }
+    }
+
+    fn kill(self) {
+        for id in self.routed.values() {
+            self.hub.shared().routes.close(id);
+        }
+        let stats = &self.hub.shared().node.stats;
+        // Sort the instances, so that callers wake in the same order in every run of a simulation.
+        for instance in self.instances.iter().collect::<BTreeMap<_, _>>().into_values() {
+            instance.mailbox.kill();
+            instance.mailbox.close();
+            if instance.started {
+                stats.children_ended.one();
+            }
+        }
+    }
+}
+
+impl Children {
+    pub(crate) fn new(runtime: AnyRuntime) -> Self {
+        Self { hubs: BTreeMap::new(), deadlines: BTreeMap::new(), wakeups: Wakeups::new(runtime) }
+    }
+
+    pub(crate) fn open(&mut self, hub: Hub) {
+        let hooks = Dispatcher::open(hub.clone());
+        let (instances, routed, blocked, takeovers) = Default::default();
+        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers });
+    }
+
+    pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
+        self.hubs.get(id).map(|local| &local.hub)
+    }
+
+    pub(crate) fn forget(&mut self, id: &HubId) {
+        self.hubs.remove(id);
+    }
+
+    /// Queues an event for the hub's hook handlers.
+    pub(crate) fn hook(&mut self, id: &HubId, event: &HookEvent) {
+        if let Some(Local { hooks, takeovers, .. }) = self.hubs.get_mut(id) {
+            if let HookEvent::PostNodeJoin { node } = event {
+                takeovers.joined(node);
+            }
+            hooks.emit(event);
+        }
+    }
+
+    /// Records a hub's new list of members, from which delayed takeovers learn when a node was lost.
+    pub(crate) fn install_view(&mut self, now: Time, id: &HubId, members: &[Member]) {
+        if let Some(local) = self.hubs.get_mut(id)
+            && let Some(longest) = local.hub.shared().takeover_delays.values().max()
+        {
+            local.takeovers.install(now, members, *longest);
+        }
+    }
+
+    /// Starts the instances that have waited long enough for a lost node to return.
+    pub(crate) fn take_over(&mut self, now: Time) {
+        for Local { hub, takeovers, .. } in self.hubs.values_mut() {
+            std::iter::from_fn(|| takeovers.next_due(now))
+                .take(TAKEOVERS)
+                .for_each(|job| spawn(&mut self.wakeups, hub, job));
+        }
+    }
+
+    pub(crate) fn hooks(&mut self, id: &HubId) -> Option<&mut Dispatcher> {
+        self.hubs.get_mut(id).map(|local| &mut local.hooks)
+    }
+
+    /// Starts an instance. A `standby` handles no messages until [`Self::serve`] is called. `awaits` delays the start
+    /// while a lost node may still return. Returns the reason if the instance cannot be started.
+    pub(crate) fn start(
+        &mut self,
+        id: &HubId,
+        spec: Arc<ChildSpec>,
+        pid: &Pid,
+        (token, role): (Token, Role),
+        standby: bool,
+        (cause, awaits): (StartCause, Option<(NodeId, Duration)>),
+    ) -> Result<(), SmolStr> {
+        let Some(local) = self.hubs.get_mut(id) else {
+            return Err(format_smolstr!("this node is not in hub `{id}`"));
+        };
+        let shared = local.hub.shared().clone();
+        shared.kinds.find(&spec.kind)?;
+        let mailbox = Arc::new(Mailbox::default());
+        let sequence = pid.sequence;
+        let instance = Instance {
+            mailbox: mailbox.clone(),
+            kind: shared.kinds.position(&spec.kind),
+            started: false,
+            counter: token.counter,
+            frozen: None,
+            ending: None,
+        };
+        let replaced = local.instances.insert(sequence, instance);
+        invariant!(replaced.is_none(), "{pid} is started twice");
+        let job = Job { hub: local.hub.clone(), spec, sequence, token, role, mailbox, standby, cause };
+        let job = match awaits {
+            Some((node, delay)) => local.takeovers.hold(job, node, delay),
+            None => Some(job),
+        };
+        job.into_iter().for_each(|job| spawn(&mut self.wakeups, &local.hub, job));
+        Ok(())
+    }
+
+    /// Asks an instance to stop, and sets its deadline to `within` from now.
+    pub(crate) fn stop(
+        &mut self,
+        hub: &HubId,
+        id: ChildId,
+        sequence: u64,
+        why: StopReason,
+        now: Time,
+        within: Duration,
+    ) {
+        if let Some(job) = self.hubs.get_mut(hub).and_then(|local| local.takeovers.remove(sequence)) {
+            return job.hub.shared().report(sequence, ChildEvent::StartFailed { reason: KILLED_EARLY });
+        }
+        self.close_route(hub, sequence);
+        let Some(instance) = self.instance(hub, sequence) else { return };
+        if instance.ending.is_none() {
+            let next = now + (within - KILL_MARGIN.min(within / 4));
+            instance.ending = Some(Ending { next, last: now + within });
+            let waker = instance.mailbox.stop(why);
+            self.wakeups.wake(waker);
+            self.deadlines.insert((next, hub.clone(), sequence), id);
+        }
+    }
+
+    /// The counter of an instance's fencing token, if the instance has started and was not asked to stop.
+    pub(crate) fn token_counter(&self, hub: &HubId, sequence: u64) -> Option<u64> {
+        let instance = self.hubs.get(hub)?.instances.get(&sequence)?;
+        (instance.started && instance.ending.is_none()).then_some(instance.counter)
+    }
+
+    /// Sends an instance its new role and fencing token.
+    pub(crate) fn set_role(&mut self, hub: &HubId, sequence: u64, role: Role, token: Token) {
+        self.close_route(hub, sequence);
+        if let Some(instance) = self.instance(hub, sequence) {
+            instance.counter = token.counter;
+            instance.mailbox.set_role(role, token);
+        }
+    }
+
+    /// Freezes an instance for a handover, so that it handles no more messages, and asks it to supply its state by
+    /// `until`.
+    pub(crate) fn freeze(&mut self, hub: &HubId, sequence: u64, attempt: u32, until: Time) {
+        #[cfg(test)]
+        let closes = !crate::direct::tests::OPEN_WHILE_FROZEN.get();
+        #[cfg(not(test))]
+        let closes = true;
+        if closes {
+            self.close_route(hub, sequence);
+        }
+        if let Some(instance) = self.instance(hub, sequence) {
+            instance.frozen = Some(attempt);
+            instance.mailbox.freeze(Freeze { attempt, until });
+        }
+    }
+
+    /// Hands an instance the state of another copy.
+    pub(crate) fn give(&mut self, hub: &HubId, sequence: u64, take: Take) {
+        if let Some(instance) = self.instance(hub, sequence) {
+            instance.mailbox.take(take);
+        }
+    }
+
+    /// Lets a standby or frozen instance handle messages.
+    pub(crate) fn serve(&mut self, hub: &HubId, sequence: u64, token: Token) {
+        if let Some(instance) = self.instance(hub, sequence) {
+            (instance.frozen, instance.counter) = (None, token.counter);
+            instance.mailbox.serve(token);
+        }
+    }
+
+    /// Puts a message into an instance's mailbox. If the mailbox is full or the instance is gone, returns the call's
+    /// key.
+    pub(crate) fn deliver(&mut self, hub: &HubId, sequence: u64, envelope: Envelope) -> Result<(), Option<CallKey>> {
+        let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
+        let capacity = local.hub.shared().node.mailbox_capacity;
+        let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
+        let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
+            local.hub.shared().node.stats.mailbox_full.one();
+            refused.call
+        })?;
+        self.wakeups.delivered(waker, capacity);
+        Ok(())
+    }
+
+    /// Opens a direct route to an instance that has none and serves as the active copy. Call it only after the driver
+    /// has applied all effects, so that the messages that were queued in the core are already in the mailbox.
+    pub(crate) fn open_route(&mut self, core: &process_hub_core::Hub, sequence: u64) -> Option<()> {
+        let local = self.hubs.get_mut(&core.config().id)?;
+        let shared = local.hub.shared();
+        if !shared.direct || local.routed.contains_key(&sequence) {
+            return None;
+        }
+        let instance = local.instances.get(&sequence).filter(|it| it.frozen.is_none() && it.ending.is_none())?;
+        let id = core.child_of(sequence)?;
+        let is_it = |pid: &Pid| pid.sequence == sequence && pid.node == shared.node.member.node;
+        core.registry().lookup(id)?.placements.iter().find(|copy| is_it(&copy.pid) && copy.role == Role::Active)?;
+        let child = shared.kinds.child_type(instance.kind)?;
+        shared
+            .routes
+            .open(id, (child, instance.kind), sequence, &instance.mailbox)
+            .then(|| drop(local.routed.insert(sequence, id.clone())))
+    }
+
+    /// Closes the direct route to a child whose registry entry has changed, so that the core decides where its next
+    /// message goes.
+    pub(crate) fn close_route_to(&mut self, hub: &HubId, id: &ChildId) {
+        if let Some(local) = self.hubs.get_mut(hub).filter(|local| !local.routed.is_empty())
+            && let Some(sequence) = local.hub.shared().routes.close(id)
+        {
+            local.routed.remove(&sequence);
+        }
+    }
+
+    fn close_route(&mut self, hub: &HubId, sequence: u64) {
+        if let Some(local) = self.hubs.get_mut(hub) {
+            local.close_route(sequence);
+        }
+    }
+
+    /// Adds to the core's answer to an operator's `explain` the obstacles that only the driver knows: blocked instances
+    /// and delayed takeovers.
+    pub(crate) fn explain(&self, hub: &HubId, why: Result<Explanation, SteerError>) -> Result<Explanation, SteerError> {
+        let Some(local) = self.hubs.get(hub) else { return why };
+        let mut why = local.blocked.explain(&local.hub, why)?;
+        local.takeovers.explain(&local.hub.member().node, &mut why);
+        Ok(why)
+    }
+
+    /// Applies an instance's event to this table. Returns the unhandled messages if the instance has ended, or `None`
+    /// if the event must not be passed to the core.
+    pub(crate) fn report(&mut self, hub: &HubId, sequence: u64, event: &mut ChildEvent) -> Option<Vec<QueuedMessage>> {
+        let local = self.hubs.get_mut(hub)?;
+        if matches!(event, ChildEvent::Altered { .. }) {
+            return Some(Vec::new());
+        }
+        if matches!(event, ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. }) {
+            local.blocked.ended(&local.hub, sequence);
+        }
+        let instance = local.instances.get_mut(&sequence)?;
+        match event {
+            ChildEvent::Started => {
+                instance.started = true;
+                local.hub.shared().node.stats.children_started.one();
+            }
+            // This state is from an aborted handover attempt. The instance has resumed since, and handles its queued
+            // messages itself.
+            ChildEvent::State { attempt, .. } if instance.frozen != Some(*attempt) => return None,
+            // Attach the mailbox's messages to the state. These are all the unhandled messages, because the core
+            // delivers no more after this event.
+            ChildEvent::State { attempt, state, .. } => {
+                *event = ChildEvent::state(*attempt, state.clone(), instance.mailbox.drain());
+            }
+            ChildEvent::StartFailed { .. } | ChildEvent::Exited { .. } => return Some(self.remove(hub, sequence)),
+            _ => {}
+        }
+        Some(Vec::new())
+    }
+
+    /// The earliest stop deadline or delayed takeover.
+    pub(crate) fn next_deadline(&self) -> Option<Time> {
+        let takeovers = self.hubs.values().filter_map(|local| local.takeovers.deadline());
+        takeovers.chain(self.next_end()).min()
+    }
+
+    fn next_end(&self) -> Option<Time> {
+        self.deadlines.first_key_value().map(|((at, ..), _)| *at)
+    }
+
+    /// Kills instances that are past their stop deadline. If a killed instance has still not ended, abandons it and
+    /// returns the event to pass to the core, with the messages that the instance has left.
+    pub(crate) fn overdue(&mut self, now: Time) -> Option<(HubId, u64, ChildEvent, Vec<QueuedMessage>)> {
+        while self.next_end()? <= now {
+            let ((_, hub, sequence), id) = self.deadlines.pop_first()?;
+            let Some(instance) = self.instance(&hub, sequence) else { continue };
+            let Some(ending) = &mut instance.ending else { continue };
+            instance.mailbox.kill();
+            if ending.next < ending.last {
+                let last = ending.last;
+                ending.next = last;
+                self.deadlines.insert((last, hub, sequence), id);
+                continue;
+            }
+            let event = if instance.started {
+                ChildEvent::Exited { reason: ExitReason::Killed }
+            } else {
+                ChildEvent::StartFailed { reason: KILLED_EARLY }
+            };
+            let Some(local) = self.hubs.get_mut(&hub) else { continue };
+            local.blocked.insert(&local.hub, sequence, id);
+            if local.hub.shared().on_blocked == OnBlocked::Wait {
+                continue;
+            }
+            let unhandled = self.remove(&hub, sequence);
+            return Some((hub, sequence, event, unhandled));
+        }
+        None
+    }
+
+    /// Kills every instance, without waiting for it to end.
+    pub(crate) fn kill_all(&mut self) {
+        while let Some((_, local)) = self.hubs.pop_first() {
+            local.kill();
+        }
+        self.deadlines.clear();
+    }
+
+    /// Kills every instance of a hub, and forgets the hub.
+    pub(crate) fn close(&mut self, id: &HubId) {
+        if let Some(local) = self.hubs.remove(id) {
+            local.kill();
+        }
+        self.deadlines.retain(|(_, hub, _), _| hub != id);
+    }
+
+    /// How many instances there are, in all hubs.
+    pub(crate) fn count(&self) -> usize {
+        self.hubs.values().map(|local| local.instances.len()).sum()
+    }
+
+    fn instance(&mut self, hub: &HubId, sequence: u64) -> Option<&mut Instance> {
+        self.hubs.get_mut(hub)?.instances.get_mut(&sequence)
+    }
+
+    /// Forgets an instance that has ended, and returns the messages that it has left in its mailbox.
+    fn remove(&mut self, hub: &HubId, sequence: u64) -> Vec<QueuedMessage> {
+        let Some(local) = self.hubs.get_mut(hub) else { return Vec::new() };
+        let Some(instance) = local.instances.remove(&sequence) else { return Vec::new() };
+        local.close_route(sequence);
+        let unhandled = instance.mailbox.drain();
+        #[cfg(test)]
+        let unhandled = crate::direct::tests::after_bug(unhandled);
+        instance.mailbox.close();
+        if instance.started {
+            local.hub.shared().node.stats.children_ended.one();
+        }
+        if let Some(Ending { next, .. }) = instance.ending {
+            self.deadlines.remove(&(next, hub.clone(), sequence));
+        }
+        unhandled
+    }
+}

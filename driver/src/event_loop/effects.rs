@@ -1,0 +1,354 @@
+//! Applies the core's effects.
+
+use std::sync::{PoisonError, RwLockWriteGuard};
+
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, LinkEvent, Packet, Reply};
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::{ChildId, HubId, Member, Pid, RequestId};
+use process_hub_core::links::Pushed;
+use process_hub_core::steering::Steered;
+use process_hub_core::{Lane, LoadSample, NotReady, Phase, StopReason, Time};
+
+use smol_str::SmolStr;
+
+use crate::error::OpenHubError;
+use crate::event_loop::{Caller, Driver};
+use crate::events::HubEvent;
+use crate::instance::mailbox::{Envelope, Take};
+use crate::layer::Layer;
+use crate::shared::HubSlot;
+use crate::view::ReadView;
+
+const LOG: &str = "process_hub::driver::effects";
+
+/// The fewest effects in a step for which `prefetch` is worth its cost.
+const MANY_EFFECTS: usize = 32;
+
+impl Driver {
+    pub(super) fn apply_effect(&mut self, now: Time, effect: Effect) {
+        match effect {
+            Effect::Send { to, lane, message } => self.send(now, to, lane, message),
+            Effect::Dial { addr } => self.dialler.dial(addr),
+            Effect::Hangup { member, reason } => {
+                if self.links.hang_up(&member) {
+                    self.link_down(member, &reason);
+                }
+            }
+            Effect::TakeState { hub, sequence, attempt, deadline, .. } => {
+                self.journal.paused(now, &hub, sequence);
+                self.children.freeze(&hub, sequence, attempt, now + deadline);
+            }
+            Effect::GiveState { hub, sequence, state, why, deadline, .. } => {
+                self.journal.given(now, &hub, state.len(), &why);
+                self.children.give(&hub, sequence, Take { state, why, until: now + deadline });
+            }
+            Effect::Serve { hub, sequence, token, .. } => {
+                self.journal.resumed(now, &self.children, &hub, sequence);
+                self.children.serve(&hub, sequence, token);
+            }
+            Effect::Start { hub, spec, pid, token, role, standby } => {
+                let cause = self.start_cause(&hub, &spec.id, standby);
+                let awaits = self.awaited_node(&hub, &spec, cause);
+                if let Err(reason) = self.children.start(&hub, spec, &pid, (token, role), standby, (cause, awaits)) {
+                    self.follow_ups.push_back(Input::Child {
+                        hub,
+                        sequence: pid.sequence,
+                        event: ChildEvent::StartFailed { reason },
+                    });
+                }
+            }
+            Effect::Stop { hub, id, sequence, why, deadline } => {
+                self.journal.resumed(now, &self.children, &hub, sequence);
+                if why == StopReason::Leaving {
+                    self.count_unplaced(now, &hub, &id);
+                }
+                if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
+                    && !self.is_stateless(&hub, &id)
+                {
+                    self.journal.stopping(core, &id, why, counter);
+                }
+                self.children.stop(&hub, id, sequence, why, now, deadline);
+            }
+            Effect::SetRole { hub, sequence, role, token, .. } => self.children.set_role(&hub, sequence, role, token),
+            Effect::Trace(trace) => self.next_trace = Some(trace),
+            Effect::Deliver { hub, id, sequence: Pid::SERVICES, call, payload } => {
+                if let (Some(hub), Some(call), trace) = (self.children.hub(&hub), call, self.next_trace.take()) {
+                    Layer::of(hub).service_called(&id, call, payload, trace);
+                }
+            }
+            Effect::Deliver { hub, sequence, call, payload, .. } => {
+                let envelope = Envelope { payload, call, trace: self.next_trace.take(), shortcut: None };
+                if let Err(Some(call)) = self.children.deliver(&hub, sequence, envelope) {
+                    let event = ChildEvent::Refused { call };
+                    self.follow_ups.push_back(Input::Child { hub, sequence, event });
+                } else if self.recorder.is_none() {
+                    // Direct routes open only without a recorder, because direct messages would not be recorded.
+                    self.delivered.push((hub, sequence));
+                }
+            }
+            Effect::Reply { id, reply } => {
+                if matches!(reply, Reply::Steered(Ok(Steered::Done))) {
+                    self.refresh_settings(now);
+                }
+                self.reply(id, reply);
+            }
+            Effect::Alter { hub, pid, spec } => self.before_start(&hub, pid.sequence, spec),
+            Effect::BeforeMove { hub, cause, node, instances } => self.before_move(&hub, cause, node, instances),
+            Effect::Hook { hub, event } => {
+                let has_no_state =
+                    matches!(&event, HookEvent::MigrationFailed { id, .. } if self.is_stateless(&hub, id));
+                match self.node.hub(&hub) {
+                    core if has_no_state => core.into_iter().for_each(|core| self.journal.skip_loss(core)),
+                    Some(core) => self.journal.hook(now, core, &event),
+                    None => self.journal.closing(&hub, &event),
+                }
+                self.hook(&hub, event);
+            }
+            Effect::RegistryChanged { hub, id } => self.mirror(now, &hub, &id),
+            Effect::SampleLoad { hub } => {
+                let children = u32::try_from(self.children.count()).unwrap_or(u32::MAX);
+                let sample = LoadSample { children, ..self.shared.runtime.load() };
+                self.follow_ups.push_back(Input::Load { hub, sample });
+            }
+            Effect::HubClosed { hub } => {
+                self.shortcuts.close_all();
+                self.journal.close(&hub);
+                self.close_hub(&hub);
+            }
+            Effect::ViewChanged { hub: None } => {
+                self.shortcuts.close_all();
+                self.shared.members.send_replace(self.node.members().into());
+            }
+            Effect::ViewChanged { hub: Some(hub) } => self.install_view(now, &hub),
+            Effect::Persist { number, state } => {
+                if let Some(persister) = &mut self.persister {
+                    persister.write(now, number, state);
+                }
+            }
+            #[cfg(feature = "streams")]
+            Effect::Datagram { hub, from, payload } => {
+                self.children
+                    .hub(&hub)
+                    .into_iter()
+                    .for_each(|hub| crate::streams::receive(hub, from.clone(), &payload));
+            }
+            #[cfg(not(feature = "streams"))]
+            Effect::Datagram { .. } => {}
+            other => tracing::error!(target: LOG, effect = ?other, "the driver does not know this effect of the core"),
+        }
+    }
+
+    /// Whether a child belongs to an extension. It may run twice, and has no state to lose.
+    fn is_stateless(&self, hub: &HubId, id: &ChildId) -> bool {
+        let hub = self.children.hub(hub).map(|hub| hub.shared()).filter(|hub| !hub.stateless.is_empty());
+        hub.is_some_and(|hub| hub.view.declared(id).is_some_and(|(spec, _)| hub.is_stateless(&spec)))
+    }
+
+    /// If a step has many effects, loads the changed children's entries in the read view (the handles' copy of the
+    /// registry) into the CPU cache before they are updated.
+    pub(super) fn prefetch(&self, effects: &Effects) {
+        if effects.len() < MANY_EFFECTS {
+            return;
+        }
+        let changes = effects.iter().filter_map(|effect| match effect {
+            Effect::RegistryChanged { hub, id } => Some((hub, id)),
+            _ => None,
+        });
+        let mut changes = changes.peekable();
+        if let Some(hub) = changes.peek().and_then(|(hub, _)| self.children.hub(hub)) {
+            hub.shared().view.prefetch(changes.map(|(_, id)| id));
+        }
+    }
+
+    /// Copies a child's registry entry into the read view, the copy of the registry that handles read.
+    fn mirror(&mut self, now: Time, id: &HubId, child: &ChildId) {
+        self.children.close_route_to(id, child);
+        let (Some(hub), Some(core)) = (self.children.hub(id), self.node.hub(id)) else { return };
+        hub.shared().remote.close_route(child);
+        let view = &hub.shared().view;
+        if core.is_locked() {
+            view.lock(true);
+        }
+        let lookup = core.registry().lookup(child);
+        if lookup.is_none() {
+            self.journal.forget(id, child);
+        }
+        self.unseen.update(hub, child, lookup.as_ref());
+        let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
+        let unfit = spec.and_then(|spec| super::unfit::check(hub, spec).map(|unfit| (spec.clone(), unfit)));
+        let found = lookup.as_ref().is_some_and(|lookup| !lookup.placements.is_empty()) && core.is_running(child);
+        let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
+        if let Some(from) = view.apply(child, lookup, found) {
+            self.journal.came(now, id, from);
+        }
+        if is_stateless {
+            hub.shared().placement.send_replace(());
+        }
+        #[cfg(feature = "streams")]
+        hub.shared().streams.registry_changed(Some(child));
+        if let Some((spec, unfit)) = unfit {
+            self.cannot_run(now, id, &spec, unfit);
+        }
+    }
+
+    fn send(&mut self, now: Time, to: Member, lane: Lane, message: Packet) {
+        self.shortcuts.sending(&to, &message);
+        match self.links.send(&to, lane, message) {
+            Some(Pushed::Queued) => {}
+            Some(Pushed::Overflowed) => {
+                self.shared.stats.messages_dropped.one();
+                self.journal.congested(now, &to);
+                self.follow_ups.push_back(Input::Link(LinkEvent::Congested { member: to }));
+            }
+            Some(Pushed::Dropped) => self.shared.stats.messages_dropped.one(),
+            None => self.shared.stats.messages_unsent.one(),
+        }
+    }
+
+    fn install_view(&mut self, now: Time, id: &HubId) {
+        self.shortcuts.close_all();
+        self.mirror_quorum(id);
+        let Some(core) = self.node.hub(id) else { return };
+        let members = core.view();
+        self.children.install_view(now, id, &members);
+        if let Some(hub) = self.children.hub(id) {
+            hub.shared().routes.serve_until(serves_until(core));
+            let shown: Vec<_> = core.registry().shown().collect();
+            let view = &hub.shared().view;
+            if core.is_locked() {
+                view.lock(true);
+            }
+            view.install(members.clone(), &shown);
+            view.want(core.copies());
+            view.lock(core.is_locked());
+            view.steer(core.steering());
+            show_protocols(id, view, core);
+            view.set_settings(core.settings());
+            view.set_owning(core.owning_nodes());
+            hub.shared().placement.send_replace(());
+            #[cfg(feature = "streams")]
+            hub.shared().streams.registry_changed(None);
+            hub.shared().phase.send_if_modified(|phase| {
+                let changed = *phase != Some(core.phase());
+                *phase = Some(core.phase());
+                changed
+            });
+        }
+        self.emit(id, || HubEvent::View(members));
+    }
+
+    /// Publishes each hub's readiness to waiting callers, and sets the time until which its direct routes may be used:
+    /// the end of this node's lease.
+    pub(super) fn publish_readiness(&self) {
+        for core in self.node.hubs() {
+            if let Some(hub) = self.children.hub(&core.config().id) {
+                // Programs wait for `Locked`, also with a store that saves only the children.
+                let as_lock = |why| if why == NotReady::NoDisk { NotReady::Locked } else { why };
+                hub.shared().publish_readiness(core.readiness().map_err(as_lock));
+                hub.shared().routes.serve_until(serves_until(core));
+            }
+        }
+    }
+
+    /// Cleans up a hub that this node has left. Its handles report from then on that it is closed.
+    fn close_hub(&mut self, id: &HubId) {
+        self.warn_if_last(id);
+        self.children.close(id);
+        self.unseen.close(id);
+        let Some(hub) = self.hubs_mut().remove(id) else { return };
+        hub.shared().view.close();
+        hub.shared().end();
+    }
+
+    fn emit(&self, hub: &HubId, event: impl FnOnce() -> HubEvent) {
+        if let Some(hub) = self.children.hub(hub) {
+            hub.shared().emit(event);
+        }
+    }
+
+    fn hook(&mut self, hub: &HubId, event: HookEvent) {
+        if let (HookEvent::ChildUnregistered { id, pid }, Some(hub)) = (&event, self.children.hub(hub)) {
+            hub.shared().view.was_on(id, pid);
+        }
+        if matches!(event, HookEvent::ConfigMismatch { .. }) {
+            self.mismatches.check_now();
+        }
+        self.children.hook(hub, &event);
+        self.emit(hub, || HubEvent::Hook(event));
+    }
+
+    /// Ends all hubs at shutdown. Emits `CoordinatorShutdown` for those that have not emitted it by leaving.
+    pub(super) fn announce_end(&mut self) {
+        let hubs: Vec<HubId> = self.hubs_mut().values().map(|hub| hub.id().clone()).collect();
+        for hub in hubs {
+            self.warn_if_last(&hub);
+            let leaving = self.node.hub(&hub).is_some_and(|hub| hub.phase() == Phase::Leaving);
+            if !leaving {
+                self.hook(&hub, HookEvent::CoordinatorShutdown { reason: SmolStr::new_static("shutdown") });
+            }
+            if let Some(hub) = self.children.hub(&hub) {
+                hub.shared().end();
+            }
+        }
+    }
+
+    fn reply(&mut self, id: RequestId, reply: Reply) {
+        // Stop the driver once the node has left the cluster, even if the caller of the leave no longer waits.
+        self.stopping |= matches!(reply, Reply::Left(_));
+        match (self.callers.remove(&id), reply) {
+            // It is no error if the caller has stopped waiting, so failed sends are ignored.
+            (Some(Caller::Handle(answer)), reply @ Reply::Left(_)) => drop(answer.send(self.leave_reply(None, reply))),
+            (Some(Caller::Handle(answer)), reply @ (Reply::Call(_) | Reply::Cast(_))) => {
+                self.children.wakeups.reply(answer, reply);
+            }
+            (Some(Caller::Handle(answer) | Caller::GetOrStart(_, answer)), reply) => drop(answer.send(reply)),
+            (Some(Caller::LeaveHub(hub, answer)), reply) => drop(answer.send(self.leave_reply(Some(&hub), reply))),
+            (Some(Caller::Explain(hub, answer)), Reply::Explained(why)) => {
+                drop(answer.send(Reply::Explained(self.children.explain(&hub, why))));
+            }
+            (Some(Caller::Open(hub, answer)), Reply::Opened(Ok(()))) => {
+                // Publish the lock state here: a hub that has no quorum yet is locked (runs no children) from its first
+                // step, and no change of members reports that.
+                hub.shared().view.lock(self.node.hub(hub.id()).is_some_and(process_hub_core::Hub::is_locked));
+                self.mirror_quorum(hub.id());
+                self.publish_readiness();
+                drop(answer.send(Ok(())));
+            }
+            (Some(Caller::Open(hub, answer)), Reply::Opened(Err(error))) => {
+                self.hubs_mut().remove(hub.id());
+                self.children.forget(hub.id());
+                let _ = answer.send(Err(OpenHubError::Config(error)));
+            }
+            (Some(Caller::Restore(_)), Reply::Restored(Ok(()))) => {}
+            (Some(Caller::Restore(hub)), Reply::Restored(Err(error))) => self.restore_failed(hub, &error),
+            (Some(Caller::Open(..) | Caller::Explain(..) | Caller::Restore(_)), _) | (None, _) => {
+                tracing::error!(target: LOG, request = id.0, "a reply matches no open request")
+            }
+        }
+    }
+
+    pub(super) fn hubs_mut(&self) -> RwLockWriteGuard<'_, HubSlot> {
+        self.shared.hubs.write().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Copies the members' protocol versions into the read view, and logs when the version that the hub uses changes.
+fn show_protocols(hub: &HubId, view: &ReadView, core: &process_hub_core::Hub) {
+    let (protocols, protocol) = (core.protocols(), core.protocol());
+    if view.protocols().values().min() != Some(&protocol) {
+        let older = protocols.iter().filter(|(_, version)| **version < core.max_protocol());
+        let held_by =
+            Some(older.map(|(node, _)| node.as_str()).collect::<Vec<_>>().join(" ")).filter(|it| !it.is_empty());
+        tracing::info!(target: LOG, %hub, protocol, held_by, "the hub uses the highest protocol version that all its members speak");
+    }
+    view.set_protocols(protocols);
+}
+
+/// Until when the core would deliver messages if it received no further input.
+fn serves_until(core: &process_hub_core::Hub) -> Time {
+    match (core.is_locked(), core.config().partition.is_leased()) {
+        (true, _) => Time::ZERO,
+        (false, true) => core.leased_until().unwrap_or(Time::ZERO),
+        (false, false) => Time(u64::MAX),
+    }
+}

@@ -1,0 +1,80 @@
+//! Connects the core with the hook handlers that it waits for: those that alter specs, and those that run before their
+//! action.
+
+use std::sync::Arc;
+
+use process_hub_core::Time;
+use process_hub_core::driver::Input;
+use process_hub_core::hook::{HookEvent, HookKind, TopologyChange};
+use process_hub_core::id::{ChildId, HubId, NodeId};
+use process_hub_core::spec::ChildSpec;
+
+use crate::child::StartCause;
+use crate::error::Closed;
+use crate::event_loop::Driver;
+use crate::hooks::{Change, HookError, Limits, NewInstance, discard};
+use crate::shared::Hub;
+
+/// The core's knowledge of a hub's handlers. The default is that of a new hub.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Awaited {
+    /// Whether starts wait, for handlers of either sort.
+    holds_starts: bool,
+    limits: Limits,
+}
+
+impl Awaited {
+    fn of(hub: &Hub) -> Self {
+        let hooks = &hub.shared().hooks;
+        let limits = Limits::of(hooks);
+        Self { holds_starts: hooks.wants(HookKind::ChildDataAlter) || !limits.for_starts().is_zero(), limits }
+    }
+}
+
+impl Driver {
+    /// Registers or cancels hook handlers.
+    pub(super) fn change_hooks(&mut self, now: Time, hub: HubId, change: Change) -> Result<(), HookError> {
+        let Some(hub) = self.children.hub(&hub).cloned() else {
+            discard(change);
+            return Err(Closed.into());
+        };
+        let known = Awaited::of(&hub);
+        hub.shared().hooks.change(change)?;
+        self.announce_handlers(now, &hub, known);
+        Ok(())
+    }
+
+    /// Notifies the core if it has to wait for other handlers than the `known` ones.
+    pub(super) fn announce_handlers(&mut self, now: Time, hub: &Hub, known: Awaited) {
+        let (Awaited { holds_starts, limits }, id) = (Awaited::of(hub), hub.id());
+        if limits != known.limits {
+            self.children.hooks(id).into_iter().for_each(|hooks| hooks.set_limits(limits));
+            let (starts, moves) = (limits.for_starts(), limits.for_moves());
+            self.handle(now, Input::HandlerLimits { hub: id.clone(), starts, moves });
+        }
+        if holds_starts != known.holds_starts {
+            self.handle(now, Input::Altering { hub: id.clone(), wanted: holds_starts });
+        }
+    }
+
+    pub(super) fn before_start(&mut self, hub: &HubId, sequence: u64, spec: Arc<ChildSpec>) {
+        let nodes = self.node.hub(hub).into_iter().flat_map(|core| core.owners(&spec.id)).cloned().collect();
+        let arrives = !matches!(self.start_cause(hub, &spec.id, false), StartCause::New | StartCause::Restarted);
+        if let Some(hooks) = self.children.hooks(hub) {
+            hooks.before_start(NewInstance { sequence, spec, nodes, arrives });
+        }
+    }
+
+    pub(super) fn before_move(
+        &mut self,
+        hub: &HubId,
+        cause: Option<TopologyChange>,
+        node: NodeId,
+        instances: Vec<(ChildId, u64)>,
+    ) {
+        let (children, sequences) = instances.into_iter().unzip();
+        if let Some(hooks) = self.children.hooks(hub) {
+            hooks.before_move(HookEvent::PreChildrenRedistribution { event: cause, node, children }, sequences);
+        }
+    }
+}

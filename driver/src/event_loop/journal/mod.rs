@@ -1,0 +1,374 @@
+//! Log lines and counters for the events in a node's hubs.
+
+mod down;
+mod duplicates;
+mod failing;
+mod moving;
+mod stalls;
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::driver::ChildEvent;
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::{ChildId, HubId, Member, NodeId};
+use process_hub_core::request::ChildFailure;
+use process_hub_core::spec::ChildSpec;
+use process_hub_core::{ExitReason, Hub, Node, Phase, StateUse, StopReason, Time};
+use smol_str::{SmolStr, format_smolstr};
+
+use crate::event_loop::children::Children;
+use crate::event_loop::journal::down::Down;
+use crate::event_loop::journal::duplicates::Duplicates;
+use crate::event_loop::journal::failing::Failing;
+use crate::event_loop::journal::moving::Moving;
+use crate::event_loop::journal::stalls::Stalls;
+use crate::log_backoff::Trouble;
+
+const LOG: &str = "process_hub::driver::journal";
+
+/// How often the journal checks for finished moves and recovered children.
+const CHECK_PERIOD: Duration = Duration::from_millis(200);
+
+/// The longest time that the driver sleeps. A node without peers has hardly any timers to wake it, but its log and
+/// metrics must stay current.
+const LONGEST_SLEEP: Duration = Duration::from_secs(1);
+
+/// Logs and counts the events of one node.
+pub(super) struct Journal {
+    me: NodeId,
+    hubs: BTreeMap<HubId, HubLog>,
+    /// Peers whose send queue has overflowed.
+    slow: BTreeMap<NodeId, Trouble>,
+    looked: Time,
+    pub(super) stalls: Stalls,
+}
+
+/// The journal's state for one hub.
+#[derive(Default)]
+struct HubLog {
+    failing: Failing,
+    down: Down,
+    duplicates: Duplicates,
+    moving: Option<Moving>,
+    /// The time at which each instance was frozen for a handover, keyed by the instance's sequence number.
+    paused: BTreeMap<u64, Time>,
+    counts: Counts,
+    /// `logged_losses` is how many lost child states the log has reported. `last_loss` is the reason for the latest
+    /// loss.
+    logged_losses: u64,
+    last_loss: SmolStr,
+    /// The losses that the core has counted for children without a state.
+    skipped_losses: u64,
+}
+
+/// Event counters of one hub on this node, since the hub was opened.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Counts {
+    /// Instances that started.
+    pub(super) started: u64,
+    /// Instances that failed to start.
+    pub(super) not_started: u64,
+    /// Instances that exited with an error.
+    pub(super) failed: u64,
+    /// Instances that were restarted after their predecessor exited.
+    pub(super) restarted: u64,
+    /// Children that moved to this node (`came`) and away from it (`went`).
+    pub(super) came: u64,
+    pub(super) went: u64,
+    /// Bytes of child state that this node received (`bytes_in`) and sent (`bytes_out`).
+    pub(super) bytes_in: u64,
+    pub(super) bytes_out: u64,
+    /// How many times the hub has become locked for lack of a quorum.
+    pub(super) locks: u64,
+    /// Child states that this node has dropped although their children should still run.
+    pub(super) lost_states: u64,
+    /// Instances that were stopped because their child served on another node too.
+    pub(super) duplicates: u64,
+}
+
+impl Journal {
+    pub(super) fn new(me: NodeId) -> Self {
+        Self { me, hubs: BTreeMap::new(), slow: BTreeMap::new(), looked: Time::ZERO, stalls: Stalls::default() }
+    }
+
+    fn hub_log(&mut self, hub: &HubId) -> &mut HubLog {
+        self.hubs.entry(hub.clone()).or_default()
+    }
+
+    /// Logs and counts a hook event.
+    pub(super) fn hook(&mut self, now: Time, hub: &Hub, event: &HookEvent) {
+        let id = &hub.config().id;
+        let (me, stall) = (self.me.clone(), self.stalls.recent(now));
+        let hub_log = self.hub_log(id);
+        match event {
+            HookEvent::ChildStartFailed { id: child, reason } => {
+                hub_log.counts.not_started += 1;
+                let why = match reason {
+                    ChildFailure::StartFailed(why) => why.clone(),
+                    other => format_smolstr!("{other}"),
+                };
+                hub_log.failing.failed(now, hub, child, &why, false);
+            }
+            HookEvent::ChildRegistered { id: child, pid } => hub_log.failing.is_up(now, hub, child, &pid.node),
+            HookEvent::ChildPidUpdated { pid, .. } if pid.node == me => hub_log.counts.restarted += 1,
+            HookEvent::PreRedistribution { .. } => {
+                // Each redistribution gets a separate log line.
+                if let Some(before) = hub_log.moving.replace(Moving::new(now)) {
+                    let _ = before.log(id);
+                }
+            }
+            HookEvent::MigrationCompleted { node, children } => {
+                hub_log.counts.went += children.len() as u64;
+                hub_log.moves(now).went(now, node, children.len());
+            }
+            HookEvent::HandoverDelivered { children, .. } => hub_log.moves(now).with_state += children.len(),
+            HookEvent::PreNodeJoin { node } if node.node != me => {
+                tracing::info!(target: LOG, hub = %id, node = %node.node, nodes = hub.view().len(), "a node has joined the hub");
+            }
+            HookEvent::PreNodeLeave { node } if node.node != me => gone(hub, node),
+            HookEvent::QuorumLost { members, needed } => {
+                hub_log.counts.locks += 1;
+                let children = hub.local_len();
+                // The cause may be `None`, because the same step of the core may have unlocked the hub again.
+                let lock = hub.lock_cause();
+                // If this node has just stalled, give the stall as the cause. The core sees only that its peers were
+                // silent, so its advice would wrongly point the operator to those peers.
+                let (cause, why) = match (stall, &lock) {
+                    (Some(stall), _) => (Some("stalled"), format!(": this node has stalled for {} s", seconds(stall))),
+                    (None, Some(lock)) => (Some(lock.code()), format!(": {lock}; {}", lock.remedy())),
+                    (None, None) => (None, String::new()),
+                };
+                tracing::warn!(target: LOG, hub = %id, nodes = members, needed, children, cause, "the hub is locked, and its children on this node end{why}");
+            }
+            // Count only if the core's number of lost states has risen: the same event also reports a move that failed
+            // without losing state.
+            HookEvent::MigrationFailed { reason, .. } if hub_log.lacks_loss(hub) => {
+                hub_log.counts.lost_states += 1;
+                hub_log.last_loss = reason.clone();
+            }
+            HookEvent::SettingsChanged { fields } => {
+                tracing::info!(target: LOG, hub = %id, "the hub's settings have changed: {}", super::settings::describe(fields));
+            }
+            // A node that leaves also unlocks without a quorum, once it has released its lease.
+            HookEvent::QuorumRegained { members } if hub.phase() != Phase::Leaving => {
+                tracing::info!(target: LOG, hub = %id, nodes = members, "the hub is unlocked: it has its quorum, and its children start");
+            }
+            _ => {}
+        }
+    }
+
+    /// Takes the place of `hook` for the failed move of a child without a state.
+    pub(super) fn skip_loss(&mut self, hub: &Hub) {
+        let hub_log = self.hub_log(&hub.config().id);
+        hub_log.skipped_losses += u64::from(hub_log.lacks_loss(hub));
+    }
+
+    /// Counts the lost child states that a hub reports while it closes. By then the core no longer has the hub, so its
+    /// count cannot be read.
+    pub(super) fn closing(&mut self, hub: &HubId, event: &HookEvent) {
+        if let HookEvent::MigrationFailed { reason, .. } = event {
+            let hub_log = self.hub_log(hub);
+            hub_log.counts.lost_states += 1;
+            hub_log.last_loss = reason.clone();
+        }
+    }
+
+    /// Remembers starts that no caller awaits, so that their failures are logged.
+    pub(super) fn initiated(&mut self, hub: &HubId, children: &[ChildSpec]) {
+        let failing = &mut self.hub_log(hub).failing;
+        children.iter().take(1_000).for_each(|child| failing.initiated(&child.id));
+    }
+
+    /// Whether `report` needs this event. Filters out frequent events, such as the replies of children.
+    pub(super) fn reads(event: &ChildEvent) -> bool {
+        matches!(
+            event,
+            ChildEvent::Started | ChildEvent::Exited { .. } | ChildEvent::State { .. } | ChildEvent::TracedState { .. }
+        )
+    }
+
+    /// Logs and counts an instance's event. Call it before the core handles the event.
+    pub(super) fn report(&mut self, now: Time, hub: &Hub, sequence: u64, event: &ChildEvent) {
+        let hub_log = self.hub_log(&hub.config().id);
+        match event {
+            ChildEvent::Started => {
+                hub_log.counts.started += 1;
+                if let Some(moving) = &mut hub_log.moving {
+                    moving.started += 1;
+                }
+            }
+            ChildEvent::Exited { reason } => {
+                hub_log.paused.remove(&sequence);
+                let ExitReason::Error(why) = reason else { return };
+                // `child_of` returns `None` for an instance that was being stopped anyway, so its failure is ignored.
+                if let Some(child) = hub.child_of(sequence).cloned() {
+                    hub_log.counts.failed += 1;
+                    hub_log.failing.failed(now, hub, &child, why, true);
+                }
+            }
+            ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
+                hub_log.counts.bytes_out += state.len() as u64
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts a running instance that is being stopped, if it is a duplicate. `counter` is the counter of the
+    /// instance's fencing token.
+    pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64) {
+        if let Some(other) = duplicates::rival(hub, child, why, counter) {
+            let hub_log = self.hub_log(&hub.config().id);
+            hub_log.counts.duplicates += 1;
+            hub_log.duplicates.ended(child, other);
+        }
+    }
+
+    /// Records that a local child received the state of another copy.
+    pub(super) fn given(&mut self, now: Time, hub: &HubId, bytes: usize, why: &StateUse) {
+        let hub_log = self.hub_log(hub);
+        hub_log.counts.bytes_in += bytes as u64;
+        if *why == StateUse::Handover {
+            hub_log.moves(now).with_state += 1;
+        }
+    }
+
+    /// Records that a local child was frozen for a handover.
+    pub(super) fn paused(&mut self, now: Time, hub: &HubId, sequence: u64) {
+        self.hub_log(hub).paused.insert(sequence, now);
+    }
+
+    /// Records the length of a handover pause, when the frozen child resumes or is stopped.
+    pub(super) fn resumed(&mut self, now: Time, children: &Children, id: &HubId, sequence: u64) {
+        let Some(hub_log) = self.hubs.get_mut(id) else { return };
+        if let Some(since) = hub_log.paused.remove(&sequence)
+            && let Some(hub) = children.hub(id)
+        {
+            hub.shared().timing.paused(now.since(since));
+        }
+    }
+
+    /// Records that a child has moved to this node from `from`.
+    pub(super) fn came(&mut self, now: Time, hub: &HubId, from: NodeId) {
+        let hub_log = self.hub_log(hub);
+        hub_log.counts.came += 1;
+        hub_log.moves(now).came(now, from);
+    }
+
+    /// Forgets a child that is no longer declared or running.
+    pub(super) fn forget(&mut self, hub: &HubId, child: &ChildId) {
+        if let Some(hub_log) = self.hubs.get_mut(hub) {
+            hub_log.failing.forget(child);
+        }
+    }
+
+    /// Logs the unfinished moves of a hub that this node has left, and forgets the hub.
+    pub(super) fn close(&mut self, hub: &HubId) {
+        if let Some(hub_log) = self.hubs.remove(hub) {
+            hub_log.finish(hub);
+        }
+    }
+
+    /// Logs that the send queue to `peer` has overflowed.
+    pub(super) fn congested(&mut self, now: Time, peer: &Member) {
+        self.slow.retain(|_, trouble| !trouble.is_past(now));
+        if let Some(times) = self.slow.entry(peer.node.clone()).or_default().happened(now) {
+            tracing::warn!(target: LOG, %peer, times, "the peer is slow: changes to it are dropped and repaired later");
+        }
+    }
+
+    /// Logs that the congested send queue to `peer` has drained.
+    pub(super) fn drained(&mut self, now: Time, peer: &Member) {
+        if let Some(lasted) = self.slow.get_mut(&peer.node).and_then(|trouble| trouble.over(now)) {
+            tracing::info!(target: LOG, %peer, seconds = seconds(lasted), "the peer keeps up again");
+        }
+    }
+
+    /// When `look` is due at the latest.
+    pub(super) fn next_look(&self) -> Time {
+        self.looked + LONGEST_SLEEP
+    }
+
+    /// Logs the moves that have finished and the children that have recovered since the last check.
+    pub(super) fn look(&mut self, now: Time, node: &Node, children: &Children) {
+        if now.since(self.looked) < CHECK_PERIOD {
+            return;
+        }
+        self.looked = now;
+        for (id, hub_log) in self.hubs.iter_mut() {
+            let Some(hub) = node.hub(id) else { continue };
+            hub_log.failing.look(now, id);
+            hub_log.log_losses(id);
+            hub_log.duplicates.log(id);
+            if let Some(hub) = children.hub(id) {
+                hub_log.down.look(now, &hub.shared().view);
+            }
+            if let Some(moving) = hub_log.moving.take_if(|moving| moving.is_over(now, hub)) {
+                let took = moving.log(id);
+                if let Some((took, hub)) = took.zip(children.hub(id)) {
+                    hub.shared().timing.moved(took);
+                }
+            }
+        }
+    }
+
+    /// Logs the unfinished moves when the node shuts down.
+    pub(super) fn finish(&mut self) {
+        while let Some((hub, hub_log)) = self.hubs.pop_first() {
+            hub_log.finish(&hub);
+        }
+    }
+
+    /// How many children of a hub have run nowhere for a while, and one of them.
+    pub(super) fn down(&self, hub: &HubId) -> (usize, Option<&ChildId>) {
+        self.hubs.get(hub).map(|hub_log| hub_log.down.found()).unwrap_or_default()
+    }
+
+    pub(super) fn counts(&self, hub: &HubId) -> Counts {
+        self.hubs.get(hub).map(|hub_log| hub_log.counts).unwrap_or_default()
+    }
+}
+
+impl HubLog {
+    /// Whether the core has counted a lost state whose event the journal has yet to see.
+    fn lacks_loss(&self, hub: &Hub) -> bool {
+        hub.lost_states() > self.counts.lost_states + self.skipped_losses
+    }
+
+    /// Logs a warning about the child states that were lost since the last warning.
+    fn log_losses(&mut self, hub: &HubId) {
+        let states = self.counts.lost_states - std::mem::replace(&mut self.logged_losses, self.counts.lost_states);
+        if states > 0 {
+            tracing::warn!(target: LOG, %hub, states, reason = %self.last_loss, "children have lost their states");
+        }
+    }
+
+    fn finish(mut self, hub: &HubId) {
+        self.log_losses(hub);
+        self.duplicates.log(hub);
+        if let Some(moving) = self.moving {
+            let _ = moving.log(hub);
+        }
+    }
+
+    /// The current batch of moves. Starts one if there is none.
+    fn moves(&mut self, now: Time) -> &mut Moving {
+        self.moving.get_or_insert_with(|| Moving::new(now))
+    }
+}
+
+/// Logs that a member no longer owns children: it is no longer in the hub, or is moving its children to other nodes.
+fn gone(hub: &Hub, node: &Member) {
+    let (id, view) = (&hub.config().id, hub.view());
+    let (name, nodes) = (&node.node, view.len());
+    if view.contains(node) {
+        tracing::info!(target: LOG, hub = %id, node = %name, nodes, "a node gives its children of the hub to others");
+    } else {
+        tracing::info!(target: LOG, hub = %id, node = %name, nodes, "the hub has lost a node: others take over its children");
+    }
+}
+
+/// Converts to seconds, rounded to milliseconds for the log.
+fn seconds(span: Duration) -> f64 {
+    (span.as_secs_f64() * 1_000.0).round() / 1_000.0
+}

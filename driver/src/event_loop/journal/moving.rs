@@ -1,0 +1,79 @@
+//! Logs the moves to and from this node: one line for all moves that a membership change or an operator caused.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::time::Duration;
+
+use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::{Hub, Time};
+
+use super::seconds;
+
+const LOG: &str = "process_hub::driver::journal::moving";
+
+/// A batch of moves ends after this long without a move, if this node has nothing left to move, start or stop. The wait
+/// is needed because other nodes may be about to send more children.
+const QUIET_PERIOD: Duration = Duration::from_secs(1);
+/// A batch of moves ends after this long without a move even if work is still pending, as when a child cannot start.
+const UNSETTLED_QUIET_PERIOD: Duration = Duration::from_secs(10);
+
+/// A batch of moves that share one log line.
+#[derive(Debug)]
+pub(super) struct Moving {
+    began: Time,
+    last: Time,
+    came: BTreeMap<NodeId, usize>,
+    went: BTreeMap<NodeId, usize>,
+    /// Children that started on this node during the batch.
+    pub(super) started: usize,
+    /// Children whose state was handed over, to or from this node, during the batch.
+    pub(super) with_state: usize,
+}
+
+impl Moving {
+    pub(super) fn new(now: Time) -> Self {
+        Self { began: now, last: now, came: BTreeMap::new(), went: BTreeMap::new(), started: 0, with_state: 0 }
+    }
+
+    pub(super) fn came(&mut self, now: Time, from: NodeId) {
+        self.last = now;
+        *self.came.entry(from).or_default() += 1;
+    }
+
+    pub(super) fn went(&mut self, now: Time, to: &NodeId, count: usize) {
+        self.last = now;
+        *self.went.entry(to.clone()).or_default() += count;
+    }
+
+    pub(super) fn is_over(&self, now: Time, hub: &Hub) -> bool {
+        let rest = now.since(self.last);
+        rest >= UNSETTLED_QUIET_PERIOD || rest >= QUIET_PERIOD && hub.is_settled() && hub.starting_len() == 0
+    }
+
+    /// Logs the batch and returns its duration, unless no child has moved.
+    pub(super) fn log(&self, hub: &HubId) -> Option<Duration> {
+        if self.came.is_empty() && self.went.is_empty() {
+            return None;
+        }
+        let (from, to) = (listed(&self.came), listed(&self.went));
+        let (came, went): (usize, usize) = (self.came.values().sum(), self.went.values().sum());
+        // A node that has just joined does not know where some of its new children ran before, so they are missing from
+        // `came`. Count them as `others`.
+        let others = self.started.saturating_sub(came);
+        let took = self.last.since(self.began);
+        let (with_state, seconds) = (self.with_state, seconds(took));
+        tracing::info!(target: LOG, %hub, came, from, went, to, others, with_state, seconds, "children have moved");
+        Some(took)
+    }
+}
+
+/// Formats counts per node, like `12 n2, 7 n3`. `None` if there are none.
+fn listed(nodes: &BTreeMap<NodeId, usize>) -> Option<String> {
+    let mut text = String::new();
+    for (node, count) in nodes {
+        let comma = if text.is_empty() { "" } else { ", " };
+        // Writing into a string cannot fail.
+        let _ = write!(text, "{comma}{count} {node}");
+    }
+    (!text.is_empty()).then_some(text)
+}

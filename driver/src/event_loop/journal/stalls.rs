@@ -1,0 +1,82 @@
+//! Detects stalls, in which the node did not run: its process was stopped or starved of CPU, or user code blocked its
+//! thread.
+
+use std::time::Duration;
+
+use process_hub_core::Time;
+
+use super::seconds;
+use crate::log_backoff::Trouble;
+
+const LOG: &str = "process_hub::driver::journal::stalls";
+
+/// The shortest delay that counts as a stall. It equals the default of the hub setting `pause_bound`.
+const STALL: Duration = Duration::from_secs(1);
+/// If a hub loses its quorum within this time after a stall, the log names the stall as the cause. The node needs a
+/// moment to notice that its peers have given up on it.
+const AFTERMATH: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(in crate::event_loop) struct Stalls {
+    /// When the driver last ran.
+    ran: Option<Time>,
+    /// The end and the length of the last stall.
+    last: Option<(Time, Duration)>,
+    trouble: Trouble,
+    pub(in crate::event_loop) count: u64,
+    pub(in crate::event_loop) total: Duration,
+    pub(in crate::event_loop) longest: Duration,
+}
+
+impl Stalls {
+    /// Records that the driver is running, and has not slept since the last call.
+    pub(in crate::event_loop) fn ran(&mut self, now: Time) {
+        self.woke(now, Time::ZERO);
+    }
+
+    /// Records that the driver has woken from a sleep that should have ended by `wake`.
+    pub(in crate::event_loop) fn woke(&mut self, now: Time, wake: Time) {
+        let Some(ran) = self.ran.replace(now) else { return };
+        let late = now.since(ran.max(wake));
+        if late < STALL {
+            return;
+        }
+        self.last = Some((now, late));
+        (self.count, self.total, self.longest) = (self.count + 1, self.total + late, self.longest.max(late));
+        if let Some(times) = self.trouble.happened(now) {
+            tracing::warn!(
+                target: LOG,
+                seconds = seconds(late),
+                times,
+                "this node has stalled, so others may take it for dead: look for CPU limits, swapping, a paused \
+                 machine or a child that blocks its thread"
+            );
+        }
+    }
+
+    /// The length of a stall that has just ended.
+    pub(super) fn recent(&self, now: Time) -> Option<Duration> {
+        self.last.filter(|(ended, _)| now.since(*ended) <= AFTERMATH).map(|(_, lasted)| lasted)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_unplanned_delays_are_stalls() {
+        let (mut stalls, at) = (Stalls::default(), Time::from_millis);
+        stalls.woke(at(5_000), at(0));
+        stalls.woke(at(15_900), at(15_000));
+        stalls.woke(at(16_000), at(30_000));
+        stalls.woke(at(40_000), at(40_000));
+        assert_eq!((stalls.count, stalls.recent(at(40_000))), (0, None));
+
+        stalls.woke(at(44_000), at(41_000));
+        stalls.ran(at(44_001));
+        stalls.ran(at(45_001));
+        assert_eq!((stalls.count, stalls.total.as_secs(), stalls.longest.as_secs()), (2, 4, 3));
+        assert_eq!([47_000, 48_000].map(|ms| stalls.recent(at(ms))), [Some(STALL), None]);
+    }
+}

@@ -1,0 +1,586 @@
+//! The driver: the loop that passes inputs to one core node, applies its effects in order, and sleeps until the next
+//! input or timeout.
+
+mod blocked;
+mod cancel;
+mod checkup;
+mod children;
+mod dialler;
+mod doubts;
+mod effects;
+mod handlers;
+mod id_map;
+mod inbox;
+mod journal;
+mod leave;
+mod link_events;
+mod links;
+#[cfg(feature = "metrics")]
+mod measure;
+mod mismatches;
+mod name_conflict;
+mod persisting;
+mod quorum;
+mod restoring;
+mod saving;
+mod search;
+mod settings;
+mod shortcuts;
+mod spawn;
+mod start_cause;
+mod takeovers;
+mod unfit;
+
+use std::collections::VecDeque;
+use std::mem::take;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use process_hub_core::config::{HubOptions, limits};
+use process_hub_core::driver::{ChildEvent, Effects, Input, QueuedMessage, Reply, Request, Trace};
+use process_hub_core::id::{HubId, RequestId};
+use process_hub_core::{Node, Time};
+use tokio::sync::oneshot;
+
+use crate::error::OpenHubError;
+use crate::event_loop::children::Children;
+use crate::event_loop::dialler::Dial;
+use crate::event_loop::id_map::IdMap;
+use crate::event_loop::inbox::{Inbox, Woken};
+use crate::event_loop::journal::Journal;
+use crate::event_loop::leave::LeaveLosses;
+use crate::event_loop::links::Links;
+use crate::event_loop::mismatches::Mismatches;
+use crate::event_loop::name_conflict::NameConflict;
+use crate::event_loop::persisting::Persister;
+use crate::event_loop::restoring::Restores;
+use crate::event_loop::saving::Saver;
+use crate::event_loop::start_cause::Unseen;
+use crate::instance::yield_now;
+use crate::record::Recorder;
+use crate::saved::WriteResult;
+use crate::session::{SessionEvent, Stop};
+use crate::shared::{ChildReport, Command, Hub, NodeShared, Report};
+
+pub(crate) use self::spawn::spawn;
+
+const LOG: &str = "process_hub::driver";
+
+/// How long shutdown waits for the links to write their queued messages.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the driver handles inputs before it checks timers and links. If probes and keep-alives waited for a whole
+/// burst of other work, peers would consider this node dead.
+const TURN: Duration = Duration::from_millis(5);
+
+/// How many times the driver reuses one reading of the clock while the core does nothing but forward calls.
+const CLOCK_REUSES: u8 = 8;
+/// How often the driver does its periodic work while it only forwards calls.
+const CHORES_PERIOD: Duration = Duration::from_millis(20);
+
+/// How often the driver reports to the core which peers have sent data, even if their messages are still queued.
+const LIVENESS_PERIOD: Duration = Duration::from_millis(100);
+
+/// The state of the driver loop.
+struct Driver {
+    node: Node,
+    shared: Arc<NodeShared>,
+    /// The options of every hub that this node opens.
+    hub_options: HubOptions,
+    children: Children,
+    links: Links,
+    shortcuts: shortcuts::Shortcuts,
+    dialler: Box<dyn Dial>,
+    // Dropped to stop listening.
+    listening: Option<Stop>,
+    callers: IdMap<RequestId, Caller>,
+    journal: Journal,
+    #[cfg(feature = "metrics")]
+    meter: measure::Meter,
+    next_request: u64,
+    effects: Effects,
+    // Inputs that result from applying effects. The core receives them after the current step.
+    follow_ups: VecDeque<Input>,
+    // The instances that received a message in the current step. Direct routes to them may open after the step.
+    delivered: Vec<(HubId, u64)>,
+    // The trace of the message that the next effect delivers.
+    next_trace: Option<Trace>,
+    unseen: Unseen,
+    // When the driver last checked timers and links, or last woke up.
+    maintained_at: Time,
+    // When live peers were last reported to the core.
+    heard: Time,
+    // When the driver last yielded its thread to other tasks.
+    yielded_at: Time,
+    // The last reading of the clock, and how many more times it may be used.
+    clock: (Time, u8),
+    // When the periodic work is due. A step that does more than forward a call makes it due at once.
+    chores_at: Time,
+    // A cache of the core's next timeout; it may be too early, but never too late. It is cleared by each step of the
+    // core that does more than forward a call.
+    timeout: Option<Option<Time>>,
+    stopping: bool,
+    /// The flight recorder, which records the core's inputs for replay. `None` if recording is off.
+    recorder: Option<Recorder>,
+    restores: Restores,
+    /// Saves the hubs, if the node has a store.
+    saver: Option<Saver>,
+    /// Writes the small state that the node keeps on disk for each hub, such as operators' decisions. `None` unless the
+    /// store supports such states.
+    persister: Option<Persister>,
+    /// Counts the children that ended because this node left.
+    leave_losses: LeaveLosses,
+    /// Peers whose hub settings conflict with this node's.
+    mismatches: Mismatches,
+    settings_monitor: settings::SettingsMonitor,
+    quorum_monitor: quorum::QuorumMonitor,
+    search_log: search::SearchLog,
+    /// `None` unless a hub is joining.
+    doubts: Option<doubts::Doubts>,
+    /// Tracks rejections caused by another process that has this node's name.
+    name_conflict: NameConflict,
+    /// Limits the rate of log lines about specs that this node cannot read.
+    unreadable: crate::log_backoff::Trouble,
+}
+
+/// The receiver of a reply from the core.
+enum Caller {
+    Handle(oneshot::Sender<Reply>),
+    /// A handle that asked to leave this hub.
+    LeaveHub(HubId, oneshot::Sender<Reply>),
+    Explain(HubId, oneshot::Sender<Reply>),
+    GetOrStart(HubId, oneshot::Sender<Reply>),
+    Open(Hub, oneshot::Sender<Result<(), OpenHubError>>),
+    /// The driver itself, which is restoring this hub's saved data.
+    Restore(HubId),
+}
+
+impl Drop for Driver {
+    /// Kills the children and breaks the reference cycle between the node and its hubs. This also runs if the runtime
+    /// shuts down or user code panics in the driver; other nodes then take over the children.
+    fn drop(&mut self) {
+        self.children.kill_all();
+        // A caller that waits to join a hub keeps the hub alive, and would wait forever unless it is woken here.
+        let hubs: Vec<Hub> = self.hubs_mut().values().cloned().collect();
+        for hub in hubs {
+            hub.shared().end();
+        }
+        self.hubs_mut().clear();
+    }
+}
+
+impl Driver {
+    fn new(node: Node, shared: Arc<NodeShared>, dialler: Box<dyn Dial>, stop: Stop) -> Self {
+        Self {
+            node,
+            hub_options: HubOptions::default(),
+            children: Children::new(shared.runtime.clone()),
+            links: Links::new(shared.member.node.clone()),
+            shortcuts: Default::default(),
+            journal: Journal::new(shared.member.node.clone()),
+            #[cfg(feature = "metrics")]
+            meter: measure::Meter::new(),
+            dialler,
+            listening: Some(stop),
+            shared,
+            callers: IdMap::default(),
+            next_request: 0,
+            effects: Effects::new(),
+            follow_ups: VecDeque::new(),
+            delivered: Vec::new(),
+            next_trace: None,
+            unseen: Unseen::default(),
+            maintained_at: Time::ZERO,
+            heard: Time::ZERO,
+            yielded_at: Time::ZERO,
+            clock: (Time::ZERO, 0),
+            chores_at: Time::ZERO,
+            timeout: None,
+            stopping: false,
+            recorder: None,
+            restores: Restores::default(),
+            saver: None,
+            persister: None,
+            leave_losses: LeaveLosses::default(),
+            mismatches: Mismatches::default(),
+            settings_monitor: settings::SettingsMonitor::default(),
+            quorum_monitor: quorum::QuorumMonitor::default(),
+            search_log: search::SearchLog::default(),
+            doubts: None,
+            name_conflict: NameConflict::new(&Default::default()),
+            unreadable: Default::default(),
+        }
+    }
+
+    async fn run(mut self, mut inbox: Inbox) {
+        tracing::info!(target: LOG, addr = %self.shared.advertises, "node started");
+        while !self.stopping {
+            let saves = self.saver.as_ref().and_then(Saver::next_due);
+            let writes = self.persister.as_ref().and_then(Persister::next_due);
+            let (ends, recall) = (self.children.next_deadline(), self.shortcuts.recall_at);
+            let due = [self.next_timeout(), ends, recall, saves, writes].into_iter().flatten();
+            let wake =
+                if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
+            let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
+            self.maintained_at = self.read_clock();
+            self.journal.stalls.woke(self.maintained_at, wake);
+            if inbox.has_slept {
+                self.yielded_at = self.maintained_at;
+            }
+            match woken {
+                Woken::Inputs => self.take(&mut inbox).await,
+                Woken::Time => {}
+                Woken::Busy => {
+                    self.children.wakeups.release();
+                    yield_now().await;
+                    self.read_clock();
+                }
+            }
+            self.maintain();
+            if self.children.wakeups.len() > 1 || self.maintained_at.since(self.yielded_at) >= TURN {
+                self.yield_to_tasks(&mut inbox, self.maintained_at).await;
+            } else {
+                self.children.wakeups.release();
+            }
+        }
+        self.close(inbox).await;
+    }
+
+    /// Handles urgent messages, runs due timers and periodic work, and flushes the links.
+    fn maintain(&mut self) {
+        let now = self.recent_time();
+        self.shared.stall_guard.turned(now);
+        self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
+        self.journal.stalls.ran(now);
+        self.handle_urgent();
+        if now.since(self.heard) >= LIVENESS_PERIOD {
+            self.heard = now;
+            self.report_live_peers();
+        }
+        self.continue_restores(now);
+        self.tick(now);
+        self.tend_shortcuts(now);
+        self.links.flush();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.flush();
+        }
+        if let Some(saver) = &mut self.saver {
+            saver.save_due_parts(&self.node, &self.shared.runtime);
+        }
+        if let Some(persister) = &mut self.persister {
+            persister.retry_due(now);
+        }
+        self.maintained_at = self.recent_time();
+        if self.chores_at <= self.maintained_at {
+            self.do_chores(self.maintained_at);
+        }
+    }
+
+    /// Publishes the node's state to handles, logs and metrics.
+    fn do_chores(&mut self, now: Time) {
+        self.chores_at = now + CHORES_PERIOD;
+        self.shared.stats.timeout_factor.set(self.node.timeout_factor().into());
+        self.publish_readiness();
+        self.journal.look(now, &self.node, &self.children);
+        #[cfg(feature = "metrics")]
+        self.measure_if_due(now);
+        self.check_mismatches(now);
+        self.check_settings(now);
+        self.check_quorums(now);
+        self.check_search(now);
+    }
+
+    fn read_clock(&mut self) -> Time {
+        self.clock = (self.now(), CLOCK_REUSES);
+        self.clock.0
+    }
+
+    /// The current time, or a cached reading of the clock that has been reused at most `CLOCK_REUSES` times.
+    fn recent_time(&mut self) -> Time {
+        let Some(uses) = self.clock.1.checked_sub(1) else { return self.read_clock() };
+        self.clock.1 = uses;
+        self.clock.0
+    }
+
+    /// Lets other tasks run. A task that the driver woke, such as a link's writer, may be scheduled next on this
+    /// thread, where no other thread can steal it. Without this yield, that task would starve for as long as inputs
+    /// keep coming. A plain yield would not do: tokio then checks its sockets only after dozens of turns, which on a
+    /// slow machine outlast a lease.
+    async fn yield_to_tasks(&mut self, inbox: &mut Inbox, now: Time) {
+        self.children.wakeups.release_together(&mut inbox.alarm, now + TURN).await;
+        self.yielded_at = self.read_clock();
+    }
+
+    /// Runs `maintain` if a burst of inputs has lasted for [`TURN`]. Returns the time from before `maintain` ran.
+    fn maintain_if_due(&mut self) -> Time {
+        let now = self.recent_time();
+        if now.since(self.maintained_at) >= TURN {
+            self.maintain();
+        }
+        now
+    }
+
+    /// Like `maintain_if_due`, but also yields to other tasks once per [`TURN`], and then handles the finished writes.
+    async fn maintain_and_yield(&mut self, inbox: &mut Inbox) -> Time {
+        let now = self.maintain_if_due();
+        if now.since(self.yielded_at) < TURN {
+            return now;
+        }
+        self.yield_to_tasks(inbox, now).await;
+        self.confirm_writes(inbox.take_written());
+        self.recent_time()
+    }
+
+    /// Confirms finished writes to the core. They go ahead of other inputs, because votes for leases wait for them.
+    fn confirm_writes(&mut self, written: Vec<WriteResult>) {
+        for result in written {
+            let now = self.now();
+            if let Some(confirmation) = self.persister.as_mut().and_then(|persister| persister.finished(now, result)) {
+                self.handle(now, confirmation);
+            }
+        }
+    }
+
+    /// Handles all inputs that the inbox has received.
+    async fn take(&mut self, inbox: &mut Inbox) {
+        self.confirm_writes(take(&mut inbox.written));
+        let (mut news, mut reports, mut commands) =
+            (take(&mut inbox.news), take(&mut inbox.reports), take(&mut inbox.commands));
+        for news in news.drain(..) {
+            let now = self.maintain_and_yield(inbox).await;
+            self.news(now, news);
+        }
+        for ChildReport { hub, sequence, report } in reports.drain(..) {
+            // Run due timers before handling the report: handling it may drain the mailbox of a child that is frozen
+            // for a handover, and a due timer may resume that child.
+            let now = self.maintain_and_yield(inbox).await;
+            match report {
+                Report::Event(event) => self.child_event(now, hub, sequence, event),
+                Report::Served(event) => self.handle(now, Input::Child { hub, sequence, event }),
+                Report::Ending(reason, unapplied) => {
+                    self.child_event(now, hub, sequence, ChildEvent::Ending { reason });
+                    drop(unapplied);
+                }
+                Report::Deferral(unread, hold) => {
+                    self.handle(now, Input::DeferMove { hub, sequence, limit: unread.take().unwrap_or_default() });
+                    drop(hold);
+                }
+                Report::ShortcutUsed => self.shortcuts.used(now),
+            }
+        }
+        for command in commands.drain(..) {
+            let now = self.maintain_and_yield(inbox).await;
+            self.command(now, command);
+        }
+        // Keep the buffers.
+        (inbox.news, inbox.reports, inbox.commands) = (news, reports, commands);
+    }
+
+    fn child_event(&mut self, now: Time, hub: HubId, sequence: u64, mut event: ChildEvent) {
+        let Some(unhandled) = self.children.report(&hub, sequence, &mut event) else { return };
+        self.pass_on(now, &hub, sequence, unhandled);
+        if Journal::reads(&event)
+            && let Some(core) = self.node.hub(&hub)
+        {
+            self.journal.report(now, core, sequence, &event);
+        }
+        self.handle(now, Input::Child { hub, sequence, event });
+    }
+
+    /// Passes an ended instance's unhandled messages back to the core.
+    fn pass_on(&mut self, now: Time, hub: &HubId, sequence: u64, queued: Vec<QueuedMessage>) {
+        if !queued.is_empty() {
+            self.handle(now, Input::Child { hub: hub.clone(), sequence, event: ChildEvent::unhandled(queued) });
+        }
+    }
+
+    fn next_timeout(&mut self) -> Option<Time> {
+        *self.timeout.get_or_insert_with(|| self.node.next_timeout())
+    }
+
+    fn tick(&mut self, now: Time) {
+        self.cancel_dropped(now);
+        self.children.take_over(now);
+        for _ in 0..limits::PASS {
+            let Some((hub, sequence, event, unhandled)) = self.children.overdue(now) else { break };
+            self.pass_on(now, &hub, sequence, unhandled);
+            self.handle(now, Input::Child { hub, sequence, event });
+        }
+        if self.next_timeout().is_some_and(|at| at <= now) {
+            self.handle(now, Input::Tick);
+        }
+    }
+
+    fn command(&mut self, now: Time, command: Command) {
+        match command {
+            Command::Request {
+                request: request @ (Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. }),
+                answer,
+            } => self.leave(now, request, answer),
+            Command::Request { request: Request::GetOrStart { .. }, answer } if answer.is_closed() => {}
+            Command::Request { request: Request::GetOrStart { hub, spec, timeout }, answer } => {
+                let caller = Caller::GetOrStart(hub.clone(), answer);
+                self.request(now, Request::GetOrStart { hub, spec, timeout }, caller);
+            }
+            Command::Request { request: Request::Explain { hub, id }, answer } => {
+                self.request(now, Request::Explain { hub: hub.clone(), id }, Caller::Explain(hub, answer));
+            }
+            Command::Message { request, ticket, hold, answer } => {
+                drop(ticket);
+                self.request(now, request, Caller::Handle(answer));
+                drop(hold);
+            }
+            Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
+            Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
+            Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
+            Command::Save { hub, answer } => self.save(now, hub, answer),
+            Command::Open { hub, answer } => self.open(now, hub, answer),
+            Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),
+            #[cfg(feature = "metrics")]
+            Command::Measure { answer } => {
+                self.measure();
+                let _ = answer.send(());
+            }
+            #[cfg(feature = "streams")]
+            Command::Datagram { hub, to, payload } => self.handle(now, Input::Datagram { hub, to, payload }),
+            Command::CannotRun { hub, id, reason } => self.handle(now, Input::CannotRun { hub, id, reason }),
+            Command::Shutdown => self.stopping = true,
+        }
+    }
+
+    fn request(&mut self, now: Time, request: Request, caller: Caller) {
+        if let Request::Start { hub, children, options } = &request
+            && !options.wait
+        {
+            self.journal.initiated(hub, children);
+        }
+        self.settings_monitor.requested(&request);
+        let id = RequestId(self.next_request);
+        self.next_request += 1;
+        self.callers.insert(id, caller);
+        self.handle(now, Input::Request { id, request });
+    }
+
+    fn open(&mut self, now: Time, hub: Hub, answer: oneshot::Sender<Result<(), OpenHubError>>) {
+        if self.hubs_mut().get(hub.id()).is_some() {
+            let _ = answer.send(Err(OpenHubError::AlreadyOpen(hub.id().clone())));
+            return;
+        }
+        // Register the hub before the core opens it, because the core's first effects may refer to it.
+        self.hubs_mut().insert(hub.clone());
+        self.children.open(hub.clone());
+        if let Some(disk) = self.persister.as_ref().map(|it| it.load(hub.id(), &self.shared.member.node)) {
+            self.step(now, disk);
+        }
+        let mut options = self.hub_options.clone();
+        options.move_after_failures = hub.shared().health.limits();
+        options.startup_nodes = hub.shared().startup_nodes;
+        let request = Request::OpenHub(hub.config().clone().into(), options);
+        // Answer the caller only after the first part of the saved data is restored. Until then, a node that has no
+        // addresses to join would wrongly appear ready.
+        let (opened, mut outcome) = oneshot::channel();
+        self.request(now, request, Caller::Open(hub.clone(), opened));
+        self.announce_handlers(now, &hub, handlers::Awaited::default());
+        self.refresh_settings(now);
+        self.begin_restore(now, hub.id());
+        if let Ok(outcome) = outcome.try_recv() {
+            let _ = answer.send(outcome);
+        }
+    }
+
+    /// Runs one step of the core, then the follow-up steps that its effects cause.
+    fn handle(&mut self, now: Time, input: Input) {
+        self.step(now, input);
+        self.settle(now);
+    }
+
+    fn step(&mut self, now: Time, input: Input) {
+        // The caller may have read the clock before a stall, and other steps may have run since.
+        let now = if now < self.node.now() { self.now() } else { now };
+        self.guard_search(now, &input);
+        self.recall_for(now, &input);
+        self.shared.stats.inputs.one();
+        let mut effects = take(&mut self.effects);
+        if let Some(recorder) = &mut self.recorder {
+            recorder.input(now, &input);
+        }
+        self.shared.witness.iter().for_each(|witness| witness.input(&input));
+        self.node.step(now, input, &mut effects);
+        self.shared.witness.iter().for_each(|witness| witness.effects(&self.node, &effects));
+        match self.node.call_timeout() {
+            Some(at) => self.timeout = self.timeout.map(|cached| Some(cached.map_or(at, |cached| cached.min(at)))),
+            None => (self.timeout, self.clock.1, self.chores_at) = (None, 0, Time::ZERO),
+        }
+        if let Some(recorder) = &mut self.recorder {
+            recorder.effects(&effects);
+        }
+        // The core raises this node's boot (incarnation number) if it learns that peers know a later incarnation of its
+        // name. Publish the boot before applying the effects, because links that they open must use the new number.
+        self.shared.boot.store(self.node.member().boot.0, Ordering::Release);
+        self.shared.stats.effects.add(effects.len() as u64);
+        self.prefetch(&effects);
+        for effect in effects.drain() {
+            self.apply_effect(now, effect);
+        }
+        self.effects = effects;
+        for (hub, sequence) in self.delivered.drain(..) {
+            if let Some(core) = self.node.hub(&hub) {
+                self.children.open_route(core, sequence);
+            }
+        }
+    }
+
+    /// Passes the queued follow-up inputs to the core.
+    fn settle(&mut self, now: Time) {
+        // Follow-ups are answers to effects and rarely cause further follow-ups, so this loop ends.
+        while let Some(input) = self.follow_ups.pop_front() {
+            self.step(now, input);
+        }
+    }
+
+    /// Kills the children, closes the links and the listener, and waits up to [`FLUSH_TIMEOUT`] for the last save and
+    /// for queued messages to be written.
+    async fn close(mut self, mut inbox: Inbox) {
+        self.journal.finish();
+        self.announce_end();
+        if let Some(recorder) = &mut self.recorder {
+            recorder.flush();
+        }
+        // Kill the children, but keep the hubs listed for as long as the node counts as alive, so that a caller can
+        // distinguish an ended hub from an unknown one.
+        self.children.kill_all();
+        self.shortcuts.close_all();
+        self.links.close_all();
+        self.listening = None;
+        let mut listening = true;
+        let until = self.now() + FLUSH_TIMEOUT;
+        if let Some(saver) = self.saver.take() {
+            saver.finish(&self.node, &self.shared.runtime, until).await;
+        }
+        if let Some(persister) = self.persister.take() {
+            persister.finish(&mut inbox, &self.shared.runtime, until).await;
+        }
+        while (listening || !self.links.all_ended()) && self.now() < until {
+            inbox.wait(&self.shared.runtime, self.now(), Some(until)).await;
+            for news in inbox.news.drain(..) {
+                match news {
+                    SessionEvent::Lost { link, member, .. } => drop(self.links.lost(link, &member)),
+                    SessionEvent::NotListening => listening = false,
+                    _ => {}
+                }
+            }
+            // Dropping a command drops its reply channel, so its caller sees that the node has ended.
+            inbox.commands.clear();
+            inbox.reports.clear();
+        }
+        // Drop the recorder late, because its sink may block on the disk when dropped.
+        self.recorder = None;
+        tracing::info!(target: LOG, "node ended");
+        // Drop the inbox last: that wakes the callers that wait for the node to end.
+        drop(inbox);
+    }
+
+    fn now(&self) -> Time {
+        self.shared.runtime.now()
+    }
+}

@@ -1,0 +1,140 @@
+//! Publishes to handles how many more nodes each hub's quorum can lose, and why a hub is locked (has no quorum). Logs
+//! when a hub stays locked, when a leave must wait for a quorum or for a node that takes its children, and when a hub
+//! remembers too many nodes.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::id::HubId;
+use process_hub_core::{Hub, LastCopies, NotReady, Phase, Time};
+
+use crate::event_loop::Driver;
+use crate::log_backoff::Trouble;
+
+const LOG: &str = "process_hub::driver::quorum";
+
+/// How often the driver polls the quorums. Polling is needed because the core emits no effect when a joining node
+/// appears, or when a node's intention to leave changes.
+const EVERY: Duration = Duration::from_millis(200);
+/// How often the driver checks whether a hub remembers too many nodes. The check needs a scan.
+const HISTORY_EVERY: Duration = Duration::from_secs(10);
+/// A hub that stays locked (without a quorum) for this long is logged again. Most locks end sooner, and so does a new
+/// node's search for peers.
+const LASTING: Duration = Duration::from_secs(4);
+/// A leaving node whose children still serve after this long without a taker waits for one. Otherwise they stop sooner.
+const TAKER_GRACE: Duration = Duration::from_secs(1);
+
+#[derive(Debug, Default)]
+pub(super) struct QuorumMonitor {
+    next: Time,
+    next_history: Time,
+    hubs: BTreeMap<HubId, Troubles>,
+}
+
+#[derive(Debug, Default)]
+struct Troubles {
+    /// While the hub is locked: the code of the cause, the time since which that cause has applied, and the back-off
+    /// for logging it.
+    lock: Option<(&'static str, Time, Trouble)>,
+    leave: Option<Trouble>,
+    /// While a leave that has begun lacks a node to take its children: since when, and the back-off for logging that.
+    taker: Option<(Time, Trouble)>,
+    history: Trouble,
+}
+
+impl Driver {
+    pub(super) fn check_quorums(&mut self, now: Time) {
+        if self.quorum_monitor.next > now {
+            return;
+        }
+        self.quorum_monitor.next = now + EVERY;
+        self.node.hubs().for_each(|core| self.mirror_quorum(&core.config().id));
+        let monitor = &mut self.quorum_monitor;
+        let checks_history = monitor.next_history <= now;
+        if checks_history {
+            monitor.next_history = now + HISTORY_EVERY;
+        }
+        monitor.hubs.retain(|hub, _| self.node.hub(hub).is_some());
+        for core in self.node.hubs() {
+            let troubles = monitor.hubs.entry(core.config().id.clone()).or_default();
+            troubles.log_lock(now, core);
+            troubles.log_leave(now, core);
+            let (id, me) = (&core.config().id, &self.node.member().node);
+            let last = if core.phase() == Phase::Leaving { self.node.last_copies(id) } else { None };
+            let serving = last.filter(|_| {
+                self.children.hub(id).is_some_and(|hub| hub.shared().view.copies().keys().any(|it| it.node == *me))
+            });
+            troubles.log_taker(now, serving);
+            if checks_history {
+                troubles.log_history(now, core);
+            }
+        }
+    }
+
+    pub(super) fn mirror_quorum(&self, id: &HubId) {
+        if let Some((hub, core)) = self.children.hub(id).zip(self.node.hub(id)) {
+            hub.shared().view.set_quorum(core.margin(), core.lock_cause());
+        }
+    }
+}
+
+impl Troubles {
+    fn log_lock(&mut self, now: Time, core: &Hub) {
+        let Some(lock) = core.lock_cause() else {
+            self.lock = None;
+            return;
+        };
+        // A node that backs off stays locked whatever the quorum does, so the quorum's cause would mislead.
+        let back_off = core.readiness().err().filter(|why| *why == NotReady::BackingOff);
+        let code = back_off.map_or(lock.code(), |why| why.code());
+        self.lock.take_if(|(cause, ..)| *cause != code);
+        let (cause, since, trouble) = self.lock.get_or_insert_with(|| (code, now, Trouble::default()));
+        if now.since(*since) >= LASTING && trouble.happened(now).is_some() {
+            let hub = &core.config().id;
+            match back_off {
+                Some(why) => tracing::warn!(target: LOG, %hub, cause, "{why}"),
+                None => tracing::warn!(target: LOG, %hub, cause, "the hub is still locked: {lock}; {}", lock.remedy()),
+            }
+        }
+    }
+
+    fn log_leave(&mut self, now: Time, core: &Hub) {
+        let Some(needed) = core.waits_to_leave().then(|| core.needed_for_quorum()).flatten() else {
+            self.leave = None;
+            return;
+        };
+        if self.leave.get_or_insert_default().happened(now).is_some() {
+            tracing::warn!(
+                target: LOG,
+                hub = %needed.hub,
+                "the node waits to leave, and keeps serving: {needed}; start another node, stop all, or force the leave"
+            );
+        }
+    }
+
+    fn log_taker(&mut self, now: Time, serving: Option<LastCopies>) {
+        let Some(last) = serving else {
+            self.taker = None;
+            return;
+        };
+        let (since, trouble) = self.taker.get_or_insert_with(|| (now, Trouble::default()));
+        if now.since(*since) >= TAKER_GRACE && trouble.happened(now).is_some() {
+            tracing::warn!(
+                target: LOG,
+                hub = %last.hub,
+                "the leave waits for another node, and the children keep serving: {last}; let a node take children, or \
+                 force the leave"
+            );
+        }
+    }
+
+    fn log_history(&mut self, now: Time, core: &Hub) {
+        match core.crowded() {
+            Some(crowded) if self.history.happened(now).is_some() => {
+                tracing::warn!(target: LOG, hub = %core.config().id, "the hub remembers many nodes: {crowded}");
+            }
+            Some(_) => {}
+            None => self.history = Trouble::default(),
+        }
+    }
+}

@@ -1,0 +1,307 @@
+//! Saves the list of children that each hub should run to the store, part by part, between the driver's other work.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use process_hub_core::id::HubId;
+use process_hub_core::saved::{SavedPart, Saving};
+use process_hub_core::{Hub, Node, Time};
+use tokio::sync::oneshot;
+
+use crate::error::SaveError;
+use crate::runtime::AnyRuntime;
+use crate::saved::{Outcome, Store};
+
+const LOG: &str = "process_hub::driver::saving";
+
+/// The shortest pause between two saves of a hub. The pause is also at least four times as long as the last save.
+const EVERY: Duration = Duration::from_secs(1);
+/// The delay before retrying a part that the store had no room for.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How long the store may make no progress before an error is logged.
+const HANG_TIMEOUT: Duration = Duration::from_secs(10);
+/// After each part, the saver pauses for this multiple of the time that the part took, to limit its share of the
+/// driver's time.
+const SHARE: u32 = 5;
+
+pub(super) type Answer = oneshot::Sender<Result<(), SaveError>>;
+
+/// Saves the hubs of one node.
+pub(super) struct Saver {
+    store: Store,
+    hubs: BTreeMap<HubId, HubSaveState>,
+    /// Hubs that were not restored completely. Their saved data must not be overwritten.
+    unrestored: BTreeSet<HubId>,
+}
+
+#[derive(Default)]
+struct HubSaveState {
+    /// The fingerprint of the data that was saved last.
+    print: Option<u64>,
+    under_way: Option<UnderWay>,
+    /// When the saver next checks this hub.
+    due: Time,
+    /// The time since which the store has made no progress with this hub. `hang_logged` is true once the hang has been
+    /// logged.
+    held_up: Option<Time>,
+    hang_logged: bool,
+    /// How long it took to pass the last save to the store. `None` once its outcome is known.
+    given_in: Option<Duration>,
+    /// When the hub was last saved, in milliseconds since 1970, and how long that took.
+    last: (u64, Duration),
+    failures: u64,
+    /// When the oldest unsaved change was noticed.
+    changed: Option<Time>,
+    /// Callers that wait for a save that has yet to begin.
+    next_callers: Vec<Answer>,
+    /// Callers that wait for the save that began last.
+    callers: Vec<Answer>,
+}
+
+/// Statistics on the saves of one hub.
+#[cfg_attr(not(feature = "metrics"), allow(dead_code, reason = "read for metrics alone"))]
+pub(super) struct Saves {
+    /// When the hub was last saved, in milliseconds since 1970; 0 if this incarnation has not saved it.
+    pub(super) last_ms: u64,
+    /// How long the last save took.
+    pub(super) took: Duration,
+    /// For how long a change has waited to be saved.
+    pub(super) unsaved: Duration,
+    pub(super) failures: u64,
+}
+
+struct UnderWay {
+    print: u64,
+    saving: Saving,
+    began: Time,
+    /// A part that the store had no room for, to be retried.
+    waits: Option<Box<SavedPart>>,
+}
+
+/// The result of offering the next part to the store.
+enum Offered {
+    Taken,
+    NoRoom,
+    /// No part was left: the store has the whole save.
+    All,
+}
+
+impl Saver {
+    pub(super) fn new(store: Store) -> Self {
+        Self { store, hubs: BTreeMap::new(), unrestored: BTreeSet::new() }
+    }
+
+    /// Statistics on the saves of `hub`; `None` if it is not being saved.
+    pub(super) fn saves(&self, hub: &HubId, now: Time) -> Option<Saves> {
+        let HubSaveState { last: (last_ms, took), failures, changed, .. } = self.hubs.get(hub)?;
+        let unsaved = changed.map_or(Duration::ZERO, |since| now.since(since));
+        Some(Saves { last_ms: *last_ms, took: *took, unsaved, failures: *failures })
+    }
+
+    /// Loads the parts that an earlier incarnation saved for `hub`.
+    pub(super) fn load(&self, hub: &HubId) -> Vec<SavedPart> {
+        self.store.0.load(hub)
+    }
+
+    /// Records that the saved data of `hub` could not be restored completely.
+    pub(super) fn mark_unrestored(&mut self, hub: HubId) {
+        self.unrestored.insert(hub);
+    }
+
+    /// Whether the restore of `hub` has failed.
+    pub(super) fn is_unrestored(&self, hub: &HubId) -> bool {
+        self.unrestored.contains(hub)
+    }
+
+    /// Starts saving `hub` after its restore. Returns false, and never saves it, if the restore failed.
+    pub(super) fn open(&mut self, hub: HubId) -> bool {
+        let whole = !self.unrestored.contains(&hub);
+        if whole {
+            self.hubs.entry(hub).or_default();
+        }
+        whole
+    }
+
+    /// Requests a save, and answers once a save that began after this call is written.
+    pub(super) fn save_now(&mut self, now: Time, hub: HubId, answer: Answer) {
+        let Some(kept) = self.hubs.get_mut(&hub) else { return drop(answer.send(Err(SaveError::NoStore(hub)))) };
+        if kept.under_way.is_none() && kept.callers.is_empty() && kept.next_callers.is_empty() {
+            kept.due = now;
+        }
+        kept.next_callers.push(answer);
+    }
+
+    /// When `save_due_parts` next has work to do.
+    pub(super) fn next_due(&self) -> Option<Time> {
+        self.hubs.values().map(|kept| kept.due).min()
+    }
+
+    /// Advances the saves that are due, by at most one part per hub.
+    pub(super) fn save_due_parts(&mut self, node: &Node, runtime: &AnyRuntime) {
+        let now = runtime.now();
+        if self.next_due().is_none_or(|due| due > now) {
+            return;
+        }
+        self.hubs.retain(|id, _| node.hub(id).is_some());
+        for (id, kept) in self.hubs.iter_mut().filter(|(_, kept)| kept.due <= now) {
+            let Some(hub) = node.hub(id) else { continue };
+            let mut outcome = self.store.0.outcome(id);
+            kept.check(self.store.0.outcome(id), runtime);
+            if let Some(pause) = kept.answer_callers(outcome) {
+                kept.due = now + pause;
+                kept.watch(id, outcome, now);
+                continue;
+            }
+            kept.due = match kept.begin(hub, &self.store, now) {
+                false => now + EVERY,
+                true => match kept.give(hub, &self.store) {
+                    Offered::NoRoom => {
+                        outcome = Outcome::Pending;
+                        now + RETRY_DELAY
+                    }
+                    Offered::Taken => now + runtime.now().since(now) * SHARE,
+                    Offered::All => now + EVERY.max(kept.end(now) * 4),
+                },
+            };
+            let awaited = !kept.callers.is_empty() || !kept.next_callers.is_empty();
+            if awaited && kept.under_way.is_none() {
+                kept.due = now + RETRY_DELAY;
+            }
+            kept.watch(id, outcome, now);
+        }
+    }
+
+    /// Saves the last changes at shutdown, and waits for them to be written, at most until `until`.
+    pub(super) async fn finish(mut self, node: &Node, runtime: &AnyRuntime, until: Time) {
+        for (id, kept) in self.hubs.iter_mut() {
+            let Some(hub) = node.hub(id) else { continue };
+            while !kept.is_kept(hub, &self.store, runtime.now()) {
+                if runtime.now() >= until {
+                    tracing::error!(target: LOG, hub = %id, "the last changes are not saved, for the disk is too slow, full or lost: if all nodes end now, they come back without these");
+                    break;
+                }
+                runtime.sleep_until(runtime.now() + RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+impl HubSaveState {
+    /// Answers the callers whose save is written. Returns a pause if no further save may begin yet.
+    fn answer_callers(&mut self, outcome: Outcome) -> Option<Duration> {
+        self.callers.retain(|caller| !caller.is_closed());
+        self.next_callers.retain(|caller| !caller.is_closed());
+        match outcome {
+            _ if self.under_way.is_some() => return None,
+            Outcome::Pending if !self.callers.is_empty() => return Some(RETRY_DELAY),
+            // Retry a failing disk only at the usual interval.
+            Outcome::Lost if !self.callers.is_empty() => {
+                self.next_callers.append(&mut self.callers);
+                return Some(EVERY);
+            }
+            Outcome::Written => self.callers.drain(..).for_each(|caller| drop(caller.send(Ok(())))),
+            Outcome::Pending | Outcome::Lost => {}
+        }
+        self.callers.append(&mut self.next_callers);
+        None
+    }
+
+    /// Updates the statistics once the outcome of the last save is known.
+    fn check(&mut self, outcome: Outcome, runtime: &AnyRuntime) {
+        if outcome == Outcome::Pending || self.under_way.is_some() {
+            return;
+        }
+        let Some(took) = self.given_in.take() else { return };
+        if outcome == Outcome::Written {
+            self.last = (runtime.wall_clock_ms(), took);
+            self.changed = None;
+        } else {
+            self.failures += 1;
+        }
+    }
+
+    /// Begins a save if the hub has changed. Returns whether a save is in progress.
+    fn begin(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
+        if self.under_way.is_some() {
+            return true;
+        }
+        // If the store has lost a save, repeat it. This is checked only between saves, since a save is repeated whole.
+        if store.0.outcome(&hub.config().id) == Outcome::Lost {
+            self.print = None;
+        }
+        let print = hub.saved_print();
+        if self.print != Some(print) {
+            self.changed.get_or_insert(now);
+            self.under_way = Some(UnderWay { print, saving: hub.begin_saving(), began: now, waits: None });
+        }
+        self.under_way.is_some()
+    }
+
+    /// Logs when the store hangs, which it cannot report itself, and when it recovers.
+    fn watch(&mut self, hub: &HubId, outcome: Outcome, now: Time) {
+        if outcome != Outcome::Pending {
+            self.held_up = None;
+            if outcome == Outcome::Written && std::mem::take(&mut self.hang_logged) {
+                tracing::info!(target: LOG, %hub, "the hub is saved again");
+            }
+            return;
+        }
+        if now.since(*self.held_up.get_or_insert(now)) < HANG_TIMEOUT {
+            return;
+        }
+        // Do not count the hang as part of this save's duration. The pause after a save is four times that duration, so
+        // it could otherwise last for hours.
+        if let Some(under_way) = &mut self.under_way {
+            under_way.began = now;
+        }
+        if !std::mem::replace(&mut self.hang_logged, true) {
+            tracing::error!(target: LOG, %hub, "the hub is not saved: its disk has hung, or been too slow, for ten seconds");
+        }
+    }
+
+    /// Offers the next part to the store.
+    fn give(&mut self, hub: &Hub, store: &Store) -> Offered {
+        let Some(UnderWay { saving, waits, .. }) = &mut self.under_way else { return Offered::All };
+        let waited = waits.take();
+        let makes_headway = waited.is_some();
+        let Some(part) = waited.or_else(|| hub.save_part(saving).map(Box::new)) else { return Offered::All };
+        match store.0.save(part) {
+            Ok(()) => {
+                self.held_up = self.held_up.filter(|_| !makes_headway);
+                Offered::Taken
+            }
+            Err(part) => {
+                *waits = Some(part);
+                Offered::NoRoom
+            }
+        }
+    }
+
+    /// Passes the store as many parts as it accepts. Returns whether the hub's current state is completely written.
+    fn is_kept(&mut self, hub: &Hub, store: &Store, now: Time) -> bool {
+        // Two rounds: finish the save in progress, then check whether the hub has changed since it began.
+        for _ in 0..2 {
+            if !self.begin(hub, store, now) {
+                return store.0.outcome(&hub.config().id) == Outcome::Written;
+            }
+            loop {
+                match self.give(hub, store) {
+                    Offered::Taken => {}
+                    Offered::NoRoom => return false,
+                    Offered::All => break,
+                }
+            }
+            self.end(now);
+        }
+        false
+    }
+
+    /// Ends a save whose parts the store has all accepted. Returns how long it took.
+    fn end(&mut self, now: Time) -> Duration {
+        let Some(UnderWay { print, began, .. }) = self.under_way.take() else { return Duration::ZERO };
+        self.print = Some(print);
+        let took = now.since(began);
+        self.given_in = Some(took);
+        took
+    }
+}

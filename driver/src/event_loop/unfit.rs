@@ -1,0 +1,57 @@
+//! Checks that this node can run each new spec: that it knows the kind, can decode the arguments, and meets the kind's
+//! precondition. Otherwise a running child could be stopped for a move to this node, and then fail to start here.
+
+use std::sync::Arc;
+
+use process_hub_core::Time;
+use process_hub_core::driver::Input;
+use process_hub_core::hook::HookKind;
+use process_hub_core::id::HubId;
+use process_hub_core::spec::ChildSpec;
+use smol_str::SmolStr;
+
+use crate::event_loop::Driver;
+use crate::shared::Hub;
+
+const LOG: &str = "process_hub::driver::unfit";
+
+/// Why this node cannot run a spec.
+pub(super) enum Unfit {
+    Unreadable(SmolStr),
+    Precondition(SmolStr),
+}
+
+/// Returns why this node cannot run `spec`, if it cannot. Skips a spec that is already in the read view (the handles'
+/// copy of the registry).
+pub(super) fn check(hub: &Hub, spec: &Arc<ChildSpec>) -> Option<Unfit> {
+    let shared = hub.shared();
+    if shared.view.declared(&spec.id).is_some_and(|(known, _)| Arc::ptr_eq(&known, spec)) {
+        return None;
+    }
+    let unfit = match shared.kinds.find(&spec.kind).and_then(|kind| kind.check_args(&spec.args)) {
+        Err(reason) => Unfit::Unreadable(reason),
+        Ok(()) => Unfit::Precondition(shared.health.check(spec).err()?),
+    };
+    // Report nothing if there is a `ChildDataAlter` hook handler, because it may still fix the spec.
+    (!shared.hooks.wants(HookKind::ChildDataAlter)).then_some(unfit)
+}
+
+impl Driver {
+    /// Reports such a spec to the core, after the current step.
+    pub(super) fn cannot_run(&mut self, now: Time, hub: &HubId, spec: &ChildSpec, unfit: Unfit) {
+        let reason = match unfit {
+            Unfit::Unreadable(reason) => reason,
+            Unfit::Precondition(reason) => {
+                return self.follow_ups.push_back(Input::CannotRun { hub: hub.clone(), id: spec.id.clone(), reason });
+            }
+        };
+        // Do not warn if the spec requires labels: they are the intended way to keep a child off nodes that lack its
+        // kind.
+        if spec.requires.is_empty()
+            && let Some(times) = self.unreadable.happened(now)
+        {
+            tracing::warn!(target: LOG, %hub, child = %spec.id, reason = reason.to_string(), times, "this node cannot read a child's spec: the child stays on other nodes, if any can run it");
+        }
+        self.follow_ups.push_back(Input::Unreadable { hub: hub.clone(), id: spec.id.clone(), reason });
+    }
+}

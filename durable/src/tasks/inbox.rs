@@ -1,0 +1,223 @@
+//! Drives the [`Relay`]: polls the inbox, passes its messages to this node's children, and reports its backlog.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use bytes::Bytes;
+use driver::layer::Symptom;
+use driver::{ChildId, Runtime};
+use tokio::sync::oneshot;
+
+use super::{AnyKind, DurableLayer, STORE_TIMEOUT, Waiter, lock};
+use crate::machine::relay::{Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
+use crate::machine::{CallId, Input, Mark};
+use crate::record::Origin;
+use crate::store::inbox::{InboxBacklog, InboxChange, InboxMessage};
+use crate::store::{InboxStore, StoreError, StoreTrouble, shard_of};
+use crate::wire::{Answer, CallKey, Op, Post, Refusal, Request, Why};
+
+const LOG: &str = "process_hub_durable::driver::inbox";
+
+/// How long the first message of a round may wait for its child. The others wait less, which leaves room for calls.
+const WAITS_MS: (u32, u32) = (15_000, 2_000);
+/// The pause of a child that has taken no message of its round.
+const REST: Duration = Duration::from_millis(500);
+/// The pause after the store has refused a request, for example because a privilege is missing.
+const REFUSED_PAUSE: Duration = Duration::from_secs(10);
+const SURVEY_EVERY: Duration = Duration::from_secs(15);
+const REPORT_LASTS: Duration = Duration::from_secs(30);
+/// A message that has waited for this long is reported.
+const OVERDUE_MS: u64 = 120_000;
+
+#[derive(Clone)]
+struct Relaying {
+    node: DurableLayer,
+    relay: Arc<Mutex<Relay>>,
+    /// The caller of the messages that have no key.
+    caller: u128,
+}
+
+#[cfg(feature = "json")]
+fn decode(kind: &dyn AnyKind, text: &str) -> Result<Bytes, String> {
+    kind.encode_json(&serde_json::from_str(text).map_err(|error| error.to_string())?, false)
+}
+
+#[cfg(not(feature = "json"))]
+fn decode(_: &dyn AnyKind, _: &str) -> Result<Bytes, String> {
+    Err("its node lacks the feature `json`".to_owned())
+}
+
+impl DurableLayer {
+    pub(crate) fn inbox(&self) -> Result<&dyn InboxStore, StoreError> {
+        let lacks = || StoreError::new(StoreTrouble::Misconfigured, "it has no inbox, unlike SQLite and PostgreSQL");
+        self.state.rows.as_deref().and_then(|rows| rows.inbox()).ok_or_else(lacks)
+    }
+
+    pub(crate) async fn change_inbox(&self, change: &InboxChange) -> Result<usize, StoreError> {
+        self.ask_store(self.inbox()?.change_inbox(self.layer.hub().id().as_str(), change)).await
+    }
+
+    /// Returns whether the relay has started. Rule 107: applications can send only under the mark of protocol 6, because
+    /// an older node would neither take their messages nor copy them.
+    pub(super) async fn start_relay(&self) -> bool {
+        let (mark, has_rows) = (self.terms().mark, self.terms().has_rows);
+        if !cfg!(feature = "json") || mark < Mark::Six || !has_rows || self.inbox().is_err() {
+            return false;
+        }
+        let opened = self.change_inbox(&InboxChange::Open).await.map(drop);
+        let relay = Arc::new(Mutex::new(Relay::new(self.state.config.clone())));
+        let relaying = Relaying { node: self.clone(), relay, caller: u128::from_le_bytes(self.new_version().0) };
+        self.layer.spawn(relaying.run(opened));
+        self.layer.spawn(self.clone().survey_inbox());
+        true
+    }
+
+    /// One node reports for all kinds, also for those that no node has.
+    async fn survey_inbox(self) {
+        let (hub, Ok(inbox)) = (self.layer.hub(), self.inbox()) else { return };
+        while hub.is_alive() {
+            self.sleep(SURVEY_EVERY).await;
+            if !self.state.host.is_hosted(0, 0) {
+                continue;
+            }
+            let kinds = self.ask_store(inbox.backlog(hub.id().as_str())).await.unwrap_or_default();
+            // Senders choose the kinds, so the kinds must not add symptoms without a bound.
+            for InboxBacklog { kind, waiting, parked, oldest_ms } in kinds.into_iter().take(100) {
+                let waited_ms = oldest_ms.map_or(0, |at_ms| self.layer.wall_clock_ms().saturating_sub(at_ms));
+                if waited_ms > OVERDUE_MS {
+                    let problem = format!("has {waiting} messages for {kind}, the oldest for {} s", waited_ms / 1_000);
+                    self.report_inbox("inbox_waiting", &kind, &problem);
+                }
+                if parked > 0 {
+                    self.report_inbox("inbox_parked", &kind, &format!("has {parked} parked messages for {kind}"));
+                }
+            }
+        }
+    }
+
+    fn report_inbox(&self, check: &'static str, kind: &str, problem: &str) {
+        let remedy = format!("`process-hub durable inbox {kind}` shows the cause, and can retry or drop the messages");
+        let cause = if self.kind(kind).is_ok() { kind } else { "another kind" };
+        let symptom = Symptom::new(check, cause, &format!("the inbox {problem}"), &remedy);
+        self.layer.vitals().report(self.layer.now(), REPORT_LASTS, symptom);
+    }
+}
+
+impl Relaying {
+    async fn run(self, mut last: Result<(), StoreError>) {
+        let (node, mut is_logged) = (&self.node, false);
+        let Ok(inbox) = node.inbox() else { return };
+        while node.layer.hub().is_alive() {
+            if let Err(error) = &last {
+                let (hub, is_refusal) = (node.layer.hub().id(), error.trouble() != StoreTrouble::Unreachable);
+                if is_refusal && !std::mem::replace(&mut is_logged, true) {
+                    tracing::warn!(target: LOG, %hub, error = error.to_string(), "this node takes no messages from the inbox");
+                }
+                node.sleep(if is_refusal { REFUSED_PAUSE } else { LONGEST_PAUSE }).await;
+                last = node.change_inbox(&InboxChange::Open).await.map(drop);
+                continue;
+            }
+            let (hint, began) = (inbox.hinted(), node.layer.now());
+            last = self.poll(inbox).await;
+            is_logged &= last.is_err();
+            // Slow polls take at most half of a connection's time.
+            let least = node.layer.now().since(began).clamp(SHORTEST_PAUSE, LONGEST_PAUSE);
+            node.sleep(least).await;
+            let rest = lock(&self.relay).pause(node.layer.now()).saturating_sub(least);
+            if node.layer.within(rest, hint).await.is_some() {
+                lock(&self.relay).hinted(node.layer.now());
+            }
+        }
+    }
+
+    async fn poll(&self, inbox: &dyn InboxStore) -> Result<(), StoreError> {
+        let Self { node, relay, .. } = self;
+        let (hub, state) = (node.layer.hub().id().as_str(), &node.state);
+        if (0..state.kinds.len()).all(|kind| state.host.hosted_shards(kind) == 0) {
+            return Ok(());
+        }
+        let cursors = lock(relay).cursors();
+        let firsts = node.ask_store(inbox.firsts(hub, &cursors, state.config.sizes.page)).await?;
+        // Any node parks the messages for an invalid id.
+        let hosts =
+            |kind: usize, id: &str| ChildId::new(id).ok().is_none_or(|id| state.host.is_hosted(kind, shard_of(&id)));
+        let children = lock(relay).polled(node.now(), &firsts, hosts);
+        if children.is_empty() {
+            return Ok(());
+        }
+        let read = lock(relay).read(&children);
+        let read = node.ask_store(inbox.messages(hub, &read)).await;
+        let failure = read.as_ref().err().cloned();
+        let rounds = lock(relay).rounds(node.now(), &children, read.unwrap_or_default());
+        for (child, round) in children.into_iter().zip(rounds) {
+            node.layer.spawn(self.clone().pass_on(child, round));
+        }
+        failure.map_or(Ok(()), Err)
+    }
+
+    async fn pass_on(self, child: Recipient, round: Vec<InboxMessage>) {
+        let (node, kind) = (&self.node, child.0);
+        let (mut answers, mut after, mut undecodable, mut fates) = (Vec::new(), None, None, Vec::new());
+        for message in &round {
+            // Decoding runs the user's code, which may panic.
+            let decoded = node.layer.guard(STORE_TIMEOUT, async { decode(&*node.state.kinds[kind], &message.message) });
+            let decoded = decoded.await.unwrap_or_else(|error| Err(error.to_string()));
+            match (decoded, ChildId::new(&message.id).map_err(|error| error.to_string())) {
+                (Ok(bytes), Ok(id)) => answers.push(self.post(kind, id, message, bytes, &mut after)),
+                (Err(text), _) | (_, Err(text)) => {
+                    undecodable = Some(Fate::Undecodable(format!("it cannot be decoded: {text}")));
+                    break;
+                }
+            }
+        }
+        for answer in answers {
+            fates.push(match answer.await {
+                Ok(Answer::Done(_)) => Fate::Taken,
+                Ok(Answer::Refused { refusal, .. }) => Fate::Refused(refusal),
+                _ => Fate::Refused(Refusal::new(Why::Other, "")),
+            });
+        }
+        fates.extend(undecodable);
+        let failure = lock(&self.relay).judge(node.now(), kind, &round, &fates);
+        let is_stored = match &failure {
+            Some(failure) => node.change_inbox(failure).await == Ok(1),
+            None => false,
+        };
+        if let Some(InboxChange::Fail { number, parked: true, error, .. }) = failure.filter(|_| is_stored) {
+            let (name, id) = (node.state.names[kind], child.1.as_str());
+            node.report_inbox("inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
+            if let Some(times) = node.state.reporter.inbox_parked(node.layer.now()) {
+                let hub = node.layer.hub().id();
+                tracing::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
+            }
+        }
+        if !is_stored && !matches!(fates.first(), Some(Fate::Taken)) {
+            node.sleep(REST).await;
+        }
+        lock(&self.relay).ended(&child);
+    }
+
+    /// Gives the host one message, which follows the call `after`, and sets that to its own call.
+    fn post(
+        &self,
+        kind: usize,
+        id: ChildId,
+        stored: &InboxMessage,
+        message: Bytes,
+        after: &mut Option<CallId>,
+    ) -> oneshot::Receiver<Answer> {
+        let (state, (sender, answer)) = (&self.node.state, oneshot::channel());
+        let form = || *state.fingerprints[kind].get_or_init(|| state.kinds[kind].fingerprint());
+        let origin = stored.key.as_ref().map(|_| Box::new(Origin { form: form(), request: None, principal: None }));
+        let number = self.node.register(shard_of(&id), Waiter::Post(sender));
+        let key = match &stored.key {
+            Some(name) => CallKey::Named(name.as_str().into()),
+            None => CallKey::Numbered { caller: self.caller, number, floor: number, is_send: false },
+        };
+        let wait_ms = if after.is_none() { WAITS_MS.0 } else { WAITS_MS.1 };
+        let post = Some(Post { number: stored.number, after: after.replace(number) });
+        let request = Request::new(id, Op::Call { key, message });
+        self.node.input(Input::Call(kind, number, Request { wait_ms, is_strict: true, origin, post, ..request }));
+        answer
+    }
+}

@@ -1,0 +1,267 @@
+//! The two tasks that keep a node's shards (the ordinary children that host durable children) available: one probes the
+//! store, and one declares the shards that are missing.
+//!
+//! A shard requires the label `store:IDENTITY:KIND`. So it runs only on nodes that know its kind and reach its store.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use driver::core::spec::Labels;
+use driver::{ChildId, ChildSpec, NotReady, Runtime, Trouble};
+use futures_util::FutureExt;
+
+use super::shard::Range;
+use super::{DurableLayer, lock};
+use crate::error::{DurableError, ErrorKind};
+use crate::machine::Maintenance;
+use crate::store::StoreId;
+
+const LOG: &str = "process_hub_durable::driver::keeper";
+
+const SURVEY_EVERY: Duration = Duration::from_secs(1);
+const PREFIX: &str = "store:";
+
+/// The shards of this node's kinds that are not declared for this node's store.
+#[derive(Default)]
+struct Survey {
+    missing: Vec<ChildSpec>,
+    /// The shards that are declared for another store.
+    foreign: Vec<ChildId>,
+    /// The error that calls get if `foreign` is not empty.
+    refusal: Option<DurableError>,
+}
+
+pub(super) fn label(store: StoreId, kind: &str) -> String {
+    format!("{PREFIX}{store}:{kind}")
+}
+
+pub(crate) fn is_store_label(label: &str) -> bool {
+    label.starts_with(PREFIX)
+}
+
+/// Whether this is the label of a kind, for any store.
+pub(crate) fn is_label_of(label: &str, kind: &str) -> bool {
+    is_store_label(label) && label.rsplit(':').next() == Some(kind)
+}
+
+impl DurableLayer {
+    pub(super) async fn start_keepers(&self) {
+        if self.has_activities() {
+            self.review_runners();
+            self.layer.spawn(self.clone().keep_runners());
+        }
+        self.offer(&mut self.state.probing.lock().await.is_offered).await;
+        self.layer.spawn(self.clone().probe_store());
+        self.layer.spawn(self.clone().keep_shards());
+        self.take_node_calls();
+        self.keep_indexes();
+        self.layer.spawn(self.clone().keep_stand_ins());
+        self.layer.spawn(self.clone().watch_contact());
+    }
+
+    /// Adds or removes this node's store labels, depending on the store's health (rule 20) and on maintenance (rule 42).
+    pub(super) async fn offer(&self, is_offered: &mut bool) {
+        let (identity, offers, maintenance) = {
+            let health = lock(&self.state.health);
+            let keeps = *is_offered && sabotaged!(self.state.config, KeepStoreLabel);
+            (health.identity(), health.offers(self.layer.now()) || keeps, health.maintenance)
+        };
+        let Some(identity) = identity.filter(|_| offers != *is_offered) else { return };
+        if !offers {
+            self.end_stand_ins().await;
+        }
+        let kinds = self.state.names.iter().enumerate().filter(|(kind, _)| !(offers && self.has_ceded(*kind)));
+        let (hub, labels) = (self.layer.hub(), kinds.map(|(_, name)| label(identity, name)).collect::<Labels>());
+        match (self.layer.offer_labels(labels, offers).await, maintenance) {
+            (Ok(()), _) if offers => {
+                tracing::info!(target: LOG, hub = %hub.id(), store = %identity, "this node hosts durable children")
+            }
+            (Ok(()), Some(reason)) => {
+                tracing::info!(target: LOG, hub = %hub.id(), ?reason, "the hub is in maintenance, so this node hosts no durable children")
+            }
+            (Ok(()), None) => {
+                tracing::warn!(target: LOG, hub = %hub.id(), "the store keeps failing, so this node gives its durable children to others")
+            }
+            (Err(error), _) => {
+                if hub.readiness() != Err(NotReady::Leaving) {
+                    tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node cannot offer to host durable children");
+                }
+                return;
+            }
+        }
+        *is_offered = offers;
+    }
+
+    async fn probe_store(self) {
+        let (hub, mut trouble) = (self.layer.hub(), Trouble::default());
+        loop {
+            let (interval, failure) = {
+                let health = lock(&self.state.health);
+                (health.interval(), health.failure().map(ToString::to_string))
+            };
+            match failure {
+                Some(error) if trouble.happened(self.layer.now()).is_some() => {
+                    tracing::warn!(target: LOG, hub = %hub.id(), error, "this node cannot use its store, and keeps trying");
+                }
+                None if trouble.over(self.layer.now()).is_some() => {
+                    tracing::info!(target: LOG, hub = %hub.id(), "the store answers again")
+                }
+                _ => {}
+            }
+            self.report_gauges();
+            self.sleep(interval).await;
+            if !hub.is_alive() {
+                return;
+            }
+            let opened = self.probe().await;
+            let is_open = opened.is_ok();
+            lock(&self.state.health).probed(self.layer.now(), opened);
+            if is_open {
+                self.keep_control_if_joined().await;
+            }
+            self.offer(&mut self.state.probing.lock().await.is_offered).await;
+        }
+    }
+
+    /// Rule 19: every node periodically declares the missing shards, since an operator may stop a shard or the hub may
+    /// lose one.
+    async fn keep_shards(self) {
+        let (hub, mut trouble, mut has_declared) = (self.layer.hub(), Trouble::default(), false);
+        if hub.joined().await.is_err() {
+            return;
+        }
+        // Before the first shard runs, so that a new hub has rows from its first call.
+        self.keep_control().await;
+        let mut has_relay = false;
+        while hub.is_alive() {
+            // Before the node is ready, so that its program can send at once.
+            has_relay = has_relay || self.start_relay().await;
+            self.follow_move().await;
+            let Survey { missing, refusal, .. } = self.survey();
+            // A node on the former store stays ready while the others restart on the new one, and declares nothing.
+            let has_moved = lock(&self.state.health).maintenance == Some(Maintenance::Moved);
+            let refusal = refusal.filter(|_| !has_moved);
+            self.layer.hold_readiness(refusal.is_some().then_some(NotReady::OtherStore));
+            if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
+                tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
+            }
+            let is_done = has_declared && sabotaged!(self.state.config, DeclareShardsOnce);
+            let may_declare = refusal.is_none() && !has_moved && !hub.is_locked() && !is_done;
+            self.state.other_store.replace(refusal);
+            if may_declare && !missing.is_empty() {
+                // If the hub rejects the start, the next round tries again.
+                let _ = hub.start_children(missing).check_existing(false).initiate().await;
+            } else {
+                has_declared |= may_declare;
+            }
+            self.report_gauges();
+            self.sleep(SURVEY_EVERY).await;
+        }
+    }
+
+    /// Takes the shards over from the store from which the children have moved. Once they all belong to this store, the
+    /// control record forgets the move, so that it cannot undo an operator's later choice of a store.
+    async fn follow_move(&self) {
+        let Some(former) = self.moved_from().filter(|_| !self.layer.hub().is_locked()) else { return };
+        let (hub, Survey { missing, foreign, .. }) = (self.layer.hub(), self.survey());
+        let is_former = |spec: Arc<ChildSpec>| spec.requires.iter().any(|it| *it == label(former, spec.kind.as_str()));
+        // After a failure, the next round tries again.
+        if foreign.is_empty() && missing.is_empty() {
+            let _ = self.change_control(|control| control.moved_from = None).await;
+        } else if foreign.iter().all(|id| hub.child(id).lookup().and_then(|shard| shard.spec).is_some_and(is_former)) {
+            let _ = self.adopt_store().await;
+        }
+    }
+
+    /// Stops the shards that are declared for another store, and returns their number.
+    pub(crate) async fn adopt_store(&self) -> Result<usize, DurableError> {
+        let (hub, foreign) = (self.layer.hub(), self.survey().foreign);
+        if let Some(pid) = foreign.iter().find_map(|id| hub.child(id).pid()) {
+            let text =
+                format!("node {} still runs shards of the former store: restart it on the new one first", pid.node);
+            return Err(DurableError::new(ErrorKind::OtherStore, text));
+        }
+        let count = foreign.len();
+        if count > 0 {
+            hub.stop_children(foreign).await.map_err(|error| DurableError::new(ErrorKind::Timeout, error))?;
+            self.state.other_store.replace(None);
+        }
+        Ok(count)
+    }
+
+    /// Finds the shards of this node's kinds that are missing from the registry, or declared for another store. Finds
+    /// nothing until the store has been opened.
+    fn survey(&self) -> Survey {
+        let mut survey = Survey::default();
+        let Some(identity) = lock(&self.state.health).identity() else { return survey };
+        for kind in &self.state.kinds {
+            let own = label(identity, kind.name());
+            for range in Range::all(self.state.config.sizes.shards_together) {
+                let Ok(id) = range.id(kind.name()) else { continue };
+                let Some(spec) = self.layer.hub().child(&id).lookup().and_then(|shard| shard.spec) else {
+                    survey.missing.extend(kind.spec(range).map(|spec| spec.requires([&own])));
+                    continue;
+                };
+                if spec.requires.iter().all(|label| *label != own) {
+                    survey.refusal.get_or_insert_with(|| other_store(&spec, identity));
+                    survey.foreign.push(id);
+                }
+            }
+        }
+        survey
+    }
+
+    /// Fails unless this node has joined, and the shards of all kinds belong to its store. The survey covers only this
+    /// node's kinds.
+    pub(crate) fn require_store_of_all_shards(&self) -> Result<(), DurableError> {
+        let identity = lock(&self.state.health).identity();
+        let Some(own) = identity.filter(|_| self.layer.hub().joined().now_or_never().is_some()) else {
+            let text = "this node has not joined the hub, so it may have the wrong store: wait, or ask another node";
+            return Err(DurableError::new(ErrorKind::Overloaded, text));
+        };
+        let mut foreign = None;
+        let _ = self.layer.page(None, 0, |row| {
+            if let Some(spec) = row.spec().filter(|spec| is_shard(spec)) {
+                let wanted = label(own, spec.kind.as_str());
+                if spec.requires.iter().all(|label| *label != wanted) {
+                    foreign = Some(spec.kind.to_string());
+                }
+            }
+            false
+        });
+        let Some(kind) = foreign else { return Ok(()) };
+        let text = format!(
+            "the shards of kind `{kind}` belong to another store than this node's store {own}: give all nodes the same \
+             store, or run `process-hub durable retire {kind}` if no node has that kind"
+        );
+        Err(DurableError::new(ErrorKind::OtherStore, text))
+    }
+
+    fn report_gauges(&self) {
+        self.measure_permits();
+        let is_store_up = lock(&self.state.health).failure().is_none();
+        for (kind, gauges) in self.gauges().enumerate() {
+            self.state.reporter.gauges(kind, gauges, self.layer.wall_clock_ms(), is_store_up);
+        }
+    }
+}
+
+fn other_store(shard: &ChildSpec, own: StoreId) -> DurableError {
+    let theirs = shard.requires.iter().find_map(|label| label.strip_prefix(PREFIX)?.split(':').next());
+    let text = match theirs {
+        Some(theirs) => format!(
+            "the hub keeps its durable children in store {theirs}, and this node has store {own}: give it the store of the \
+             others, or run `process-hub durable adopt-store` once all nodes have the new one"
+        ),
+        None => format!("an ordinary child has the name `{}`, which a shard needs: stop that child", shard.id),
+    };
+    DurableError::new(ErrorKind::OtherStore, text)
+}
+
+/// Whether a child of the hub is a shard, which hosts durable children of one kind. Nodes declare shards automatically,
+/// so an export of the hub's children leaves them out.
+#[must_use]
+pub fn is_shard(spec: &ChildSpec) -> bool {
+    spec.requires.iter().any(|label| is_label_of(label, spec.kind.as_str()))
+        && spec.id.as_str().starts_with(&format!("{}.shard.", spec.kind))
+}

@@ -1,0 +1,195 @@
+//! Reindexes a kind once all nodes that host it have the same version of its index, and reports the progress.
+
+use std::time::Duration;
+
+use driver::core::Time;
+use driver::layer::{Symptom, decode};
+use driver::{ChildId, NodeId, Runtime};
+
+use super::keeper::label;
+use super::{DurableLayer, lock, stored_control};
+use crate::error::DurableError;
+use crate::handle::DurableHub;
+use crate::index::Search;
+use crate::machine::{Control, Mark, PROBE_EVERY};
+use crate::record::encode_value;
+
+const LOG: &str = "process_hub_durable::driver::reindexing";
+
+/// The service that takes a kind's name, and replies with the node's version of its index.
+const SERVICE: &str = "durable.index";
+const LOOK_EVERY: Duration = Duration::from_secs(5);
+/// After this long, every node that reaches the store has probed it, and so has had the chance of a veto.
+const VETO_WITHIN: Duration = PROBE_EVERY.saturating_add(Duration::from_secs(2));
+/// A pass reads all records, so one that leaves children outdated is not repeated for this long.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+/// Longer than the pause and the questions between two reports.
+const REPORT_LASTS: Duration = Duration::from_secs(15);
+
+/// The progress of one pass over a kind's children. It outlasts errors.
+#[derive(Default)]
+struct Pass {
+    after: Option<ChildId>,
+    written: usize,
+    failed: usize,
+    example: Option<(ChildId, String)>,
+}
+
+impl Pass {
+    /// Why children remain outdated after this pass.
+    fn problem(self) -> Option<String> {
+        let Self { written, failed, example, .. } = self;
+        let failure = example.map(|(id, problem)| format!("{failed} cannot be indexed, such as `{id}`: {problem}"));
+        failure.or_else(|| (written == 0).then(|| "a reindex has found none of them".to_owned()))
+    }
+}
+
+/// The pause after a pass that began `rested` after the last one. It grows while passes follow each other, as after
+/// errors, or when the sides of a partition undo each other's work before the mark allows a veto.
+fn next_pause(last: Duration, rested: Duration) -> Duration {
+    if rested > 2 * RETRY_AFTER { LOOK_EVERY } else { last.saturating_mul(2).clamp(LOOK_EVERY, RETRY_AFTER) }
+}
+
+impl DurableLayer {
+    pub(super) fn keep_indexes(&self) {
+        self.layer.serve(SERVICE, |layer, kind, responder| {
+            let version = |node: Self| Some(node.index_version(node.kind(str::from_utf8(&kind).ok()?).ok()?));
+            responder.send(encode_value(&Self::of(layer).and_then(version).unwrap_or(0)));
+        });
+        for kind in (0..self.state.kinds.len()).filter(|kind| self.index_version(*kind) > 0) {
+            self.layer.spawn(self.clone().keep_index(kind));
+        }
+    }
+
+    fn index_version(&self, kind: usize) -> u32 {
+        self.state.config.kinds[kind].index_version
+    }
+
+    async fn keep_index(self, kind: usize) {
+        let (hub, name, any) = (self.layer.hub(), self.state.names[kind], Search::equal("_", 0).partial());
+        let mut failure: Option<(Time, String)> = None;
+        let (mut pass, mut ended, mut pause) = (Pass::default(), self.layer.now(), Duration::ZERO);
+        while hub.joined().await.is_ok() && hub.is_alive() {
+            self.sleep(LOOK_EVERY).await;
+            let Ok(page) = hub.durables().search(name, &any).await else { continue };
+            failure.take_if(|(until, _)| !page.is_partial || *until <= self.layer.now());
+            match &failure {
+                _ if !page.is_partial => pass = Pass::default(),
+                _ if !self.state.kinds[kind].reindexes() => self.report_outdated(kind, "`AUTO_REINDEX` is off"),
+                Some((_, problem)) => self.report_outdated(kind, problem),
+                None if self.layer.now() < ended + pause => self.report_progress(kind, "pauses between two passes"),
+                None => {
+                    let rested = self.layer.now().since(ended);
+                    let Some(result) = self.reindex_all(kind, &mut pass).await else { continue };
+                    (ended, pause) = (self.layer.now(), next_pause(pause, rested));
+                    failure = match result {
+                        Ok(finished) => finished.problem().map(|problem| (ended + RETRY_AFTER, problem)),
+                        Err(error) => Some((ended + pause, error.to_string())),
+                    };
+                }
+            }
+        }
+    }
+
+    /// Goes on with a pass until its end or an error. `None` once that is no longer this node's job.
+    async fn reindex_all(&self, kind: usize, pass: &mut Pass) -> Option<Result<Pass, DurableError>> {
+        let (hub, name) = (self.layer.hub(), self.state.names[kind]);
+        while self.leads_reindex(kind).await && self.is_unopposed(kind).await {
+            let step = match hub.durables().reindex(name, pass.after.as_ref()).await {
+                Ok(step) => step,
+                Err(error) => return Some(Err(error)),
+            };
+            let (written, failed) = (pass.written + step.written, pass.failed + step.failed.len());
+            let example = pass.example.take().or(step.failed.into_iter().next());
+            *pass = Pass { after: step.next, written, failed, example };
+            let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
+            self.report_progress(kind, &format!("has reached {place}; children indexed: {written}"));
+            if pass.after.is_none() {
+                tracing::info!(target: LOG, hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
+                return Some(Ok(std::mem::take(pass)));
+            }
+        }
+        None
+    }
+
+    /// Whether the hub has its quorum, this node is the first of the kind's hosts, and all others have its version of the index.
+    async fn leads_reindex(&self, kind: usize) -> bool {
+        let (hub, name) = (self.layer.hub(), self.state.names[kind]);
+        let Some(wanted) = lock(&self.state.health).identity().map(|store| label(store, name)) else { return false };
+        let (steering, members) = (hub.operator().steering(), hub.members());
+        let is_host =
+            |node: &NodeId| steering.nodes.get(node).is_some_and(|it| it.labels.iter().any(|it| *it == wanted));
+        let mut hosts: Vec<_> = members.iter().map(|member| member.node.clone()).filter(is_host).collect();
+        hosts.sort();
+        if hub.is_locked() || hosts.first() != Some(&hub.member().node) {
+            return false;
+        }
+        for node in &hosts[1..] {
+            let reply = self.layer.call_node(node, SERVICE, name.into(), LOOK_EVERY).await;
+            if reply.ok().and_then(|reply| decode::<u32>(&reply).ok()) != Some(self.index_version(kind)) {
+                let own = &hub.member().node;
+                self.report_progress(kind, &format!("waits until {own} and {node} have one `INDEX_VERSION`"));
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Rule 91: whether this node's proposal of its version stands in the control record. A node beyond a partition is no
+    /// member, but shares the store.
+    async fn is_unopposed(&self, kind: usize) -> bool {
+        let (name, version) = (self.state.names[kind], self.index_version(kind));
+        if self.terms().mark < Mark::Six || self.proposed_version(name).await == Some(version) {
+            return true;
+        }
+        let propose = |control: &mut Control| {
+            if control.mark() >= Mark::Six {
+                control.reindexes.insert(name.to_owned(), version);
+            }
+        };
+        if self.change_control(propose).await.is_err() {
+            return false;
+        }
+        self.sleep(VETO_WITHIN).await;
+        let stands = self.proposed_version(name).await == Some(version);
+        if !stands {
+            self.report_progress(kind, "waits, because a node outside this hub's members has another `INDEX_VERSION`");
+        }
+        stands
+    }
+
+    async fn proposed_version(&self, kind: &str) -> Option<u32> {
+        let control = self.ask_store(stored_control(&self.state.store, self.layer.hub().id().as_str())).await;
+        control.ok()??.reindexes.get(kind).copied()
+    }
+
+    fn report_progress(&self, kind: usize, progress: &str) {
+        let name = self.state.names[kind];
+        let (message, remedy) = (format!("the reindex of {name} {progress}"), "finish the deployment, and wait");
+        self.layer.vitals().report(self.layer.now(), REPORT_LASTS, Symptom::new("reindexing", name, &message, remedy));
+    }
+
+    fn report_outdated(&self, kind: usize, reason: &str) {
+        let name = self.state.names[kind];
+        let message = format!("some children of {name} have an outdated index, so searches can fail: {reason}");
+        let remedy = format!("mend the cause, and run `process-hub durable reindex {name}`");
+        self.layer.vitals().report(
+            self.layer.now(),
+            REPORT_LASTS,
+            Symptom::new("index_outdated", name, &message, &remedy),
+        );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pause_grows_while_passes_follow_each_other() {
+        let pauses = std::iter::successors(Some(Duration::ZERO), |last| Some(next_pause(*last, *last + LOOK_EVERY)));
+        let seconds: Vec<_> = pauses.take(10).map(|pause| pause.as_secs()).collect();
+        assert_eq!(seconds, [0, 5, 10, 20, 40, 80, 160, 320, 600, 600]);
+        assert_eq!(next_pause(RETRY_AFTER, 3 * RETRY_AFTER), LOOK_EVERY);
+    }
+}

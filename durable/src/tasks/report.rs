@@ -1,0 +1,402 @@
+//! The log lines, metrics and symptoms of the durable layer.
+
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use driver::core::Time;
+use driver::layer::{Layer, Meter, Symptom, Vitals};
+use driver::{HubId, Runtime, Trouble};
+
+use super::{DurableLayer, Payload, lock};
+use crate::error::{DurableError, ErrorKind};
+use crate::handle::MessageBacklog;
+use crate::machine::{Address, Gauges, Mishap, Note, Retried};
+use crate::record::Schedule;
+use crate::store::{StoreError, Written};
+use crate::wire::{Refusal, Why};
+
+/// How long a failed request to the store is reported: longer than the pause and the timeout of its repeat.
+const STORE_LASTS: Duration = Duration::from_secs(20);
+/// How long the trouble of one record is reported. The alert rules look back as far.
+const RECORD_LASTS: Duration = Duration::from_secs(2 * 60);
+/// Repeated work is reported from this attempt on, until a margin after its next attempt is due.
+const REPEATEDLY: u32 = 3;
+const MARGIN: Duration = Duration::from_secs(60);
+const LONGEST_ACTIVITY_PAUSE: Duration = Duration::from_secs(5 * 60);
+/// A child looks for an undeclared activity at least every ten minutes.
+const UNDECLARED_LASTS: Duration = Duration::from_secs(11 * 60);
+/// A call that is dropped after this long counts as failed.
+const GIVEN_UP: Duration = Duration::from_secs(1);
+
+pub(super) struct Reporter {
+    hub: HubId,
+    names: Arc<[&'static str]>,
+    /// The metrics of each kind.
+    meters: Vec<Meters>,
+    /// The calls of each kind from this node.
+    calls: Vec<Arc<Meter>>,
+    vitals: Arc<Vitals>,
+    troubles: Mutex<[Trouble; 12]>,
+    /// One for each variant of [`Mishap`].
+    mishaps: Mutex<[Trouble; 8]>,
+}
+
+/// The kinds of problem. The log lines of each are rate-limited separately.
+#[derive(Clone, Copy)]
+enum Problem {
+    Read,
+    Write,
+    Record,
+    Alarm,
+    Send,
+    Parked,
+    Report,
+    NearlyFull,
+    KeyReused,
+    RolledBack,
+    Inbox,
+    OtherRelease,
+}
+
+#[derive(Clone, Copy)]
+enum Count {
+    Wakes,
+    Conflicts,
+    AlarmFailures,
+    WriteFailures,
+    DeliveryFailures,
+    NearlyFull,
+    AskFailures,
+    ResultFailures,
+}
+
+impl Reporter {
+    pub(super) fn new(layer: &Layer, names: Arc<[&'static str]>) -> Self {
+        let meters = names.iter().map(|kind| Meters::new(layer, kind)).collect();
+        let vitals = layer.vitals().clone();
+        let calls = names.iter().map(|kind| vitals.new_meter(kind)).collect();
+        Self {
+            hub: layer.hub().id().clone(),
+            names,
+            meters,
+            calls,
+            vitals,
+            troubles: Mutex::default(),
+            mishaps: Mutex::default(),
+        }
+    }
+
+    /// How often the problem has happened since its last log line; `None` if it is too early for another line.
+    fn times(&self, problem: Problem, now: Time) -> Option<u64> {
+        lock(&self.troubles)[problem as usize].happened(now)
+    }
+
+    pub(super) fn inbox_parked(&self, now: Time) -> Option<u64> {
+        self.times(Problem::Inbox, now)
+    }
+
+    pub(super) fn note(&self, now: Time, address: &Address, note: &Note) {
+        let (hub, kind, id, meters) =
+            (&self.hub, self.names[address.kind], address.id.as_str(), &self.meters[address.kind]);
+        let report = |check, lasts, problem: &str, remedy| {
+            self.vitals.report(now, lasts, Symptom::new(check, kind, &format!("{kind} `{id}` {problem}"), remedy));
+        };
+        match note {
+            Note::Woke => meters.count(Count::Wakes),
+            Note::Conflict => meters.count(Count::Conflicts),
+            Note::AlarmFailed(name, error) => {
+                meters.count(Count::AlarmFailures);
+                if let Some(times) = self.times(Problem::Alarm, now) {
+                    tracing::warn!(target: LOG, %hub, kind, id, alarm = name.as_str(), error, times, "an alarm has failed, and will fire again");
+                }
+            }
+            Note::Retries(_, _, ..REPEATEDLY, _) => {}
+            Note::Retries(work, name, attempts, error) => {
+                let pause = Duration::from_millis(Schedule::back_off_ms(attempts - 1));
+                let (check, work, pause) = match work {
+                    Retried::Alarm => ("alarms_failing", "its alarm", pause),
+                    Retried::Result => ("results_failing", "the result of", pause),
+                    Retried::Activity => ("activities_failing", "its activity", LONGEST_ACTIVITY_PAUSE),
+                };
+                let remedy = "mend the cause; `process-hub durable show KIND ID` shows whether it is still retried";
+                report(
+                    check,
+                    pause + MARGIN,
+                    &format!("has failed {attempts} times on {work} `{name}`: {error}"),
+                    remedy,
+                );
+            }
+            Note::Unreadable(Refusal { why, text: error }) => {
+                if let Some(remedy) = unreadable_remedy(*why) {
+                    report("record_unreadable", RECORD_LASTS, &format!("cannot be loaded: {error}"), remedy);
+                }
+                if let Some(times) = self.times(Problem::Record, now) {
+                    tracing::error!(target: LOG, %hub, kind, id, error, times, "a durable child cannot be loaded");
+                }
+            }
+            Note::NearlyFull(problem) => {
+                meters.count(Count::NearlyFull);
+                let (part, remedy) = problem.split_once(": ").unwrap_or((problem, "keep less in it"));
+                report("record_nearly_full", RECORD_LASTS, &format!("is more than half full: {part}"), remedy);
+                if let Some(times) = self.times(Problem::NearlyFull, now) {
+                    tracing::warn!(target: LOG, %hub, kind, id, problem, times, "the record of a durable child is more than half full");
+                }
+            }
+            Note::KeyReused(key) => {
+                if let Some(times) = self.times(Problem::KeyReused, now) {
+                    let key = key.as_str();
+                    tracing::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
+                }
+            }
+            Note::Undelivered(to, error) => {
+                meters.count(Count::DeliveryFailures);
+                if let Some(times) = self.times(Problem::Send, now) {
+                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    tracing::warn!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message has not taken effect, and will be sent again");
+                }
+            }
+            Note::Parked(to, error) => {
+                meters.count(Count::DeliveryFailures);
+                if let Some(times) = self.times(Problem::Parked, now) {
+                    let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
+                    tracing::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
+                }
+            }
+            Note::Request(name, mishap, error) => {
+                let (count, text) = match mishap {
+                    Mishap::AttemptFailed => (None, "an attempt of an activity has failed"),
+                    Mishap::AskFailed => (Some(Count::AskFailures), "an ask has ended without a reply"),
+                    Mishap::HandlerFailed => {
+                        (Some(Count::ResultFailures), "a result's handler has failed, and will run again")
+                    }
+                    Mishap::Undeclared => {
+                        (Some(Count::ResultFailures), "an activity waits for a release that declares it")
+                    }
+                    Mishap::Abandoned => (None, "a child is deleted with a pending activity"),
+                    Mishap::ResultDropped => (None, "the result of an attempt is not handled"),
+                    Mishap::CutShort => (None, "an attempt is interrupted: raise the node's leave timeout"),
+                    Mishap::RunnerLost => (None, "the node of an attempt counts as dead, so the activity runs again"),
+                };
+                count.into_iter().for_each(|count| meters.count(count));
+                if *mishap == Mishap::Undeclared {
+                    let problem = format!("waits for the activity `{name}`, which this release lacks");
+                    report("activity_undeclared", UNDECLARED_LASTS, &problem, "declare it in `results` again");
+                }
+                if let Some(times) = lock(&self.mishaps)[*mishap as usize].happened(now) {
+                    tracing::warn!(target: LOG, %hub, kind, id, request = name.as_str(), error, times, "{text}");
+                }
+            }
+            Note::RolledBack(cause) => {
+                if let Some(times) = self.times(Problem::RolledBack, now) {
+                    tracing::warn!(target: LOG, %hub, kind, id, cause, times, "a turn without a caller was rolled back, and is not repeated");
+                }
+            }
+            Note::ReportFailed(error) => {
+                if let Some(times) = self.times(Problem::Report, now) {
+                    tracing::warn!(target: LOG, %hub, kind, id, error, times, "a child has failed to handle its parked message");
+                }
+            }
+        }
+    }
+
+    fn store_failed(&self, now: Time, work: &str, error: &StoreError) {
+        let mut symptom = error.symptom("store_failing");
+        symptom.message = format!("{work} have failed in the last {STORE_LASTS:?}: {}", symptom.message);
+        self.vitals.report(now, STORE_LASTS, symptom);
+    }
+
+    /// Reports the result of a load, a read of rows, or a scan for alarms.
+    pub(super) fn read(&self, now: Time, error: Option<&StoreError>) {
+        error.inspect(|error| self.store_failed(now, "reads", error));
+        if let Some((error, times)) = error.and_then(|error| Some((error, self.times(Problem::Read, now)?))) {
+            tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
+        }
+    }
+
+    pub(super) fn wrote(&self, began: Time, now: Time, addresses: &[Address], results: &[Written]) {
+        for (address, result) in addresses.iter().zip(results) {
+            self.meters[address.kind].wrote(now.since(began));
+            if let Written::Unknown(error) = result {
+                self.meters[address.kind].count(Count::WriteFailures);
+                self.store_failed(now, "writes", error);
+                if let Some(times) = self.times(Problem::Write, now) {
+                    tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a write to the store has failed");
+                }
+            }
+        }
+    }
+
+    pub(super) fn gauges(&self, kind: usize, gauges: Gauges, wall_ms: u64, is_store_up: bool) {
+        let MessageBacklog { oldest_unsent, parked, oldest_parked } = MessageBacklog::new(gauges.backlog, wall_ms);
+        let [overdue, oldest_unsent, oldest_parked] =
+            [gauges.overdue, oldest_unsent, oldest_parked].map(|span| span.as_secs_f64());
+        let (awake, bytes, is_store_up) = (gauges.awake as f64, gauges.bytes as f64, u8::from(is_store_up).into());
+        self.meters[kind].gauges([awake, bytes, overdue, oldest_unsent, parked as f64, oldest_parked, is_store_up]);
+    }
+}
+
+/// The remedy for a child that cannot be loaded. `None` if the record is not the cause, as during an import.
+fn unreadable_remedy(why: Why) -> Option<&'static str> {
+    match why {
+        Why::Store => None,
+        Why::Newer => Some("upgrade or stop the node, and keep the child: a later release has written it"),
+        _ => Some("run a release that reads it; restore or delete the child only if its record is damaged"),
+    }
+}
+
+/// The part of a decoder's error that names a method or a field. The rest may quote a user's data.
+fn misfit_cause(error: &str) -> &str {
+    let unquoted = error.split('"').next().unwrap_or_default();
+    let start =
+        ["unknown variant `", "unknown field `", "missing field `"].into_iter().find_map(|it| unquoted.find(it));
+    start.and_then(|start| unquoted[start..].split(',').next()).unwrap_or("a value has another type")
+}
+
+impl DurableLayer {
+    /// Logs that this node and a child's node have different types for a payload, and returns the caller's error.
+    pub(crate) fn other_release(&self, address: &Address, payload: Payload, problem: &str) -> DurableError {
+        let reporter = &self.state.reporter;
+        if let Some(times) = reporter.times(Problem::OtherRelease, self.layer.now()) {
+            let (hub, kind, id) = (&reporter.hub, reporter.names[address.kind], address.id.as_str());
+            let cause = misfit_cause(problem);
+            tracing::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
+        }
+        let text = format!("{problem}; the child's node probably runs another release: try again after the rollout");
+        DurableError::new(ErrorKind::Newer, text)
+    }
+
+    pub(crate) fn meter<'a>(&'a self, address: &'a Address) -> Metered<'a> {
+        Metered { node: self, address, began: self.metered_now(address.kind) }
+    }
+
+    /// The time, if the admin API has turned the meters on.
+    pub(super) fn metered_now(&self, kind: usize) -> Option<Time> {
+        self.state.reporter.calls[kind].is_on().then(|| self.layer.now())
+    }
+}
+
+/// Counts a call or query as its caller sees it, with all its attempts.
+pub(crate) struct Metered<'a> {
+    node: &'a DurableLayer,
+    address: &'a Address,
+    /// `None` if the meter is off, or the call is counted.
+    began: Option<Time>,
+}
+
+impl Drop for Metered<'_> {
+    fn drop(&mut self) {
+        if self.began.is_some_and(|began| self.node.layer.now().since(began) >= GIVEN_UP) {
+            let error = DurableError::new(ErrorKind::Timeout, "its caller has stopped waiting");
+            self.end(Some(&error.about(self.node.state.names[self.address.kind], self.address.id.as_str())));
+        }
+    }
+}
+
+impl Metered<'_> {
+    pub(crate) fn end(&mut self, error: Option<&DurableError>) {
+        let (node, address, Some(began)) = (self.node, self.address, self.began.take()) else { return };
+        let (now, Reporter { calls, vitals, names, .. }) = (node.layer.now(), &node.state.reporter);
+        // These are the caller's mistakes.
+        let error =
+            error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));
+        calls[address.kind].count(began, now, &address.id, error.map(|error| error as _));
+        if let Some(text) = error.filter(|error| error.kind() == ErrorKind::Full).map(ToString::to_string) {
+            let remedy = "make room in its record: until then it refuses calls";
+            vitals.report(now, RECORD_LASTS, Symptom::new("record_full", names[address.kind], &text, remedy));
+        }
+    }
+}
+
+#[cfg(feature = "metrics")]
+use driver::metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
+
+const LOG: &str = "process_hub_durable::driver::report";
+
+#[cfg(feature = "metrics")]
+struct Meters {
+    /// One counter for each variant of [`Count`], in the same order.
+    counters: [Counter; 8],
+    write_time: Histogram,
+    /// In the order of [`Reporter::gauges`].
+    gauges: [Gauge; 7],
+}
+
+#[cfg(feature = "metrics")]
+impl Meters {
+    fn new(layer: &Layer, kind: &str) -> Self {
+        let labels = layer.metric_labels(&[("kind", kind)]);
+        Self {
+            counters: [
+                counter!("process_hub_durable_wakes_total", labels.iter()),
+                counter!("process_hub_durable_conflicts_total", labels.iter()),
+                counter!("process_hub_durable_alarm_failures_total", labels.iter()),
+                counter!("process_hub_durable_write_failures_total", labels.iter()),
+                counter!("process_hub_durable_delivery_failures_total", labels.iter()),
+                counter!("process_hub_durable_nearly_full_writes_total", labels.iter()),
+                counter!("process_hub_durable_ask_failures_total", labels.iter()),
+                counter!("process_hub_durable_result_failures_total", labels.iter()),
+            ],
+            write_time: histogram!("process_hub_durable_write_duration_seconds", labels.iter()),
+            gauges: [
+                gauge!("process_hub_durable_awake", labels.iter()),
+                gauge!("process_hub_durable_awake_bytes", labels.iter()),
+                gauge!("process_hub_durable_overdue_seconds", labels.iter()),
+                gauge!("process_hub_durable_oldest_unsent_seconds", labels.iter()),
+                gauge!("process_hub_durable_parked_messages", labels.iter()),
+                gauge!("process_hub_durable_oldest_parked_seconds", labels.iter()),
+                gauge!("process_hub_durable_store_up", labels.iter()),
+            ],
+        }
+    }
+
+    fn count(&self, count: Count) {
+        self.counters[count as usize].increment(1);
+    }
+
+    fn wrote(&self, took: Duration) {
+        self.write_time.record(took);
+    }
+
+    fn gauges(&self, values: [f64; 7]) {
+        self.gauges.iter().zip(values).for_each(|(gauge, value)| gauge.set(value));
+    }
+}
+
+#[cfg(not(feature = "metrics"))]
+struct Meters;
+
+#[cfg(not(feature = "metrics"))]
+impl Meters {
+    fn new(_: &Layer, _: &str) -> Self {
+        Self
+    }
+
+    fn count(&self, _: Count) {}
+
+    fn wrote(&self, _: Duration) {}
+
+    fn gauges(&self, _: [f64; 7]) {}
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_remedy_offers_to_delete_the_record_of_a_later_release() {
+        let offers = |why| unreadable_remedy(why).map(|remedy| remedy.contains("delete"));
+        assert_eq!([Why::Newer, Why::Unreadable, Why::Store].map(offers), [Some(false), Some(true), None]);
+    }
+
+    #[test]
+    fn the_cause_of_a_misfit_has_names_and_no_values() {
+        for (error, cause) in [
+            ("not such a value: unknown variant `renew`, expected `lend` or `return`", "unknown variant `renew`"),
+            ("not such a value: missing field `due`", "missing field `due`"),
+            ("not such a value: invalid type: integer `4711`, expected a string", "a value has another type"),
+            ("not such a value: invalid type: string \"missing field `ann`\", expected u8", "a value has another type"),
+        ] {
+            assert_eq!(misfit_cause(error), cause);
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! The hub's extension: collects the builder's settings, checks them, and opens the store.
+
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex, OnceLock};
+
+use driver::core::Time;
+use driver::layer::{Extension, Layer, Task};
+use driver::{Distribution, NotReady, Redundancy, Runtime};
+
+use super::checks::Checks;
+use super::control::Probing;
+use super::report::Reporter;
+use super::routing::Routes;
+use super::work::WorkMeters;
+use super::{AnyKind, DurableLayer, State, lock};
+use crate::handle::Numbers;
+use crate::machine::{Budget, Config, Host};
+use crate::simulation::{Observer, Sizes};
+use crate::store::{AnyStore, StateStore, StoreTrouble};
+
+const LONGEST_KIND: usize = 64;
+/// The maximum number of durable kinds in a hub. It is limited because each kind uses one of a node's 64 labels.
+const MOST_KINDS: usize = 48;
+
+/// Whether a kind or an activity may have this name.
+pub(crate) fn is_name(name: &str) -> bool {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+    (1..=LONGEST_KIND).contains(&name.len()) && name.bytes().all(is_plain)
+}
+
+#[derive(Default)]
+pub(crate) struct Setup {
+    pub(crate) kinds: Vec<Arc<dyn AnyKind>>,
+    pub(crate) store: Option<AnyStore>,
+    pub(crate) budget: Budget,
+    pub(crate) sizes: Sizes,
+    pub(crate) observer: Option<Arc<dyn Observer>>,
+    pub(crate) skips_audit: bool,
+    pub(crate) broken_rule: u8,
+    /// Set before the hub opens, unless it has no durable kind.
+    pub(super) state: OnceLock<Arc<State>>,
+}
+
+impl Extension for Setup {
+    fn prepare(self: Arc<Self>, layer: Layer) -> Task<Result<(), String>> {
+        Box::pin(async move {
+            if self.kinds.is_empty() {
+                return Ok(());
+            }
+            let state = Arc::new(self.state(&layer, self.check(&layer)?)?);
+            match (DurableLayer { layer: layer.clone(), state: state.clone() }).probe().await {
+                Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
+                opened => lock(&state.health).probed(layer.now(), opened),
+            }
+            // The node is not ready until it has checked that the shards use its store, so a rolling restart waits for
+            // that.
+            layer.hold_readiness(Some(NotReady::Comparing));
+            self.state.get_or_init(|| state);
+            Ok(())
+        })
+    }
+
+    fn start(self: Arc<Self>, layer: Layer) -> Task<()> {
+        Box::pin(async move {
+            if let Some(node) = DurableLayer::of(layer) {
+                node.start_keepers().await;
+            }
+        })
+    }
+
+    fn before_leave(self: Arc<Self>, layer: Layer, until: Time) -> Option<Task<()>> {
+        let node =
+            DurableLayer::of(layer).filter(|it| it.has_activities() && !sabotaged!(it.state.config, LeaveAtOnce))?;
+        Some(Box::pin(node.finish_attempts(until)))
+    }
+
+    fn stay(self: Arc<Self>, layer: Layer) {
+        DurableLayer::of(layer).iter().for_each(DurableLayer::stay);
+    }
+
+    fn hurry(self: Arc<Self>, layer: Layer) {
+        DurableLayer::of(layer).iter().for_each(DurableLayer::hurry);
+    }
+
+    fn after_drain(self: Arc<Self>, layer: Layer, until: Time) -> Task<u64> {
+        match DurableLayer::of(layer).filter(DurableLayer::has_activities) {
+            Some(node) => Box::pin(node.drain_attempts(until)),
+            None => Box::pin(async { 0 }),
+        }
+    }
+}
+
+impl Setup {
+    fn check(&self, layer: &Layer) -> Result<AnyStore, String> {
+        let config = layer.hub().config();
+        let store = self.store.clone().ok_or("durable children need a store: give the hub one with `state_store`")?;
+        if config.distribution == Distribution::Guided || config.redundancy != Redundancy::Singularity {
+            return Err(format!(
+                "hub `{}` is guided or replicated: put durable children into a hub that is neither",
+                config.id
+            ));
+        }
+        if self.kinds.len() > MOST_KINDS {
+            return Err(format!("a hub can have {MOST_KINDS} durable kinds: put the others into a second hub"));
+        }
+        let is_valid = |name: &&str| is_name(name);
+        if let Some(name) = self.kinds.iter().map(|kind| kind.name()).find(|name| !is_valid(name)) {
+            return Err(format!(
+                "{name:?} is no name for a durable kind: use 1 to {LONGEST_KIND} letters, digits, `-`, `_` or `.`"
+            ));
+        }
+        self.kinds.iter().try_for_each(|kind| kind.check())?;
+        let activities: Vec<_> = self.kinds.iter().flat_map(|kind| kind.activities()).collect();
+        for (name, type_id) in activities.iter().map(|it| (it.policy.name, it.type_id)) {
+            if !is_valid(&name) || activities.iter().any(|it| it.policy.name == name && it.type_id != type_id) {
+                return Err(format!(
+                    "an activity cannot be named {name:?}: give each type its own name, of 1 to {LONGEST_KIND} letters, \
+                     digits, `-`, `_` or `.`"
+                ));
+            }
+        }
+        let has_index = store.rows().is_some_and(|rows| rows.index().is_some());
+        if let Some(kind) = self.kinds.iter().find(|kind| kind.config(&config.id).index_version > 0 && !has_index) {
+            return Err(format!(
+                "kind `{}` has an index, but the store has none: use SQLite or PostgreSQL",
+                kind.name()
+            ));
+        }
+        if let Some(kind) =
+            self.kinds.iter().find(|kind| kind.config(&config.id).needs_rows() && store.rows().is_none())
+        {
+            return Err(format!(
+                "kind `{}` has maps, logs or stored events, but the store has no rows: use SQLite or PostgreSQL",
+                kind.name()
+            ));
+        }
+        if self.budget.children == 0 {
+            return Err("the budget has room for no child: raise `Budget::children`".to_owned());
+        }
+        let listen = layer.listens_at();
+        if store.profile().is_local
+            && listen.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().to_canonical().is_loopback())
+        {
+            return Err(format!(
+                "the store serves one machine, but this node listens at {listen}: use PostgreSQL or S3, or confirm that all \
+                 nodes share this file with `sqlite:FILE?one_machine` (`Sqlite::one_machine`)"
+            ));
+        }
+        Ok(store)
+    }
+
+    fn state(&self, layer: &Layer, store: AnyStore) -> Result<State, String> {
+        let config = Config {
+            kinds: self.kinds.iter().map(|kind| kind.config(layer.hub().id())).collect(),
+            budget: self.budget,
+            profile: store.profile(),
+            sizes: self.sizes,
+            is_observed: self.observer.is_some(),
+            skips_audit: self.skips_audit,
+            broken_rule: self.broken_rule,
+        };
+        let (mut seed, mut caller) = ([0; 32], [0; 16]);
+        layer.fill(&mut seed);
+        layer.fill(&mut caller);
+        let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
+        // A child belongs to one stripe, so it sees one caller for this node.
+        let numbers =
+            |stripe: usize| Mutex::new(Numbers::new(u128::from_le_bytes(caller).wrapping_add(stripe as u128)));
+        Ok(State {
+            work: WorkMeters::new(layer, &config),
+            routes: Routes::new(&config).map_err(|error| error.to_string())?,
+            host: Host::new(config.clone(), seed),
+            waiters: (0..config.sizes.stripes).map(|_| Mutex::default()).collect(),
+            config,
+            kinds: self.kinds.clone(),
+            fingerprints: vec![OnceLock::new(); self.kinds.len()],
+            reporter: Reporter::new(layer, names.clone()),
+            names,
+            rows: store.rows(),
+            store,
+            checks: Checks::new(),
+            searches: tokio::sync::Semaphore::new(2),
+            stand_ins: Mutex::default(),
+            leaving: Default::default(),
+            probing: Probing::new(layer.hub())?.into(),
+            observer: self.observer.clone(),
+            numbers: (0..self.sizes.stripes).map(numbers).collect(),
+            health: Mutex::default(),
+            other_store: Default::default(),
+            maintenance: Default::default(),
+            key_settings: Default::default(),
+            contact: Mutex::default(),
+        })
+    }
+}
