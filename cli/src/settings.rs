@@ -215,7 +215,7 @@ mod tests {
 
     use super::*;
 
-    const GUIDE: &str = include_str!("../../docs/configuration.md");
+    const GUIDE: &str = include_str!("../../docs/reference/configuration.md");
 
     #[derive(Parser)]
     struct Line {

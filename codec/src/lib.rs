@@ -9,7 +9,7 @@
 //! # Ok::<(), process_hub_codec::Error>(())
 //! ```
 //!
-//! Decoding accepts all the forms below. Encoding writes the first form that fits the size limit. `docs/values.md`
+//! Decoding accepts all the forms below. Encoding writes the first form that fits the size limit. `docs/internals/values.md`
 //! in the project's source specifies their bytes.
 //!
 //! | form | is read by |

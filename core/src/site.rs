@@ -37,7 +37,7 @@ impl<'a> Site<'a> {
     }
 
     /// Whether a member may know of a start, stop or pin of the child that this node has missed. The node then decides
-    /// nothing for the child (rule H5 in `docs/placement.md`).
+    /// nothing for the child (rule H5 in `docs/internals/placement.md`).
     pub(crate) fn is_stale(&self, key: &Key) -> bool {
         self.pulls.is_stale(self.view, key.hash)
     }

@@ -48,7 +48,7 @@
 //! | test your children under crashes and partitions | the crates `process-hub-turmoil` and `process-hub-madsim` |
 //! | use another runtime or network | [`Runtime`], [`Transport`], [`start`] |
 //!
-//! The manual is the directory `docs` of the project's source. Begin with `docs/tutorial.md`.
+//! The manual is the directory `docs` of the project's source. Begin with `docs/start/tutorial.md`.
 
 #![forbid(unsafe_code)]
 

@@ -3,7 +3,7 @@
 //!
 //! A child's state is a record in a [store] that all nodes share, beside its [maps](Map) and [logs](Log). A call is answered after its write, and
 //! takes effect once, however often it is repeated. Implement [`Durable`], act through its [`Turn`], and call a child
-//! through a [`DurableRef`]. The guide is `docs/durable.md`, in the project's source.
+//! through a [`DurableRef`]. The guide is `docs/durable/durable.md`, in the project's source.
 //!
 //! ```no_run
 //! # use driver as process_hub;

@@ -4,7 +4,7 @@ use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 
 /// A message to a durable child, for a transaction in the database that is the hub's store. It takes effect once if
-/// that transaction commits, and never otherwise. The sender needs no node. The guide is `docs/durable-inbox.md`.
+/// that transaction commits, and never otherwise. The sender needs no node. The guide is `docs/durable/inbox.md`.
 #[derive(Clone, Debug)]
 pub struct Outgoing {
     hub: String,

@@ -1,6 +1,6 @@
 //! Deliberate defects, which simulations switch on to show that their checks catch them.
 
-/// Each defect breaks the rule of `docs/durable-protocol.md` that has its number. Test for one with `sabotaged!`.
+/// Each defect breaks the rule of `docs/internals/durable-protocol.md` that has its number. Test for one with `sabotaged!`.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Sabotage {
     ReplyBeforeWrite = 1,

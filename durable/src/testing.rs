@@ -1,6 +1,6 @@
 //! Runs the callbacks of one durable child in a plain test: without a node, a store or an async runtime.
 //!
-//! Begin with [`TestChild`]. `docs/durable-testing.md` in the project's source has an example.
+//! Begin with [`TestChild`]. `docs/durable/testing.md` in the project's source has an example.
 
 use std::any::{Any, type_name};
 use std::fmt;

@@ -111,7 +111,7 @@ impl<D: Durable> Turn<D> {
     /// pass while no node runs then fire once.
     ///
     /// A daily time fires once a day, also when the clocks skip or repeat that time. The fields are minute, hour, day,
-    /// month, weekday and zone. `docs/durable-cron.md` in the project's source has the syntax and the rules.
+    /// month, weekday and zone. `docs/durable/cron.md` in the project's source has the syntax and the rules.
     ///
     /// # Errors
     /// When the expression is invalid, its zone is unknown to the system, or it matches no time in the next 40 years.

@@ -26,7 +26,7 @@
 //! }
 //! ```
 //!
-//! The manual in the project's source has a whole game loop, in `docs/embedding.md`.
+//! The manual in the project's source has a whole game loop, in `docs/core/embedding.md`.
 //!
 //! | trait | you supply | or take, with the feature `std` |
 //! |---|---|---|
@@ -71,5 +71,5 @@ pub use sockets::{SocketEvent, Sockets};
 
 /// The manual's page, so that its examples are compiled as tests.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/embedding.md")]
+#[doc = include_str!("../../docs/core/embedding.md")]
 mod guide {}

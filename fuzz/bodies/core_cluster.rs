@@ -89,7 +89,7 @@ fn setup(draw: &mut Draw<'_>) -> Setup {
     let hub = strategies(draw);
     let leased = hub.partition.is_leased();
     // Use odd sizes under leases. After all nodes have lost their state, a static quorum with an even number of nodes
-    // stays locked until an operator resets the cluster's size (see `docs/guarantees.md`).
+    // stays locked until an operator resets the cluster's size (see `docs/reference/guarantees.md`).
     let nodes = if leased { draw.one(&[3, 3, 5]) } else { draw.one(&[3, 2, 4, 5]) };
     let spans = [("stop_timeout", 500), ("barrier_timeout", 1_000), ("restart_window", 1_000), ("lease", 600)];
     let mut settings: BTreeMap<String, String> =

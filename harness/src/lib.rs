@@ -12,7 +12,7 @@
 //! });
 //! ```
 //!
-//! The guide is `docs/simulate-your-cluster.md`, in the project's source. To add another simulator, implement the
+//! The guide is `docs/core/simulate-your-cluster.md`, in the project's source. To add another simulator, implement the
 //! traits in [`platform`].
 //!
 //! The default feature `durable` adds a simulated store for durable children, and calls to them.

@@ -24,7 +24,7 @@ pub use process_hub_macros::durable;
 ///
 /// A child's state is a record in a [store](durable::store) that all nodes share. A call is answered after its write,
 /// and takes effect once, however often it is repeated. A child acts through its [`Turn`](durable::Turn), and is called
-/// through a [`DurableRef`](durable::DurableRef). The guide is `docs/durable.md`, in the project's source.
+/// through a [`DurableRef`](durable::DurableRef). The guide is `docs/durable/durable.md`, in the project's source.
 #[cfg(feature = "durable")]
 pub mod durable {
     pub use process_hub_durable::*;

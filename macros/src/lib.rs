@@ -6,7 +6,7 @@
 //! | an ordinary child | [`#[process_hub::child(kind = "game")]`](macro@child) | `Child` |
 //! | a durable child | [`#[process_hub::durable(kind = "order")]`](macro@durable) | `Durable` |
 //!
-//! The manual is the directory `docs` of the project's source. Begin with `docs/tutorial.md`.
+//! The manual is the directory `docs` of the project's source. Begin with `docs/start/tutorial.md`.
 
 #![forbid(unsafe_code)]
 

@@ -1,4 +1,4 @@
-// The gateway behind nginx, set up as in docs/gateway-proxies.md.
+// The gateway behind nginx, set up as in docs/durable/gateway-proxies.md.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn } from 'node:child_process';
 import { once } from 'node:events';
@@ -28,7 +28,7 @@ test('all calls of a web tier pass beside the streams of 2,000 other users', { t
   const settings = [`listen = "127.0.0.1:${backend}"`, 'tls = { certificate = "site.pem", key = "site.key" }'];
   writeFileSync(file, [...settings, ...tokens].join('\n'), { mode: 0o600 });
   await startCluster(t, 1, ['--gateway', file, '--store', `sqlite:${path.join(folder, 'tallies.db')}`, '--set', 'first_start=true']);
-  const servers = recipe('gateway-proxies.md', 'nginx')
+  const servers = recipe('durable/gateway-proxies.md', 'nginx')
     .replace('10.0.0.1:7601', `127.0.0.1:${backend}`)
     .replace('443 ssl', `127.0.0.1:${port} ssl backlog=4096`)
     .replace('gateway-authority.pem', 'site.pem');
@@ -110,7 +110,7 @@ test('a page misses no stored event through a restart of the only node and an ou
   const statuses = [];
   page.on('response', (answer) => statuses.push(answer.status()));
   await page.goto(proxy);
-  await page.addScriptTag({ content: `${recipe('gateway-proxies.md', 'js')}
+  await page.addScriptTag({ content: `${recipe('durable/gateway-proxies.md', 'js')}
     const seen = { recipe: [], bare: [], faults: [] };
     follow('/v1/ticker/news/events', () => '${TOKEN}', (update) => seen.recipe.push(update));
     const bare = new EventSource('${direct}/v1/ticker/news/events?access_token=${TOKEN}');

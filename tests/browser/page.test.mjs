@@ -238,7 +238,7 @@ test('the page works behind a plain nginx, also under a prefix', async (t) => {
   const [file, port] = [path.join(folder, 'proxied-token'), await freePort()];
   writeFileSync(file, TOKEN, { mode: 0o600 });
   const [n1] = await startCluster(t, 1, ['--admin-token-file', file, '--admin-host', 'localhost']);
-  const prefixed = recipe('admin-api.md', 'nginx').replace('http://127.0.0.1:7501', n1.admin);
+  const prefixed = recipe('reference/admin-api.md', 'nginx').replace('http://127.0.0.1:7501', n1.admin);
   await startNginx(t, folder, port, `server { listen 127.0.0.1:${port}; location / { proxy_pass ${n1.admin}; } ${prefixed} }`);
   const proxy = `http://localhost:${port}/`;
   assert.equal((await fetch(`${proxy}v1/hubs`)).status, 401);

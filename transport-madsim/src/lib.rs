@@ -3,7 +3,7 @@
 //! The simulator is available only when this crate is compiled with `--cfg madsim`. Run its tests with `cargo sim`, and
 //! set `MADSIM_TEST_SEED` to choose another seed.
 //!
-//! Use `Simulation` to test your own children; its guide is `docs/simulate-your-cluster.md`, in the project's source.
+//! Use `Simulation` to test your own children; its guide is `docs/core/simulate-your-cluster.md`, in the project's source.
 //! The same seed gives the same run. `cluster` starts a cluster within a simulation:
 //!
 //! ```

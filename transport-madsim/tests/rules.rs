@@ -1,4 +1,4 @@
-//! Breaks each rule of `docs/durable-protocol.md` on purpose. Some seed must fail, and that seed must pass with the
+//! Breaks each rule of `docs/internals/durable-protocol.md` on purpose. Some seed must fail, and that seed must pass with the
 //! rule intact.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test")]

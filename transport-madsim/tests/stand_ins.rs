@@ -1,4 +1,4 @@
-//! Stand-ins under a majority quorum. Each scenario passes, and fails if its rule of `docs/durable-protocol.md` is
+//! Stand-ins under a majority quorum. Each scenario passes, and fails if its rule of `docs/internals/durable-protocol.md` is
 //! broken. All times are simulated.
 
 #![allow(clippy::unwrap_used, reason = "a test")]

@@ -45,7 +45,7 @@
 //! | `admin` | the module `admin`: the HTTP API for probes, metrics and the command `process-hub` |
 //! | `signals` | `leave_on_signal`, which moves the children away on SIGTERM or ctrl-c |
 //!
-//! The manual is the directory `docs` of the project's source. `docs/running.md` has a whole `main` for production.
+//! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole `main` for production.
 
 #![forbid(unsafe_code)]
 
@@ -76,5 +76,5 @@ pub use transport::{Tcp, TcpIncoming};
 
 /// The example of this page needs the core with its feature `testing`. The package `manual` tests the other pages.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/testing.md")]
+#[doc = include_str!("../../docs/internals/testing.md")]
 mod guide {}

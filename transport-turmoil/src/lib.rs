@@ -2,7 +2,7 @@
 //! `turmoil::net`.
 //!
 //! This crate needs no compiler flag. [`Simulation`] is the same harness as in `process-hub-madsim`, and its guide is
-//! `docs/simulate-your-cluster.md`, in the project's source. To run nodes in your own `turmoil::Sim`, pass [`Turmoil`]
+//! `docs/core/simulate-your-cluster.md`, in the project's source. To run nodes in your own `turmoil::Sim`, pass [`Turmoil`]
 //! and [`TurmoilTcp`] to [`process_hub::start`]. Without durable children, turn off the default feature `durable`.
 //!
 //! ```

@@ -1,4 +1,4 @@
-//! The simulation that `docs/recipe-release.md` shows. Two modules stand for the two commits of a library.
+//! The simulation that `docs/durable/recipe-release.md` shows. Two modules stand for the two commits of a library.
 
 macro_rules! release {
     ($name:ident: $($fields:tt)*) => {
@@ -64,7 +64,7 @@ fn an_upgrade_and_its_rollback_lose_no_delivery() {
 #[test]
 fn the_recipe_shows_this_test() {
     let bare = |text: &str| text.split_whitespace().collect::<String>();
-    let (_, section) = include_str!("../../docs/recipe-release.md").split_once("## In a simulation").unwrap();
+    let (_, section) = include_str!("../../docs/durable/recipe-release.md").split_once("## In a simulation").unwrap();
     let (block, _) = section.split_once("```rust,ignore").unwrap().1.split_once("```").unwrap();
     assert!(block.contains("#[test]") && bare(include_str!("upgrade.rs")).contains(&bare(block)), "{block}");
 }

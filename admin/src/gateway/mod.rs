@@ -1,6 +1,6 @@
 //! The gateway: applications call, query, search and follow durable children over HTTP, without joining the cluster.
 //! It has none of the admin API's routes. A [`Gateway`] serves the routes that are [`Exposed`] to the holders of
-//! [`Tokens`]. The guide is `docs/gateway.md`, in the project's source.
+//! [`Tokens`]. The guide is `docs/durable/gateway.md`, in the project's source.
 
 mod access;
 mod browsers;

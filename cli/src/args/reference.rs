@@ -1,10 +1,10 @@
-//! Generates `docs/commands.md`, below its introduction, from the definition of the command line.
+//! Generates `docs/reference/commands.md`, below its introduction, from the definition of the command line.
 
 use clap::{Arg, Command};
 
 use super::groups;
 
-const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/commands.md");
+const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/reference/commands.md");
 const MARK: &str = "<!-- The rest is generated: UPDATE_GOLDEN=1 cargo test --bin process-hub reference -->\n";
 
 fn row(arg: &Arg) -> String {
@@ -63,7 +63,7 @@ fn the_reference_is_current() {
     if std::env::var_os("UPDATE_GOLDEN").is_some() {
         std::fs::write(PAGE, page).unwrap();
     } else {
-        assert!(page == old, "docs/commands.md is out of date. {MARK}");
+        assert!(page == old, "docs/reference/commands.md is out of date. {MARK}");
     }
 }
 

@@ -43,7 +43,7 @@ fn another(client: &Client, asked: &str, name: &str, act: &str) -> Failure {
             "{name} has no admin service, so only its own program can steer it: nothing was done"
         ))
         .hint(format!(
-            "that program sends {} to its node (docs/mixed-clusters.md); from here, move its children with \
+            "that program sends {} to its node (docs/core/mixed-clusters.md); from here, move its children with \
                  process-hub migrate ID NODE",
             request(act)
         ));

@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn the_entry_of_the_guide_is_read() {
-        let page = include_str!("../../../docs/programs.md");
+        let page = include_str!("../../../docs/children/programs.md");
         let text = page.split_once("```toml\n").unwrap().1.split_once("```").unwrap().0;
         let file: BTreeMap<String, AllowList> = toml::from_str(text).unwrap();
         assert_eq!(file["programs"]["billing"].messages, Messages::Lines);

@@ -11,7 +11,7 @@ use rustix::process::Signal;
 use crate::support::cluster::{add, agreed, meet, start_counters};
 use crate::support::process::{Node, PROGRAM};
 
-const PAGE: &str = include_str!("../../../docs/upgrading.md");
+const PAGE: &str = include_str!("../../../docs/operate/upgrading.md");
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 12;
 

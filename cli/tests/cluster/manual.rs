@@ -25,12 +25,12 @@ fn session(page: &str, intro: &str) -> String {
 
 #[test]
 fn the_commands_for_children_work() {
-    let printed = session(include_str!("../../../docs/running.md"), "## Commands");
+    let printed = session(include_str!("../../../docs/operate/running.md"), "## Commands");
     assert!(printed.contains("order-1") && printed.contains(r#"{"value":13}"#), "{printed}");
 }
 
 #[test]
 fn the_commands_for_one_node_work() {
-    let printed = session(include_str!("../../../docs/steering.md"), "act on the node");
+    let printed = session(include_str!("../../../docs/operate/steering.md"), "act on the node");
     assert!(printed.contains("ssd"), "{printed}");
 }

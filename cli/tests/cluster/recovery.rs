@@ -173,5 +173,5 @@ fn unusable_data_directory_is_rejected() {
     // file away: doing that on every node would lose the children.
     bytes[9] += 1;
     fs::write(&path, &bytes).unwrap();
-    fails(&[], &["cannot be restored", "start the version that wrote it", "docs/upgrading.md"]);
+    fails(&[], &["cannot be restored", "start the version that wrote it", "docs/operate/upgrading.md"]);
 }

@@ -1,21 +1,12 @@
 //! Checks that the manual describes only the present: it contains no dates, seeds or commit ids.
 
-use std::fs;
-
-use crate::{read, repository};
+use crate::{manual, read};
 
 #[test]
 fn the_guide_contains_no_history() {
-    for entry in fs::read_dir(repository().join("docs")).unwrap() {
-        let path = entry.unwrap().path();
-        if path.extension().is_some_and(|end| end == "md") {
-            let found = history(&fs::read_to_string(&path).unwrap());
-            assert!(
-                found.is_empty(),
-                "{}: dates, seeds and commits belong in commit messages: {found:?}",
-                path.display()
-            );
-        }
+    for page in manual() {
+        let found = history(&read(&format!("docs/{page}")));
+        assert!(found.is_empty(), "{page}: dates, seeds and commits belong in commit messages: {found:?}");
     }
     assert_eq!(history(&read("README.md")), Vec::<String>::new(), "README.md");
 }

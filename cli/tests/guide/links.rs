@@ -3,13 +3,12 @@
 use std::fs;
 use std::path::Path;
 
-use crate::{read, repository, shell, sources};
+use crate::{manual, read, repository, shell, sources};
 
 #[test]
 fn the_contents_list_every_page() {
     let summary = read("docs/SUMMARY.md");
-    for page in shell::pages().iter().filter(|page| page.parent().unwrap().ends_with("docs")) {
-        let name = page.file_name().unwrap().to_string_lossy();
+    for name in manual() {
         assert!(name == "SUMMARY.md" || summary.contains(&format!("({name})")), "docs/SUMMARY.md lacks {name}");
     }
 }

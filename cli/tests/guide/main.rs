@@ -25,11 +25,23 @@ fn read(path: &str) -> String {
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
+/// The paths of the manual's pages below `docs/`.
+fn manual() -> Vec<String> {
+    let docs = repository().join("docs");
+    let below = |page: &PathBuf| Some(page.strip_prefix(&docs).ok()?.to_str()?.replace('\\', "/"));
+    let pages: Vec<_> = shell::pages().iter().filter_map(below).collect();
+    assert!(pages.iter().any(|page| page.contains('/')), "the folders of the manual are missing");
+    pages
+}
+
 #[test]
 fn the_tutorial_shows_its_example() {
     // Skip the example's header comment, which the tutorial does not show.
     let (_, code) = include_str!("../../../tests/manual/examples/scores.rs").split_once("\n\n").unwrap();
-    assert!(read("docs/tutorial.md").contains(code), "docs/tutorial.md differs from tests/manual/examples/scores.rs");
+    assert!(
+        read("docs/start/tutorial.md").contains(code),
+        "docs/start/tutorial.md differs from tests/manual/examples/scores.rs"
+    );
 }
 
 #[test]
@@ -39,10 +51,10 @@ fn the_other_tutorials_show_tested_code() {
         read(page).split("```rust,ignore").skip(1).map(|rest| bare(rest.split("```").next().unwrap())).collect()
     };
     let example = read("core/examples/embed.rs");
-    assert_eq!(blocks("docs/tutorial-core.md").concat(), bare(example.split_once("\n\n").unwrap().1));
+    assert_eq!(blocks("docs/core/tutorial.md").concat(), bare(example.split_once("\n\n").unwrap().1));
 
     let file = |package, name| bare(&read(&format!("{package}/tests/tickets/{name}.rs")));
-    let [mail, flawed, main, unit, simulation, lib] = blocks("docs/tutorial-durable.md").try_into().unwrap();
+    let [mail, flawed, main, unit, simulation, lib] = blocks("docs/durable/tutorial.md").try_into().unwrap();
     for (block, name) in [(mail, "mail"), (flawed, "flawed"), (main, "main"), (unit, "unit"), (lib, "lib")] {
         assert_eq!(block, file("tests/manual", name), "the tutorial differs from {name}.rs");
     }
@@ -65,16 +77,16 @@ fn the_systemd_unit_waits_for_the_network() {
 
 #[test]
 fn guide_lists_every_hub_default() {
-    let page = read("docs/configuration.md");
+    let page = read("docs/reference/configuration.md");
     for (name, value) in HubConfig::new(HubId::new("h").unwrap()).fields() {
         let row = format!("| `{name}` | `{value}` |");
-        assert!(page.contains(&row), "docs/configuration.md has no row that begins with {row}");
+        assert!(page.contains(&row), "docs/reference/configuration.md has no row that begins with {row}");
     }
     for name in MembershipConfig::SETTINGS {
         let (_, row) = page.split_once(&format!("| `{name}` | `")).unwrap_or_else(|| panic!("no row for {name}"));
         let mut config = MembershipConfig::default();
         config.set(name, row.split('`').next().unwrap()).unwrap();
-        assert_eq!(config, MembershipConfig::default(), "docs/configuration.md: {name}");
+        assert_eq!(config, MembershipConfig::default(), "docs/reference/configuration.md: {name}");
     }
 }
 
@@ -94,7 +106,7 @@ fn the_limits_are_those_of_the_guide() {
         limits::WAITING_MESSAGES,
         limits::WINDOW,
     ];
-    assert_eq!(told, real, "docs/limits.md states the limits");
+    assert_eq!(told, real, "docs/reference/limits.md states the limits");
 }
 
 #[test]
@@ -167,8 +179,8 @@ fn examples_have_no_hidden_lines() {
 
 #[test]
 fn the_guide_lists_every_hook() {
-    let page = read("docs/hooks.md");
+    let page = read("docs/children/hooks.md");
     for key in HookKind::ALL.iter().map(|kind| kind.key()) {
-        assert!(page.contains(&format!("`{key}`")), "docs/hooks.md lacks {key}");
+        assert!(page.contains(&format!("`{key}`")), "docs/children/hooks.md lacks {key}");
     }
 }

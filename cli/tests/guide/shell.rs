@@ -6,11 +6,12 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The Markdown files of the repository's root and of the directories directly below it.
+/// The Markdown files of the repository's root, of the directories directly below the root, and of the manual.
 pub(crate) fn pages() -> Vec<PathBuf> {
     let list = |dir: &Path| fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path()).collect::<Vec<_>>();
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let top = [list(&root), list(&root.join("tests"))].concat();
+    let folders = list(&root.join("docs")).into_iter().filter(|path| path.is_dir() && !path.ends_with("book"));
+    let top = [list(&root), list(&root.join("tests")), folders.collect()].concat();
     let files = top.into_iter().flat_map(|path| if path.is_dir() { list(&path) } else { vec![path] });
     files.filter(|path| path.extension().is_some_and(|end| end == "md")).collect()
 }

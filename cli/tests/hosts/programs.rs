@@ -12,7 +12,7 @@ use crate::support::script::Script;
 use crate::support::{has_time_limits, until, when};
 
 const NAMES: [&str; 3] = ["h1", "h2", "h3"];
-/// The longest time that another node may need to take the program over. docs/programs.md promises 9 s from the old
+/// The longest time that another node may need to take the program over. docs/children/programs.md promises 9 s from the old
 /// node's last lease. A node that can send but not receive is still granted leases until its links close, which adds
 /// 1.5 s.
 const TAKEOVER: Duration = Duration::from_secs(11);

@@ -261,7 +261,7 @@ fn a_new_certificate_drops_no_trusted_authority() {
 /// links must open with every mix of old and new files.
 #[test]
 fn the_documented_change_of_authority_keeps_all_children() {
-    let page = include_str!("../../../docs/security.md").split_once("### Replace the authority").unwrap().1;
+    let page = include_str!("../../../docs/operate/security.md").split_once("### Replace the authority").unwrap().1;
     let steps: Vec<&str> = page.split("```").nth(1).unwrap().lines().skip(1).collect();
     assert_eq!(steps.len(), 3);
     let dir = tempfile::tempdir().unwrap();

@@ -92,7 +92,7 @@ fn fourth_node_that_died_can_be_forgotten() {
     assert!(kept(&n2) > 0);
 }
 
-/// Follows the steps of "Rename a node" in `docs/upgrading.md`, then restarts another node to check that the quorum
+/// Follows the steps of "Rename a node" in `docs/operate/upgrading.md`, then restarts another node to check that the quorum
 /// still works.
 #[test]
 fn renamed_node_leaves_a_working_quorum() {

@@ -1,8 +1,8 @@
-//! Compares the examples of `docs/values.md` with the code.
+//! Compares the examples of `docs/internals/values.md` with the code.
 
 use super::*;
 
-const PAGE: &str = include_str!("../../../docs/values.md");
+const PAGE: &str = include_str!("../../../docs/internals/values.md");
 
 #[derive(Debug, PartialEq, Serialize, Deserialize)]
 struct Point {

@@ -189,7 +189,7 @@ pub struct Hub {
     me: Member,
     phase: Phase,
     attributes: Attributes,
-    // The parts. `docs/architecture.md` shows which may read which.
+    // The parts. `docs/internals/architecture.md` shows which may read which.
     presence: Presence,
     settings: Settings,
     peers: Peers,

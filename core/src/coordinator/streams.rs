@@ -47,7 +47,7 @@ impl Hub {
     }
 
     /// Begins a new view epoch if grants (orders about where a child runs) have passed between this node and `node`
-    /// (rule H3 in `docs/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
+    /// (rule H3 in `docs/internals/placement.md`). The old stream may have lost a grant or the report of the resulting instance,
     /// and the new stream may repeat an older report.
     fn end_grants_with(&mut self, step: &mut Step<'_>, node: &NodeId) {
         if self.placement.grants().involve(node) {

@@ -104,7 +104,7 @@ impl Hub {
 
     /// Handles a member that has dropped this node or restarted its stream of updates, and so may have acted in views
     /// that this node never saw. Until the member announces the view again, this node loses its right to start children
-    /// in an incomplete view ("continuity", rule H4 in `docs/placement.md`).
+    /// in an incomplete view ("continuity", rule H4 in `docs/internals/placement.md`).
     pub(super) fn doubt_view(&mut self, step: &Step<'_>, member: &NodeId) {
         if self.view.members().contains_key(member) {
             self.view.doubt(step.now + self.barrier());

@@ -1,6 +1,6 @@
 //! Pure data structures for deciding whether a child's state, kept while the hub was locked (without a quorum), is
 //! still the newest. Each member records the views (lists of members) that it has confirmed, and the conclusion is
-//! drawn from all members' reports. The correctness argument is in `docs/ALGORITHM.md`, "States through a lock".
+//! drawn from all members' reports. The correctness argument is in `docs/internals/ALGORITHM.md`, "States through a lock".
 //!
 //! Here a member is identified by the boot (incarnation number) in the ids of its instances. That number stays the same
 //! even if the running process later raises its boot.

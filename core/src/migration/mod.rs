@@ -1,5 +1,5 @@
 //! The moves of children that are under way on this node: copies that migrate away (`source`), and copies that take
-//! over a state (`taker`). The correctness argument is in `docs/ALGORITHM.md`, "Handover".
+//! over a state (`taker`). The correctness argument is in `docs/internals/ALGORITHM.md`, "Handover".
 
 mod budget;
 mod give;

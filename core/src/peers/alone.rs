@@ -1,5 +1,5 @@
 //! A node that starts alone may have failed to find its cluster. The children that it starts may then duplicate
-//! children that already run there, so the cluster's copies must win when the two meet (`docs/ALGORITHM.md`, "A node
+//! children that already run there, so the cluster's copies must win when the two meet (`docs/internals/ALGORITHM.md`, "A node
 //! that began alone").
 
 use crate::config::HubConfig;

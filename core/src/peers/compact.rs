@@ -1,5 +1,5 @@
 //! Closes past incarnations of nodes: replaces the record of the child starts that they issued with one entry for each
-//! node name. That is safe once all members have seen the same starts from those incarnations. See `docs/ALGORITHM.md`,
+//! node name. That is safe once all members have seen the same starts from those incarnations. See `docs/internals/ALGORITHM.md`,
 //! "Closing incarnations".
 
 use alloc::collections::BTreeMap;

@@ -24,7 +24,7 @@ impl Presence {
     /// The phase to announce in hellos and at the start of a stream: `Joining` until this node may have started a
     /// child. The change to `Ready` follows in the stream. Peers thus know that this node has started nothing without
     /// their knowledge, so they may keep starting children before all members have confirmed the view (rule H4 in
-    /// `docs/placement.md`).
+    /// `docs/internals/placement.md`).
     pub(crate) fn greeting_phase(&self, phase: Phase) -> Phase {
         match phase {
             Phase::Ready if self.acts_since.is_none() => Phase::Joining,

@@ -1,5 +1,5 @@
 //! The newest incarnation of each node name, and the acknowledgements that a node needs before it compacts (closes) its
-//! records of older incarnations (`docs/ALGORITHM.md`).
+//! records of older incarnations (`docs/internals/ALGORITHM.md`).
 //!
 //! A node name that an operator has forgotten stays as a tombstone, which must outlast every old disk and every process
 //! that may still return. So the table keeps such names for good, but messages carry only a bounded part of the table,

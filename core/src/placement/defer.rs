@@ -1,5 +1,5 @@
 //! Lets a busy instance defer its move, up to a limit. The order to move (the grant) stays valid meanwhile, as it does
-//! when a move waits because too many others are in progress (rule M4 in `docs/placement.md`).
+//! when a move waits because too many others are in progress (rule M4 in `docs/internals/placement.md`).
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;

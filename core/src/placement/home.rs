@@ -1,5 +1,5 @@
 //! This node as a child's home, the member that decides where the child runs. It decides from the instances that all
-//! members report (claims), and sends orders (grants). See rules H1 to H4 in `docs/placement.md`.
+//! members report (claims), and sends orders (grants). See rules H1 to H4 in `docs/internals/placement.md`.
 
 use super::Placement;
 use super::decide::{Claim, Grant, How, Several, decide};
@@ -56,7 +56,7 @@ impl Decision {
 
 impl<'a> Site<'a> {
     /// Whether this node can be sure, even in an incomplete view, that no other member has a grant to start the child
-    /// ("continuity", rule H4 in `docs/placement.md`).
+    /// ("continuity", rule H4 in `docs/internals/placement.md`).
     pub(crate) fn has_continuity(&self, key: &Key) -> bool {
         self.view.was_home_all_along(key.hash) && !self.may_run_unseen(key)
     }

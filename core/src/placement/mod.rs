@@ -13,7 +13,7 @@
 //! | `unfit` | the members that cannot run a child |
 //! | `steer`, `moves` | operators' requests |
 //!
-//! The rules (V1 to M4) and the argument for their correctness are in `docs/placement.md`.
+//! The rules (V1 to M4) and the argument for their correctness are in `docs/internals/placement.md`.
 
 mod balance;
 mod decide;

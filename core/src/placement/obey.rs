@@ -1,5 +1,5 @@
 //! This node as the receiver of placement orders (grants) from each child's deciding member (home). It keeps each
-//! order until it can be carried out (rules M1 to M4 in `docs/placement.md`).
+//! order until it can be carried out (rules M1 to M4 in `docs/internals/placement.md`).
 
 use super::Placement;
 use super::grants::Received;

@@ -1,7 +1,7 @@
 //! All messages between nodes. No type here is recursive, and every list is bounded while it is decoded.
 //!
 //! These types are private, so that they can be extended: drivers (the code that does the I/O) see only a
-//! [`Packet`](crate::driver::Packet). `docs/wire.md` explains how to change a message.
+//! [`Packet`](crate::driver::Packet). `docs/internals/wire.md` explains how to change a message.
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 

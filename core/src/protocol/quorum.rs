@@ -22,7 +22,7 @@ pub struct Mark {
 
 impl Mark {
     /// Stands for a mark that its sender holds back. It matches no view, since epochs start at 1. A receiver needs some
-    /// mark in a stream to notice later that the sender has dropped it (rule H4 in `docs/placement.md`).
+    /// mark in a stream to notice later that the sender has dropped it (rule H4 in `docs/internals/placement.md`).
     pub(crate) const HELD: Self = Self { view: 0, number: 0, ballot: 0 };
 }
 

@@ -131,7 +131,7 @@ impl Quorum {
         Some(Confirm { epoch: topology.view.epoch(), ballot, lineage })
     }
 
-    /// Whether a view is complete only once a round has confirmed it (rule V3 in `docs/placement.md`). A leaving node
+    /// Whether a view is complete only once a round has confirmed it (rule V3 in `docs/internals/placement.md`). A leaving node
     /// that has released its lease needs no confirmation: it begins no rounds, and owns no children.
     pub(crate) fn must_confirm(&self) -> bool {
         self.is_leased() && !self.lease.is_released()

@@ -51,7 +51,7 @@ impl Quorum {
     }
 
     /// Marks the view, but only once nothing can still run on a lease that this node has granted to a node outside it
-    /// (rule V2 in `docs/placement.md`). Until then it returns `None`, and sets a timer.
+    /// (rule V2 in `docs/internals/placement.md`). Until then it returns `None`, and sets a timer.
     ///
     /// The grants of an earlier incarnation delay no mark: each restart begins their fences again, and a quorum of
     /// other members may know better. This node abstains instead.

@@ -1,5 +1,5 @@
 //! Drops members that do not mark a view (announce that they have installed it) in time (rule V4 in
-//! `docs/placement.md`).
+//! `docs/internals/placement.md`).
 //!
 //! A mark that was sent in time may be stuck behind a backlog, and so may the messages that announce the view. So at
 //! the timeout this node sends a probe through its stream. A member's acknowledgement of the probe arrives after all

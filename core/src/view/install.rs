@@ -1,4 +1,4 @@
-//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 and V5 in `docs/placement.md`). A
+//! The members and the epoch of the next view, and the hooks around it (rules V1 to V3 and V5 in `docs/internals/placement.md`). A
 //! member *marks* a view by announcing that it has installed it, after publishing all its claims (records of its
 //! instances). A view is *complete* once all members have marked it.
 

@@ -1,4 +1,4 @@
-//! Merges changes of the view that come close together (rule V5 in `docs/placement.md`).
+//! Merges changes of the view that come close together (rule V5 in `docs/internals/placement.md`).
 //!
 //! A node installs each view at once, but in a large hub it may *hold* its mark. No other node learns of a view that
 //! the next one replaces meanwhile, so all such views cost one round of marks together.

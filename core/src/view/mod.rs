@@ -81,7 +81,7 @@ pub(crate) type Owners<'a> = SmallVec<[&'a NodeId; 4]>;
 /// A child's *home* is the member that decides where it runs. Homes decide once every member has published all its
 /// claims on children and then announced the same view: the view is then *complete* on this node. Until then a node
 /// starts only the children whose home it has been since the last complete view. That right is called *continuity*
-/// (rule H4 in `docs/placement.md`).
+/// (rule H4 in `docs/internals/placement.md`).
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct View {
     me: NodeId,
@@ -197,7 +197,7 @@ impl View {
     }
 
     /// Adopts the epoch (view number) that other members have announced for the same set of members, or takes one above
-    /// all announced epochs (rule V1 in `docs/placement.md`). Call it before this node announces the view.
+    /// all announced epochs (rule V1 in `docs/internals/placement.md`). Call it before this node announces the view.
     pub(crate) fn meet(&mut self, marked: Marked) {
         let epoch = if marked.this >= self.epoch { marked.this } else { self.epoch.max(marked.any.saturating_add(1)) };
         self.epoch = epoch.min(LAST_EPOCH);
@@ -516,7 +516,7 @@ impl View {
         }
     }
 
-    /// The member that decides where a child runs (rule H1 in `docs/placement.md`). With a hash ring that is the
+    /// The member that decides where a child runs (rule H1 in `docs/internals/placement.md`). With a hash ring that is the
     /// child's first owner, which can therefore start the child without asking another node.
     pub(crate) fn home(&self, hash: u64) -> Option<&NodeId> {
         let first = match self.distribution {

@@ -1,4 +1,4 @@
-//! The owners of shards, which host durable children (rule H6 in `docs/placement.md`). The shards of a kind require one
+//! The owners of shards, which host durable children (rule H6 in `docs/internals/placement.md`). The shards of a kind require one
 //! label, `store:IDENTITY:KIND`, which the members that can host them have.
 
 use alloc::collections::{BTreeMap, BTreeSet};

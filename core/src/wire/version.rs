@@ -2,7 +2,7 @@
 //!
 //! One version number covers all traffic on a link, both encoding and meaning, including membership datagrams. The
 //! types in `protocol` are those of the newest version. This file lists everything that older versions lack.
-//! `docs/wire.md` explains how to change a message.
+//! `docs/internals/wire.md` explains how to change a message.
 
 use alloc::borrow::Cow;
 use alloc::format;

@@ -1,4 +1,4 @@
-//! Checks the call chains that `docs/architecture.md` describes: each function is in the file named there, and calls
+//! Checks the call chains that `docs/internals/architecture.md` describes: each function is in the file named there, and calls
 //! the next one. Also checks that the pages on the algorithm name exactly the assertions that the core has.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ fn body(file: &str, method: &str) -> String {
 
 #[test]
 fn documented_walks_match_the_code() {
-    let page = read("../../docs/architecture.md");
+    let page = read("../../docs/internals/architecture.md");
     let walks: Vec<&str> = page.split("\n### ").skip(1).collect();
     assert_eq!(walks.len(), 4);
     for walk in walks {
@@ -60,7 +60,7 @@ fn asserted(path: &Path) -> BTreeSet<String> {
 
 #[test]
 fn proofs_name_the_assertions_of_the_core() {
-    let named = names(&(read("../../docs/ALGORITHM.md") + &read("../../docs/placement.md")), '`');
+    let named = names(&(read("../../docs/internals/ALGORITHM.md") + &read("../../docs/internals/placement.md")), '`');
     assert!(named.contains("fence"));
     assert_eq!(named, asserted(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../src")));
 }

@@ -1,4 +1,4 @@
-//! Tests that a [`Runtime`] and a [`Transport`] do their duties, and that nodes work on them. `docs/runtimes.md` in
+//! Tests that a [`Runtime`] and a [`Transport`] do their duties, and that nodes work on them. `docs/core/runtimes.md` in
 //! the project's source lists the duties.
 //!
 //! ```no_run

@@ -1,4 +1,4 @@
-//! Cron expressions, as `docs/durable-cron.md` describes them. `fields` matches the readings of a clock without a zone,
+//! Cron expressions, as `docs/durable/cron.md` describes them. `fields` matches the readings of a clock without a zone,
 //! and this file decides at which instant a reading fires. Both count in seconds: a *reading* is an instant plus the
 //! offset of its zone.
 

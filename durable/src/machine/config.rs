@@ -50,7 +50,7 @@ pub(crate) struct Config {
     /// Whether to leave the rules unchecked although invariants are on: in a benchmark, or so that a deliberate defect
     /// reaches the oracle that must catch it.
     pub(crate) skips_audit: bool,
-    /// The number of the rule in `docs/durable-protocol.md` that a test breaks on purpose, or 0 for none.
+    /// The number of the rule in `docs/internals/durable-protocol.md` that a test breaks on purpose, or 0 for none.
     pub(crate) broken_rule: u8,
 }
 

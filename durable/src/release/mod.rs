@@ -1,5 +1,5 @@
 //! Checks a release of your program before it is deployed: in a unit test against the description of the last release,
-//! and against the live store. Begin with [`Release`]. `docs/recipe-release.md` in the project's source has an example.
+//! and against the live store. Begin with [`Release`]. `docs/durable/recipe-release.md` in the project's source has an example.
 
 mod compare;
 mod description;

@@ -41,7 +41,7 @@ pub trait Activity: Serialize + DeserializeOwned + Send + 'static {
     /// How many attempts run at once on one node, of which one child gets half. The others wait in the store.
     const AT_ONCE: usize = 256;
     /// How many attempts begin in a span of time, on all nodes together. A node with a third of the shards gets a third
-    /// of the rate, whether or not the others use theirs. `docs/durable-retries.md` states how exact the rate is.
+    /// of the rate, whether or not the others use theirs. `docs/durable/retries.md` states how exact the rate is.
     const RATE: Option<Rate> = None;
     /// How many attempts run at once, on all nodes together. It is shared like the rate, and each share is rounded up.
     const CONCURRENCY: Option<u32> = None;

@@ -1,6 +1,6 @@
 //! A gateway whose streams a page can resume: `cargo run -p shop --example ticker -- PORT STORE ORIGIN`, with a token in
 //! TICKER_TOKEN. `POST /v1/ticker/ID/call/post` stores its text as an event of `GET /v1/ticker/ID/events`.
-//! `docs/gateway-proxies.md` has the page's side.
+//! `docs/durable/gateway-proxies.md` has the page's side.
 
 use std::time::Duration;
 

@@ -221,7 +221,7 @@ pub(crate) fn bounds(
     }
 }
 
-/// The longest network cut or process stall that must not end any child, as promised in `docs/membership.md`.
+/// The longest network cut or process stall that must not end any child, as promised in `docs/strategies/membership.md`.
 fn rides_out(hub: &HubConfig, membership: &MembershipConfig, delay: u64) -> u64 {
     let limit = micros((hub.lease * 7 / 8).min(membership.suspicion + 2 * membership.probe_period));
     let keepalive = micros(membership.keepalive);

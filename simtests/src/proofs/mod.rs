@@ -1,4 +1,4 @@
-//! Checks of the steps of the proofs in `docs/ALGORITHM.md` and `docs/placement.md`, one file for each section. A check
+//! Checks of the steps of the proofs in `docs/internals/ALGORITHM.md` and `docs/internals/placement.md`, one file for each section. A check
 //! reads the messages that really crossed the wire, the disks and the true clock. It fails at the step that breaks its
 //! rule, whether or not a child suffers from that. The pages name each check at its sentence.
 

@@ -1,4 +1,4 @@
-//! `docs/placement.md`, "Why it holds": marks come behind claims, and homes grant only in complete views.
+//! `docs/internals/placement.md`, "Why it holds": marks come behind claims, and homes grant only in complete views.
 
 use std::collections::{BTreeMap, BTreeSet};
 

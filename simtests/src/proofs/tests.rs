@@ -23,7 +23,9 @@ use crate::oracles::truth::Truth;
 
 #[test]
 fn pages_name_the_checks_that_exist() {
-    let pages = [include_str!("../../../docs/ALGORITHM.md"), include_str!("../../../docs/placement.md")].concat();
+    let pages =
+        [include_str!("../../../docs/internals/ALGORITHM.md"), include_str!("../../../docs/internals/placement.md")]
+            .concat();
     let in_braces = pages.split("`{").skip(1).filter_map(|rest| Some(rest.split_once("}`")?.0));
     assert_eq!(in_braces.collect::<BTreeSet<_>>(), STEPS.into());
 }

@@ -172,7 +172,7 @@ copies of one child ran at a time, cut and heal included. *Heals in* is the time
 once, on its owner.
 
 A bridge, a ring and a star stay whole: messages between two nodes without a link go through a third one. What the table
-cannot show is said in [Guarantees](../docs/guarantees.md).
+cannot show is said in [Guarantees](../docs/reference/guarantees.md).
 
 | shape | strategy | serves | locked | twice | heals in |
 |---|---|---|---|---|---|

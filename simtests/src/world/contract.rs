@@ -1,5 +1,5 @@
 //! The contract of a run: the premises that its faults keep, and so the checks that judge it. Each contract is a
-//! sentence of `docs/guarantees.md`.
+//! sentence of `docs/reference/guarantees.md`.
 //!
 //! A drawn run *signs* its contract, and the world then refuses every act that would break it. So a shrunk run keeps
 //! the premises too. A script signs none, and keeps the strongest contract that its acts allow.

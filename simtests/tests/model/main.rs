@@ -2,7 +2,7 @@
 //!
 //! The simulator samples long runs of whole nodes. These tests enumerate *all* short runs of the hub alone. A scenario
 //! has three hubs, a few requests and a few faults, and the checker tries every order of messages, timers, child events
-//! and faults. `docs/testing.md` describes the limits.
+//! and faults. `docs/internals/testing.md` describes the limits.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "tests")]
 

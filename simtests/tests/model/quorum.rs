@@ -102,7 +102,7 @@ fn at_most_one_component_has_quorum() {
 }
 
 /// Counting direct neighbours is unsafe: on some graphs two nodes without a link both count a majority. See "Quorum" in
-/// `docs/ALGORITHM.md`.
+/// `docs/internals/ALGORITHM.md`.
 #[test]
 fn counting_direct_neighbours_is_unsafe() {
     let majority = |nodes| Partition::MajorityQuorum { initial_cluster_size: nodes, track_max_size: true };

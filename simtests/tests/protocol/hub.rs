@@ -3,7 +3,7 @@
 use crate::declared::STARTS;
 use crate::words::{CHILDREN, NODES, View};
 
-/// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of `docs/placement.md`.
+/// A rule that a test can leave out, to show that it is needed. Labels such as V1 are those of `docs/internals/placement.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Rule {
     /// V1: a view has an epoch, a number that only grows. Without this rule, a view is identified by its members alone.

@@ -1,6 +1,6 @@
 //! A model-checked specification of the placement protocol. The core's placement is tested against it.
 //!
-//! `docs/placement.md` describes the rules and argues why they hold. Comments name each rule where it is implemented:
+//! `docs/internals/placement.md` describes the rules and argues why they hold. Comments name each rule where it is implemented:
 //!
 //! | rules | about | file |
 //! |---|---|---|

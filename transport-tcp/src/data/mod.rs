@@ -122,7 +122,7 @@ fn remedy(problem: &SavedFileError) -> &'static str {
         // Do not suggest moving the file away: if the other nodes run another version, this node may be unable to get
         // the children back from them.
         SavedFileError::Version { .. } => {
-            "start the version that wrote it; to change the version, follow docs/upgrading.md, or the children may be lost"
+            "start the version that wrote it; to change the version, follow docs/operate/upgrading.md, or the children may be lost"
         }
         _ => "put a copy of it in its place, or move it away once another node that knows these children is up",
     }

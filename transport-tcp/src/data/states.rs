@@ -108,7 +108,9 @@ pub(super) fn read(path: &Path, cluster: &str) -> Result<SavedState, DataDirErro
 /// the node would then break the promises that it has made to other nodes since that copy was written.
 pub(super) fn remedy(problem: &StateFileError) -> &'static str {
     match problem {
-        StateFileError::Version(_) => "start the version that wrote it, and follow docs/upgrading.md to change it",
+        StateFileError::Version(_) => {
+            "start the version that wrote it, and follow docs/operate/upgrading.md to change it"
+        }
         _ => "remove it, start the node while the others are up, and repeat any drain or cordon of this node",
     }
 }

@@ -1,4 +1,4 @@
-//! The simulation of `docs/tutorial-durable.md`: it finds the tutorial's bug, and passes after the fix.
+//! The simulation of `docs/durable/tutorial.md`: it finds the tutorial's bug, and passes after the fix.
 
 #![allow(dead_code, unreachable_pub, clippy::duplicate_mod, reason = "the tutorial's crates are modules here")]
 

@@ -137,7 +137,10 @@ fn client(url: &str, name: &str) -> Client {
 #[track_caller]
 fn code<T: std::fmt::Debug>(result: Result<T, Error>) -> String {
     let code = result.unwrap_err().code().to_owned();
-    assert!(include_str!("../../../../docs/gateway.md").contains(&format!("`{code}`")), "the guide lacks {code}");
+    assert!(
+        include_str!("../../../../docs/durable/gateway.md").contains(&format!("`{code}`")),
+        "the guide lacks {code}"
+    );
     code
 }
 

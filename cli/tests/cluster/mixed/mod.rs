@@ -1,4 +1,4 @@
-//! An embedded node beside the program, as `docs/mixed-clusters.md` describes it.
+//! An embedded node beside the program, as `docs/core/mixed-clusters.md` describes it.
 
 mod node;
 
@@ -208,7 +208,7 @@ fn labels_keep_children_off_nodes_that_lack_their_kind() {
 
 #[test]
 fn the_manual_shows_this_code_and_these_bytes() {
-    let (page, code) = (include_str!("../../../../docs/mixed-clusters.md"), include_str!("mod.rs"));
+    let (page, code) = (include_str!("../../../../docs/core/mixed-clusters.md"), include_str!("mod.rs"));
     for block in page.split("```rust,ignore\n").skip(1).map(|rest| rest.split("```").next().unwrap()) {
         let items = block.split_once("Serialize};\n").map_or(block, |(_, after_imports)| after_imports);
         assert!(code.contains(items), "{items}");

@@ -10,7 +10,7 @@ use ureq::http::Request;
 pub(crate) type Answer = (u16, Value);
 
 /// The manual's page that must list every error code.
-const MANUAL: &str = include_str!("../../../../docs/errors.md");
+const MANUAL: &str = include_str!("../../../../docs/reference/errors.md");
 
 /// The `Authorization` header sent to every node. Only nodes started with a token file check it.
 pub(crate) const BEARER: &str = "Bearer the-token-of-these-tests-which-is-long-enough";

@@ -27,7 +27,10 @@ const GATEWAY_TOKEN: &str = "for-the-web-tier-for-the-web-tier";
 fn the_manual_shows_this_program() {
     let (_, code) = include_str!("main.rs").split_once("\n\n").unwrap();
     let (code, _) = code.split_once("\n#[cfg(").unwrap();
-    assert!(include_str!("../../../../docs/running.md").contains(code), "docs/running.md differs from main.rs");
+    assert!(
+        include_str!("../../../../docs/operate/running.md").contains(code),
+        "docs/operate/running.md differs from main.rs"
+    );
 }
 
 #[test]

@@ -20,7 +20,7 @@ impl Run {
         self.restart_one(hosts, random)
     }
 
-    /// Follows "Rename a node" in `docs/upgrading.md`.
+    /// Follows "Rename a node" in `docs/operate/upgrading.md`.
     pub(super) fn rename(&mut self, hosts: &mut Vec<HostId>, random: &mut Random) -> Option<()> {
         let has_room = self.has_room();
         if has_room {

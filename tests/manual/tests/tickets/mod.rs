@@ -1,4 +1,4 @@
-//! The program and the unit test of `docs/tutorial-durable.md`, before and after its fix. `cli/tests/guide` compares the
+//! The program and the unit test of `docs/durable/tutorial.md`, before and after its fix. `cli/tests/guide` compares the
 //! page with these files, and `transport-turmoil/tests/tickets` has the simulation.
 
 #![allow(dead_code, unreachable_pub, clippy::duplicate_mod, reason = "the tutorial's crates are modules here")]

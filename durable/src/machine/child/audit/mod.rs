@@ -1,4 +1,4 @@
-//! Checks the rules of `docs/durable-protocol.md` at each step of a child, in tests and simulations.
+//! Checks the rules of `docs/internals/durable-protocol.md` at each step of a child, in tests and simulations.
 //!
 //! The audit sees the events that a child gets, the turns that it applies, and everything that it sends. It keeps its
 //! own account of the stored head and of the open calls, so a mistake in the child's account cannot hide a breach. This
