@@ -177,7 +177,7 @@ impl HubConfig {
             barrier_timeout: Duration::from_secs(5),
             lease: Duration::from_secs(3),
             pause_bound: Duration::from_secs(1),
-            clock_drift_ppm: 200,
+            clock_drift_ppm: 1_000,
             first_start: false,
             past_lives: 8,
             recovery_grace: Duration::from_secs(10),

@@ -45,7 +45,7 @@ fn local_settings_may_differ() {
         (("stop_timeout", "5s"), ("stop_timeout", "50s")),
         (("lease", "3s"), ("lease", "1s")),
         (("pause_bound", "1s"), ("pause_bound", "2s")),
-        (("clock_drift_ppm", "200"), ("clock_drift_ppm", "1")),
+        (("clock_drift_ppm", "1000"), ("clock_drift_ppm", "1")),
         (("recovery_grace", "10s"), ("recovery_grace", "1s")),
         (("synchronization", "pubsub"), ("synchronization", "pubsub:sync_interval=1s")),
         (("synchronization", "gossip"), ("synchronization", "gossip:sync_interval=1s:recipients=1")),
