@@ -112,7 +112,8 @@ impl Hub {
         self.has_ended()
             && !self.has_changes_to_send()
             && self.in_flight() == 0
-            && !self.presence.is_needed(&self.peers, &self.quorum, &self.outbox)
+            && !(self.presence.has_list_to_pass_on(&self.registry)
+                && self.presence.is_needed(&self.peers, &self.quorum, &self.outbox))
             && (self.presence.all_partners_leave(topology!(self))
                 || !(self.requests.may_undo() || self.calls.holds_casts()))
     }

@@ -4,6 +4,7 @@ use crate::peers::peer::Peer;
 use crate::peers::{Peers, Presence, Topology};
 use crate::protocol::Phase;
 use crate::quorum::Quorum;
+use crate::registry::Registry;
 use crate::sync::outbox::Outbox;
 
 impl Presence {
@@ -33,14 +34,15 @@ impl Presence {
         self.leave_deferred && !self.is_needed(peers, quorum, outbox)
     }
 
+    /// Whether this node has a list of children for which its leave should wait. A node that has never joined has one
+    /// only from a disk, and an obstacle that kept this node from joining may keep the other nodes waiting for ever.
+    pub(crate) fn has_list_to_pass_on(&self, registry: &Registry) -> bool {
+        self.has_joined() || (self.obstacle.is_none() && !registry.is_blank())
+    }
+
     /// Whether a joining node needs the hub's list of children, and no other ready member can send it. The phase alone
     /// does not show that: a node that waits for a quorum stays `Joining` even when it has the list.
     pub(crate) fn is_needed(&self, peers: &Peers, quorum: &Quorum, outbox: &Outbox) -> bool {
-        if !self.has_joined() && self.obstacle.is_some() {
-            // This node lacks the list of children too, and the obstacle that kept it from joining may keep the other
-            // node waiting for ever.
-            return false;
-        }
         let has_all = |peer: &Peer| quorum.is_locked() && peer.was_in_sync && peer.acked_op() >= outbox.op();
         let learns = |peer: &Peer| peer.phase() == Some(Phase::Joining) && !has_all(peer);
         peers.values().any(learns) && !peers.values().any(|peer| peer.phase() == Some(Phase::Ready))

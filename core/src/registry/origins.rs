@@ -183,6 +183,11 @@ impl Registry {
         past
     }
 
+    /// Whether the registry knows of no start, not even of a removed one.
+    pub(crate) fn is_blank(&self) -> bool {
+        self.is_empty() && self.seen.iter().next().is_none() && self.seen.all_closed().next().is_none()
+    }
+
     /// Whether the incarnation that created this dot is closed, so that all its starts count as seen.
     pub(crate) fn is_closed(&self, dot: Dot) -> bool {
         let member = self.origin_of(dot);
