@@ -74,10 +74,13 @@ pub mod config;
 mod coordinator;
 mod disk;
 pub mod driver;
+mod founding;
 pub mod hashing;
 #[cfg(feature = "internals")]
 pub mod internals;
 pub mod links;
+#[doc(hidden)]
+pub mod log_backoff;
 mod migration;
 mod node;
 mod ordered;

@@ -5,6 +5,7 @@ mod breaches;
 mod leave;
 mod parts;
 mod relay;
+mod search;
 mod shortcuts;
 
 use alloc::collections::{BTreeMap, BTreeSet};
@@ -15,14 +16,11 @@ use self::leave::Leaving;
 use crate::config::{ConfigError, HubConfig, HubOptions, NodeConfig, limits};
 use crate::coordinator::{Hub, HubInput};
 use crate::disk::Disk;
-use crate::driver::{
-    ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request, SearchEvent,
-};
+use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
+use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::overdue::{Overdue, OverdueStop, Watch};
 use crate::peers::forget;
-use crate::peers::readiness::NotReady;
-use crate::peers::search::Search;
 use crate::protocol::{Attributes, Message};
 use crate::request::{CallError, GetOrStartError, LeaveHubError, ResetError, StartError, StopError};
 use crate::saved::RestoreError;
@@ -75,8 +73,13 @@ pub struct Node {
     waits: bool,
     /// Whether the join addresses include an address other than this node's own, so that this node has a peer to dial.
     seeks: bool,
-    /// The search for the cluster. It is over once the node has joined or founded a hub.
-    search: Option<Search>,
+    /// `None` once the node has joined or founded a hub.
+    obstacles: Option<Obstacles>,
+    /// `None` unless a hub is joining.
+    contacts: Option<Contacts>,
+    leads: Leads,
+    search_log: SearchLog,
+    name_conflict: NameConflict,
     leaving: Option<Leaving>,
     /// Set while this node puts off its leave, to find a member that can take the last copy of a hub's registry.
     seeks_heir_until: Option<Time>,
@@ -120,7 +123,11 @@ impl Node {
             attributes: config.attributes(),
             waits: !config.join.is_empty(),
             seeks: config.join.iter().any(|addr| *addr != config.advertise),
-            search: Some(Search::new(&config)),
+            obstacles: Some(Obstacles::new(&config)),
+            contacts: None,
+            leads: Leads::default(),
+            search_log: SearchLog::default(),
+            name_conflict: NameConflict::new(&config.membership),
             leaving: None,
             seeks_heir_until: None,
             attempts: Vec::new(),
@@ -146,15 +153,12 @@ impl Node {
         self.check_input(&input);
         self.feed_search(&input);
         match input {
-            Input::Search(SearchEvent::Unfinished) => {
-                self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now))
-            }
-            Input::Search(_) => {}
+            Input::Search(event) => self.search_event(event),
             Input::Tick => self.tick(effects),
             Input::Link(LinkEvent::Failed { reason: DialFailure::Rejected, node: Some(node), .. })
                 if node == self.member().node =>
             {
-                self.hubs.values_mut().for_each(|hub| hub.extend_search(self.now));
+                self.extend_search();
             }
             Input::Link(event) => {
                 if let LinkEvent::Up { known: Some(boot), .. } = event
@@ -194,51 +198,18 @@ impl Node {
                 self.hub_input(&hub, HubInput::DeferMove { sequence, limit }, effects)
             }
         }
-        self.only_calls &= self.attempts.is_empty() && self.closing.is_empty() && self.search.is_none();
+        let is_searching = self.obstacles.is_some() || self.contacts.is_some();
+        self.only_calls &= self.attempts.is_empty() && self.closing.is_empty() && !is_searching;
         if self.only_calls {
             return self.route(effects, begin);
         }
         self.check_attempts(effects);
-        self.review_search();
+        self.review_obstacles();
         self.check_hubs_left(effects);
         self.check_left(effects);
         self.hide_forgotten(effects);
         self.route(effects, begin);
         self.watch.step(self.now, &effects.iter().as_slice()[begin..], &mut self.hubs);
-    }
-
-    fn feed_search(&mut self, input: &Input) {
-        let Some(search) = &mut self.search else { return };
-        let membership = &self.membership;
-        let is_up =
-            |addr: &Addr| membership.members().iter().any(|info| info.addr == *addr && info.state == MemberState::Up);
-        match input {
-            Input::Search(event) => search.report(self.now, event, is_up),
-            Input::Link(event) => search.link(self.now, event, is_up),
-            _ => {}
-        }
-    }
-
-    /// Passes to the hubs any reason why this node must not found a new cluster. The search for the cluster ends as
-    /// soon as this node joins one hub: the node has then found its cluster, so a stale join address must not hold up
-    /// its other hubs.
-    fn review_search(&mut self) {
-        let Some(search) = &mut self.search else { return };
-        search.expire(self.now);
-        if self.hubs.values().any(|hub| hub.presence().has_joined()) {
-            self.search = None;
-        }
-        let obstacle = self.search_obstacle().map(|(why, _)| why);
-        for hub in self.hubs.values_mut() {
-            hub.set_obstacle(self.now, obstacle);
-        }
-    }
-
-    /// The reason why this node must not assume that it is the first of its cluster, and the address that the reason
-    /// concerns. `None` once the node has joined a hub. [`Hub::readiness`] shows whether a hub waits because of it.
-    #[must_use]
-    pub fn search_obstacle(&self) -> Option<(NotReady, &Addr)> {
-        self.search.as_ref()?.obstacle()
     }
 
     fn tick(&mut self, effects: &mut Effects) {
@@ -472,7 +443,7 @@ impl Node {
         let leaving = self.leaving.as_ref().filter(|leaving| !leaving.over).map(|leaving| leaving.deadline);
         let closing = self.closing.values().map(|closing| closing.deadline).min();
         let attempts = self.attempts.iter().map(|attempt| attempt.until).min();
-        let search = self.search.as_ref().and_then(Search::deadline);
+        let search = self.obstacles.as_ref().and_then(Obstacles::deadline);
         [self.membership.next_timeout(), hubs, leaving, self.seeks_heir_until, closing, attempts, search]
             .into_iter()
             .flatten()

@@ -86,6 +86,8 @@ fn newer_inputs_keep_their_recorded_bytes() {
     let to = || process_hub_core::request::Target::Child(spec("c").id);
     let trace = || driver::Trace::new(driver::TraceContext::new([1; 16], [2; 8], 1, "a=b"), "not recorded");
     let traced = || vec![driver::QueuedMessage::new(None, "hi".into(), Some(trace()))];
+    let member =
+        || process_hub_core::id::Member { node: crate::world::node("n2"), boot: process_hub_core::id::Boot(7) };
     let inputs = [
         driver::Input::Request { id, request: driver::Request::OpenHub(HubConfig::new(hub()).into(), options) },
         driver::Input::Request {
@@ -132,6 +134,15 @@ fn newer_inputs_keep_their_recorded_bytes() {
         },
         driver::Input::CannotRun { hub: hub(), id: spec("c").id, reason: "no file".into() },
         request(driver::Request::OpenHub(HubConfig::new(hub()).into(), moving)),
+        driver::Input::Search(driver::SearchEvent::Unfinished),
+        driver::Input::Search(driver::SearchEvent::Silent { at: "n2:1".into() }),
+        driver::Input::Search(driver::SearchEvent::BrokeOff { at: "n2:1".into() }),
+        driver::Input::Search(driver::SearchEvent::Refused { at: "n2:1".into() }),
+        driver::Input::Search(driver::SearchEvent::Answered { at: "n2:1".into(), is_direct: true }),
+        driver::Input::Search(driver::SearchEvent::Survey { is_running: true }),
+        driver::Input::Search(driver::SearchEvent::Stalled),
+        driver::Input::Search(driver::SearchEvent::NameTaken { holder: member(), addr: "n2:1".into(), by: member() }),
+        driver::Input::Link(driver::LinkEvent::Unanswered { addr: "n2:1".into() }),
     ];
     let mut written = Vec::new();
     for input in &inputs {

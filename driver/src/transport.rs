@@ -42,6 +42,21 @@ pub trait Transport: Send + Sync + 'static {
     /// See [`ConnectError`]; nothing is left open.
     fn connect(&self, addr: &Addr) -> impl Future<Output = Result<Connection<Self::Stream>, ConnectError>> + Send;
 
+    /// Like [`Transport::connect`], but calls `on_accept` once the host has accepted the connection and the security
+    /// layer's handshake begins. The node can then distinguish a hanging process, which may belong to its cluster, from
+    /// an unreachable host. Default: only connects, which suits a transport without a security layer.
+    ///
+    /// # Errors
+    /// The same as [`Transport::connect`].
+    fn connect_observed(
+        &self,
+        addr: &Addr,
+        on_accept: &(dyn Fn() + Sync),
+    ) -> impl Future<Output = Result<Connection<Self::Stream>, ConnectError>> + Send {
+        let _ = on_accept;
+        self.connect(addr)
+    }
+
     /// Turns an accepted connection into a stream. If the transport has a security layer, its handshake happens here,
     /// after the limits on unauthenticated connections were applied. The caller applies a timeout.
     ///

@@ -7,12 +7,12 @@ use core::fmt;
 use core::time::Duration;
 
 use bytes::Bytes;
-use process_hub_core::driver::{Effect, Effects, Input, LinkEvent, Reply, Request};
-use process_hub_core::id::{Addr, ChildId, HubId, RequestId};
+use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
+use process_hub_core::id::{ChildId, HubId, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{DialFailure, ExitReason, Hub, MemberState, Node, NotReady, Time};
+use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
 
 use crate::{Children, Disk, EmbedError, Files, Instance, Instances, Setup, SocketEvent, Sockets};
 
@@ -35,7 +35,6 @@ pub struct Embedded<C> {
     requests: u64,
     /// The user's open calls. The core limits their number.
     calls: BTreeMap<RequestId, ChildId>,
-    name: NameConflict,
     pumped_at: Option<Time>,
     left_at: Option<Time>,
 }
@@ -65,9 +64,7 @@ impl<C> Embedded<C> {
     }
 
     fn unopened(setup: &Setup) -> Result<Self, EmbedError> {
-        let ((node, links), membership) = (setup.node_and_links()?, &setup.node.membership);
-        // Peers drop a silent node after three keep-alive periods and the suspicion timeout. Allow two more dials.
-        let grace = membership.keepalive * 3 + membership.suspicion + membership.redial_max * 2;
+        let (node, links) = setup.node_and_links()?;
         Ok(Self {
             node,
             hub: setup.hub.id.clone(),
@@ -79,7 +76,6 @@ impl<C> Embedded<C> {
             effects: Effects::new(),
             requests: 0,
             calls: BTreeMap::new(),
-            name: NameConflict { grace, rejected: None },
             pumped_at: None,
             left_at: None,
         })
@@ -99,7 +95,13 @@ impl<C> Embedded<C> {
         sockets: &mut (impl Sockets + ?Sized),
         children: &mut impl Children<Child = C>,
     ) -> Result<Vec<Effect>, EmbedError> {
-        self.name.check(&self.node)?;
+        if let Some(addr) = self.node.name_taken() {
+            return Err(EmbedError::NameTaken { node: self.node.member().node.clone(), addr: addr.clone() });
+        }
+        let is_long_ago = |time: Time| now.since(time) >= SearchEvent::STALL;
+        if self.pumped_at.is_some_and(is_long_ago) && self.node.next_timeout().is_some_and(is_long_ago) {
+            self.inputs.push_front(Input::Search(SearchEvent::Stalled));
+        }
         self.pumped_at = Some(now);
         let Self { node, links, inputs, .. } = self;
         sockets.accept(&mut || links.accepted(now, node));
@@ -150,7 +152,6 @@ impl<C> Embedded<C> {
         let mut ticks = (0..TICKS).map(|_| Input::Tick);
         let is_due = |node: &Node| node.next_timeout().is_some_and(|due| due <= now);
         while let Some(input) = self.next_input().or_else(|| ticks.next().filter(|_| is_due(&self.node))) {
-            self.name.see(now, &self.node, &input);
             let Self { node, links, instances, disk, effects, left_at, .. } = self;
             node.step(now, input, effects);
             for effect in effects.drain() {
@@ -281,37 +282,5 @@ impl<C> Embedded<C> {
 impl<C> fmt::Debug for Embedded<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Embedded").field("member", self.node.member()).field("hub", &self.hub).finish_non_exhaustive()
-    }
-}
-
-/// Tracks for how long members have rejected this node because another process has its name.
-struct NameConflict {
-    /// How long rejections are tolerated. The other process may have just ended, and its peers need time to notice.
-    grace: Duration,
-    /// The times of the first and the latest rejection, and the address of the latest.
-    rejected: Option<(Time, Time, Addr)>,
-}
-
-impl NameConflict {
-    fn see(&mut self, now: Time, node: &Node, input: &Input) {
-        if let Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Rejected, node: Some(name) }) = input
-            && *name == node.member().node
-        {
-            let lately = self.rejected.take().filter(|(_, last, _)| now.since(*last) <= self.grace);
-            self.rejected = Some((lately.map_or(now, |(first, ..)| first), now, addr.clone()));
-        }
-    }
-
-    /// Fails if the rejections have outlasted the grace period, unless some member has accepted this process.
-    fn check(&mut self, node: &Node) -> Result<(), EmbedError> {
-        let Some((.., addr)) = self.rejected.as_ref().filter(|(first, last, _)| last.since(*first) >= self.grace)
-        else {
-            return Ok(());
-        };
-        if node.members().iter().filter(|info| info.state == MemberState::Up).count() > 1 {
-            self.rejected = None;
-            return Ok(());
-        }
-        Err(EmbedError::NameTaken { node: node.member().node.clone(), addr: addr.clone() })
     }
 }

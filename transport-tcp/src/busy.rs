@@ -47,6 +47,14 @@ impl<T: Transport> Transport for Busy<T> {
         Ok(self.wrap(self.inner.connect(addr).await?))
     }
 
+    async fn connect_observed(
+        &self,
+        addr: &Addr,
+        on_accept: &(dyn Fn() + Sync),
+    ) -> Result<Connection<Self::Stream>, ConnectError> {
+        Ok(self.wrap(self.inner.connect_observed(addr, on_accept).await?))
+    }
+
     async fn establish(&self, incoming: T::Incoming) -> io::Result<Connection<Self::Stream>> {
         Ok(self.wrap(self.inner.establish(incoming).await?))
     }

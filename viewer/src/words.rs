@@ -107,6 +107,7 @@ fn link(event: &LinkEvent) -> String {
         LinkEvent::Down { member } => format!("the link to {} closes", member.node),
         LinkEvent::Congested { member } => format!("the link to {} is congested", member.node),
         LinkEvent::Drained { member } => format!("the link to {} is no longer congested", member.node),
+        LinkEvent::Unanswered { addr } => format!("the handshake with {addr} gets no answer"),
         LinkEvent::Failed { addr, reason, .. } => {
             let why = match reason {
                 DialFailure::Refused => "nobody listens there",

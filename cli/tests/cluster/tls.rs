@@ -53,6 +53,17 @@ fn tls_cluster_survives_a_node_loss() {
 }
 
 #[test]
+fn a_hanging_seed_extends_the_search_with_and_without_tls() {
+    // The kernel accepts connections for a process that never does.
+    let (certificates, seed) = (Certificates::new(), std::net::TcpListener::bind("127.0.0.1:0").unwrap());
+    let seed = seed.local_addr().unwrap().to_string();
+    for node in [secured(&certificates, "n1", &["--join", &seed]), Node::start("n2", &["--join", &seed])] {
+        says(&node, "the connection stays silent");
+        says(&node, "doubt=Silence");
+    }
+}
+
+#[test]
 fn nodes_without_trusted_certificates_are_rejected() {
     let certificates = Certificates::new();
     let n1 = secured(&certificates, "n1", &[]);

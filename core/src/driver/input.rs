@@ -157,10 +157,10 @@ pub enum Input {
 }
 
 /// An event of the search for the cluster that [`LinkEvent`] cannot express. A *seed* is one of the
-/// [addresses to join](crate::config::NodeConfig::join); the node ignores events for other addresses.
+/// [addresses to join](crate::config::NodeConfig::join); the node ignores an event whose `seed` is another address.
 ///
-/// A node that has not joined a hub yet does not create a new one while a seed is unresolved or rejects the node. A
-/// driver that looks up no names need not send these events.
+/// A node that has not joined a hub yet does not create a new one while a seed is unresolved or rejects the node.
+/// Weaker signs of a cluster extend the search. [`Links`](crate::links::Links) reports the events of handshakes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SearchEvent {
@@ -192,14 +192,58 @@ pub enum SearchEvent {
         /// The address from which the node dialled.
         from: Addr,
     },
-    /// There are signs of a cluster that this node has not reached, such as a link that keeps breaking. Each joining hub
-    /// searches for another [`SearchEvent::PERIOD`].
+    /// There is a sign of a cluster that no other event expresses. Each joining hub searches for another
+    /// [`SearchEvent::PERIOD`].
     Unfinished,
+    /// A dialled address has accepted the connection, and has sent nothing before closing or for
+    /// [`SearchEvent::SILENCE`].
+    Silent {
+        /// The address.
+        at: Addr,
+    },
+    /// A dialled address has answered, and the handshake has then broken off or timed out.
+    BrokeOff {
+        /// The address.
+        at: Addr,
+    },
+    /// An address has refused a connection. Needed only if no [`LinkEvent::Failed`] names the address.
+    Refused {
+        /// The address.
+        at: Addr,
+    },
+    /// A handshake has reached a node, perhaps this node itself. Needed only if no [`LinkEvent`] names the address.
+    Answered {
+        /// The dialled address.
+        at: Addr,
+        /// Whether the address is the answering node's own, and so no load balancer.
+        is_direct: bool,
+    },
+    /// The driver has begun or ended a bounded series of dials that look for further nodes behind a load balancer.
+    Survey {
+        /// Whether dials remain.
+        is_running: bool,
+    },
+    /// This node has run late by [`SearchEvent::STALL`] or more. Send this before the inputs that have waited.
+    Stalled,
+    /// A handshake has failed, because another process has this node's name. Check
+    /// [`Node::name_taken`](crate::Node::name_taken) after the step.
+    NameTaken {
+        /// The other process.
+        holder: Member,
+        /// Where the other process listens.
+        addr: Addr,
+        /// The peer of the handshake.
+        by: Member,
+    },
 }
 
 impl SearchEvent {
     /// How long a hub searches for its cluster after it is opened, and after [`SearchEvent::Unfinished`].
-    pub const PERIOD: core::time::Duration = core::time::Duration::from_secs(3);
+    pub const PERIOD: Duration = Duration::from_secs(3);
+    /// How long after the start of a dial a connection without an answer is [`SearchEvent::Silent`].
+    pub const SILENCE: Duration = Duration::from_secs(2);
+    /// The shortest delay that is [`SearchEvent::Stalled`]. This span equals the default of `pause_bound`.
+    pub const STALL: Duration = Duration::from_secs(1);
 }
 
 /// How busy a node is.
@@ -258,6 +302,12 @@ pub enum LinkEvent {
     Drained {
         /// The peer.
         member: Member,
+    },
+    /// Ends a dial in place of [`LinkEvent::Failed`]: the connection was accepted, and then closed or fell silent during
+    /// the handshake.
+    Unanswered {
+        /// The dialled address.
+        addr: Addr,
     },
 }
 

@@ -15,6 +15,7 @@ mod table;
 mod weight;
 
 use alloc::collections::{BTreeMap, VecDeque};
+use alloc::string::ToString;
 use alloc::vec::Vec;
 use core::fmt;
 
@@ -26,11 +27,12 @@ pub use queue::{Pushed, SendQueue};
 pub use table::{LinkId, OpenLink, Table};
 pub(crate) use weight::body_weight;
 
-use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Packet};
+use crate::driver::{ChildEvent, DialFailure, Effect, Input, Lane, LinkEvent, Packet, SearchEvent};
 use crate::id::{Addr, Member, Pid};
+use crate::log_backoff::Troubles;
 use crate::wire::{HandshakeConfig, HandshakeError, Nonce, Peer};
 use crate::{Node, Time};
-use stream::{Stage, Stream};
+use stream::{Progress, Stage, Stream};
 
 /// The limit on queued outgoing bytes for one peer.
 const OUTBOUND_BYTES: usize = 8 << 20;
@@ -63,6 +65,9 @@ pub struct Links {
     table: Table<()>,
     events: VecDeque<Event>,
     jobs: VecDeque<Socket>,
+    failures: Troubles,
+    /// The time of the latest write, for the back-off of warnings.
+    now: Time,
 }
 
 /// A pending link event. The table of open links changes only when the event is passed to the node, so the table and
@@ -90,6 +95,8 @@ impl Links {
             streams: BTreeMap::new(),
             events: VecDeque::new(),
             jobs: VecDeque::new(),
+            failures: Troubles::default(),
+            now: Time::ZERO,
         }
     }
 
@@ -109,6 +116,7 @@ impl Links {
     /// Bytes have arrived on a connection.
     pub fn received(&mut self, node: &Node, link: LinkId, bytes: &[u8]) {
         let Some(stream) = self.streams.get_mut(&link).filter(|stream| !stream.closing) else { return };
+        stream.progress = Progress::Answered;
         match &mut stream.stage {
             Stage::Open { frames, .. } => frames.push(bytes),
             Stage::Opening(opening) => match opening.receive(bytes, &node.members(), &mut stream.out) {
@@ -198,11 +206,17 @@ impl Links {
     /// Passes each connection's pending bytes to `socket`, which returns how many it wrote: 0 while the connection is
     /// full or not established yet. Also closes connections that have timed out.
     pub fn write(&mut self, now: Time, mut socket: impl FnMut(LinkId, &[u8]) -> usize) {
+        self.now = now;
         let mut ended = Vec::new();
         for (link, stream) in self.streams.iter_mut() {
             if let (true, Stage::Open { peer, .. }) = (stream.write(now, |bytes| socket(*link, bytes)), &stream.stage) {
                 let drained = Input::Link(LinkEvent::Drained { member: peer.member.clone() });
                 self.events.push_back(Event::OnLink(*link, peer.member.clone(), drained));
+            }
+            if stream.silent_at().is_some_and(|at| at <= now) {
+                stream.progress = Progress::Silent;
+                let silent = stream.dialled.clone().map(|at| Input::Search(SearchEvent::Silent { at }));
+                self.events.extend(silent.map(Event::Input));
             }
             if stream.closing && stream.out.is_empty() || stream.deadline().is_some_and(|at| at <= now) {
                 ended.push(*link);
@@ -230,7 +244,7 @@ impl Links {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.events.is_empty() || !self.jobs.is_empty()).then_some(Time::ZERO);
-        at_once.or_else(|| self.streams.values().filter_map(Stream::deadline).min())
+        at_once.or_else(|| self.streams.values().filter_map(|stream| stream.silent_at().or(stream.deadline())).min())
     }
 
     /// The configuration and a fresh nonce for one handshake. The driver's clock starts with its process, so `now` also
@@ -275,16 +289,18 @@ impl Links {
         let is_dialled = dialled.is_some();
         let (addr, reason, node) = match error {
             OpenError::Handshake(HandshakeError::Myself) => (dialled, DialFailure::Myself, None),
-            OpenError::Handshake(HandshakeError::NameTaken { addr, .. }) => {
+            OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by }) => {
+                let taken = SearchEvent::NameTaken { holder: holder.clone(), addr: addr.clone(), by: by.clone() };
+                self.events.push_back(Event::Input(Input::Search(taken)));
                 (dialled.or(Some(addr.clone())), DialFailure::Rejected, Some(self.config.node().clone()))
             }
             _ => (dialled, DialFailure::Rejected, None),
         };
         let Some(addr) = addr else { return tracing::debug!(%error, "an incoming connection was rejected") };
         if reason == DialFailure::Rejected {
-            tracing::warn!(%addr, %error, "the node there cannot be joined");
+            self.warn(&addr, "the node there cannot be joined", &error.to_string());
         }
-        // A failure with this node's own name reports the conflict, but ends no dial. That takes a second event.
+        // Drivers may watch for a failure with this node's own name. Such a failure ends no dial, so a second follows.
         let of_dial = (is_dialled && node.is_some()).then_some(None);
         for node in [node].into_iter().chain(of_dial) {
             self.events.push_back(Event::Input(Input::Link(LinkEvent::Failed { addr: addr.clone(), reason, node })));
@@ -300,10 +316,40 @@ impl Links {
     fn end(&mut self, link: LinkId, reason: DialFailure) {
         let Some(stream) = self.streams.remove(&link) else { return };
         self.jobs.push_back(Socket::Close(link));
-        self.events.extend(match (stream.stage, stream.dialled) {
-            (Stage::Open { peer, .. }, _) => Some(Event::Lost(link, peer.member)),
-            (_, addr) => addr.map(|addr| Event::Input(Input::Link(LinkEvent::Failed { addr, reason, node: None }))),
-        });
+        match (stream.stage, stream.dialled) {
+            (Stage::Open { peer, .. }, _) => self.events.push_back(Event::Lost(link, peer.member)),
+            (_, Some(addr)) => self.dial_failed(addr, reason, stream.progress),
+            (_, None) => {}
+        }
+    }
+
+    fn dial_failed(&mut self, addr: Addr, reason: DialFailure, progress: Progress) {
+        let at = addr.clone();
+        let (sign, why) = match progress {
+            _ if reason == DialFailure::Refused => (None, "the host refused the connection: is a node running there?"),
+            Progress::Connecting => (None, "no answer from there: check the address and the network"),
+            Progress::Accepted | Progress::Silent => {
+                (Some(SearchEvent::Silent { at }), "the connection gets no answer: check the node, and any proxy")
+            }
+            Progress::Answered => {
+                (Some(SearchEvent::BrokeOff { at }), "the handshake breaks off: check the network, and any proxy")
+            }
+        };
+        // A node with a link has found its cluster, where members are down now and then.
+        if self.table.links().len() == 0 {
+            self.warn(&addr, "this node reaches no other node", why);
+        }
+        let end = match sign {
+            Some(_) => LinkEvent::Unanswered { addr },
+            None => LinkEvent::Failed { addr, reason, node: None },
+        };
+        self.events.extend(sign.map(Input::Search).into_iter().chain([Input::Link(end)]).map(Event::Input));
+    }
+
+    fn warn(&mut self, addr: &Addr, problem: &str, error: &str) {
+        if let Some(times) = self.failures.happened(self.now, addr, error) {
+            tracing::warn!(%addr, error, times, "{problem}");
+        }
     }
 }
 

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{Opening, SendQueue};
+use crate::driver::SearchEvent;
 use crate::id::Addr;
 use crate::time::Time;
 use crate::wire::{FrameReader, Peer};
@@ -26,9 +27,21 @@ pub(super) struct Stream {
     pub(super) out: Vec<u8>,
     /// Whether to close the connection once all output is written.
     pub(super) closing: bool,
+    pub(super) progress: Progress,
     began: Time,
     /// The time since which the socket has accepted no bytes from `out`; `None` if it is not stalled.
     stalled: Option<Time>,
+}
+
+/// How far the other side has responded to a dial.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Progress {
+    Connecting,
+    /// The socket has taken bytes.
+    Accepted,
+    /// The node has learned that the answer is late.
+    Silent,
+    Answered,
 }
 
 #[derive(Debug)]
@@ -39,11 +52,24 @@ pub(super) enum Stage {
 
 impl Stream {
     pub(super) fn new(now: Time, opening: Opening, dialled: Option<Addr>, out: Vec<u8>) -> Self {
-        Self { stage: Stage::Opening(Box::new(opening)), dialled, out, closing: false, began: now, stalled: None }
+        Self {
+            stage: Stage::Opening(Box::new(opening)),
+            dialled,
+            out,
+            closing: false,
+            progress: Progress::Connecting,
+            began: now,
+            stalled: None,
+        }
     }
 
     pub(super) fn is_slow(&self, now: Time) -> bool {
         self.began + SLOW <= now
+    }
+
+    /// When to report that a dial was accepted, and has no answer.
+    pub(super) fn silent_at(&self) -> Option<Time> {
+        (self.dialled.is_some() && self.progress == Progress::Accepted).then(|| self.began + SearchEvent::SILENCE)
     }
 
     pub(super) fn deadline(&self) -> Option<Time> {
@@ -75,7 +101,7 @@ impl Stream {
                 return drained;
             }
             self.out.drain(..written);
-            self.stalled = None;
+            (self.stalled, self.progress) = (None, self.progress.max(Progress::Accepted));
         }
     }
 }

@@ -13,7 +13,6 @@ mod join;
 mod leave;
 pub(crate) mod peer;
 pub(crate) mod readiness;
-pub(crate) mod search;
 mod table;
 mod topology;
 

@@ -42,6 +42,8 @@ impl Membership {
                 }
             }
             LinkEvent::Failed { addr, reason, node } => self.dial_failed(&addr, reason, node, facts),
+            // A process or its proxy is there, as after a rejection, so no member becomes suspect.
+            LinkEvent::Unanswered { addr } => self.dial_failed(&addr, DialFailure::Rejected, None, facts),
             LinkEvent::Congested { member } => facts.push(Fact::Congested(member)),
             LinkEvent::Drained { member } => facts.push(Fact::Drained(member)),
         }
@@ -229,7 +231,7 @@ impl Membership {
         self.swim.become_id(Id::new(&self.me, &self.addr));
     }
 
-    fn linked_members(&self) -> impl Iterator<Item = Member> {
+    pub(crate) fn linked_members(&self) -> impl Iterator<Item = Member> {
         self.names.linked().filter_map(|(node, name)| {
             let boot = name.link.as_ref()?.boot;
             Some(Member { node: node.clone(), boot })

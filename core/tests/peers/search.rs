@@ -5,7 +5,7 @@ use std::time::Duration;
 use process_hub_core::config::{HubConfig, NodeConfig};
 use process_hub_core::driver::testing::{Host, Network};
 use process_hub_core::driver::{Input, LinkEvent, Reply, Request, SearchEvent};
-use process_hub_core::id::HubId;
+use process_hub_core::id::{Boot, HubId, Member};
 use process_hub_core::{DialFailure, NotReady};
 
 use crate::world::build::{children, config, start};
@@ -171,4 +171,52 @@ fn a_quorum_serves_despite_an_obstacle() {
     ["n2", "n3"].iter().for_each(|name| net.add(name, &["n1", SEED], &hub));
     net.repeat(&look_up_failed(), 20);
     assert_eq!([1, 2, 3].map(|at| net.readiness(at)), [Ok(()); 3]);
+}
+
+#[test]
+fn an_empty_node_leaves_at_once_in_every_phase_of_joining() {
+    for millis in (0..30).chain([100, 600, 1_500]).chain(2_995..3_010) {
+        let mut net = Net::new(&["n1", "n2"], &["n1"], &config(&[]));
+        net.0.run(Duration::from_millis(millis));
+        let leave = net.0.with(2, |host, now| {
+            host.run_to(now);
+            host.ask(Request::TryLeave { hub: None, deadline: Duration::from_secs(15), guards_last_copies: true })
+        });
+        net.0.run(Duration::from_millis(300));
+        assert_eq!(net.0.machines[2].replies.get(&leave), Some(&Reply::Left(0)), "after {millis} ms");
+        net.0.kill(2);
+        net.run(7);
+        assert_eq!(net.readiness(1), Ok(()), "after {millis} ms");
+    }
+}
+
+#[test]
+fn weak_signs_of_a_cluster_extend_the_search() {
+    let signs = [
+        (SearchEvent::Stalled, 6),
+        (SearchEvent::Silent { at: SEED.into() }, 9),
+        (SearchEvent::BrokeOff { at: SEED.into() }, 21),
+    ];
+    for (sign, seconds) in signs {
+        let mut net = Net::new(&["n1"], &[SEED], &config(&[]));
+        net.all(&Input::Search(sign.clone()));
+        net.run(seconds - 1);
+        assert_eq!(net.readiness(1), Err(NotReady::Joining), "{sign:?}");
+        net.run(2);
+        assert_eq!(net.readiness(1), Ok(()), "{sign:?}");
+    }
+}
+
+#[test]
+fn a_node_yields_its_name_unless_a_peer_has_accepted_the_higher_boot() {
+    let cases = [(&["n1"][..], Boot(0), true), (&["n1", "n2"], Boot::MAX, true), (&["n1", "n2"], Boot(0), false)];
+    for (names, boot, yields) in cases {
+        let mut net = Net::new(names, &["n1"], &config(&[]));
+        let (holder, by) = (Member { node: node("n1"), boot }, Member { node: node("n3"), boot });
+        let taken = Input::Search(SearchEvent::NameTaken { holder, addr: "other".into(), by });
+        net.repeat(&taken, 7);
+        assert_eq!(net.0.machines[1].node.name_taken(), None, "the other process may have just ended");
+        net.repeat(&taken, 2);
+        assert_eq!(net.0.machines[1].node.name_taken().is_some(), yields, "{names:?} {boot}");
+    }
 }

@@ -12,8 +12,8 @@ impl Driver {
         Checkup {
             clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),
             certificate: self.dialler.certificate_validity(),
-            joins: self.search_log.has_seeds,
-            silent_address: self.dialler.leads().silent_address(now),
+            joins: self.has_seeds,
+            silent_address: self.node.silent_address().cloned(),
             has_previous_cookie: self.dialler.has_previous_cookie(),
             has_data_dir: self.shared.has_store,
             stalls: self.journal.stalls.count,

@@ -1,22 +1,19 @@
 //! The driver's access to the transport.
 
 use std::ops::Range;
-use std::sync::{Arc, MutexGuard};
+use std::sync::Arc;
 use std::time::SystemTime;
 
 use process_hub_core::id::Addr;
 use tracing::Instrument;
 
 use crate::runtime::Runtime;
-use crate::session::{self, Leads};
+use crate::session;
 use crate::transport::Transport;
 
 /// Opens links, and describes their credentials. Hides the runtime and transport types from the driver.
 pub(super) trait Dial: Send {
     fn dial(&self, addr: Addr);
-
-    /// The signs, from the dials so far, of a cluster that this node has not reached.
-    fn leads(&self) -> MutexGuard<'_, Leads>;
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>>;
 
@@ -31,10 +28,6 @@ pub(super) struct Dialler<R, T> {
 impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
     fn dial(&self, addr: Addr) {
         self.links.runtime.spawn(session::dial(self.links.clone(), addr).instrument(self.span.clone()));
-    }
-
-    fn leads(&self) -> MutexGuard<'_, Leads> {
-        self.links.leads()
     }
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {

@@ -40,12 +40,8 @@ impl Driver {
                     self.settle(now);
                 }
             }
-            SessionEvent::Failed { addr, reason } => {
-                let reason = self.dial_failure(&addr, reason);
-                self.handle(now, Input::Link(LinkEvent::Failed { addr, reason, node: None }));
-            }
-            SessionEvent::Search(event) => self.handle(now, Input::Search(event)),
-            SessionEvent::NameTaken { holder, addr, by } => self.name_taken(now, holder, addr, &by),
+            SessionEvent::Failed { addr, reason } => self.handle(now, Input::Link(reason.event(addr))),
+            SessionEvent::Search(event) => self.search_event(now, event),
             SessionEvent::NotListening => tracing::error!(target: LOG, "no more links are accepted"),
         }
     }

@@ -57,10 +57,6 @@ impl Links {
         self.open.named(&member.node).is_some_and(|link| link.member.boot >= member.boot)
     }
 
-    pub(crate) fn any(&self) -> bool {
-        self.count() > 0
-    }
-
     /// Whether `id` is the link to `member`.
     pub(crate) fn is_open(&self, id: LinkId, member: &Member) -> bool {
         self.open.is_open(id, member)
@@ -139,7 +135,7 @@ impl Links {
 
     /// Whether every link has ended.
     pub(crate) fn all_ended(&self) -> bool {
-        !self.any() && self.closing.is_empty()
+        self.count() == 0 && self.closing.is_empty()
     }
 
     fn close(&mut self, link: Option<OpenLink<Queues>>) -> bool {

@@ -6,7 +6,6 @@ mod cancel;
 mod checkup;
 mod children;
 mod dialler;
-mod doubts;
 mod effects;
 mod handlers;
 mod id_map;
@@ -18,7 +17,6 @@ mod links;
 #[cfg(feature = "metrics")]
 mod measure;
 mod mismatches;
-mod name_conflict;
 mod persisting;
 mod quorum;
 mod restoring;
@@ -52,7 +50,6 @@ use crate::event_loop::journal::Journal;
 use crate::event_loop::leave::LeaveLosses;
 use crate::event_loop::links::Links;
 use crate::event_loop::mismatches::Mismatches;
-use crate::event_loop::name_conflict::NameConflict;
 use crate::event_loop::persisting::Persister;
 use crate::event_loop::restoring::Restores;
 use crate::event_loop::saving::Saver;
@@ -134,11 +131,8 @@ struct Driver {
     mismatches: Mismatches,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
-    search_log: search::SearchLog,
-    /// `None` unless a hub is joining.
-    doubts: Option<doubts::Doubts>,
-    /// Tracks rejections caused by another process that has this node's name.
-    name_conflict: NameConflict,
+    /// Whether the node has an address to join.
+    has_seeds: bool,
     /// Limits the rate of log lines about specs that this node cannot read.
     unreadable: crate::log_backoff::Trouble,
 }
@@ -205,9 +199,7 @@ impl Driver {
             mismatches: Mismatches::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
-            search_log: search::SearchLog::default(),
-            doubts: None,
-            name_conflict: NameConflict::new(&Default::default()),
+            has_seeds: false,
             unreadable: Default::default(),
         }
     }
@@ -223,7 +215,7 @@ impl Driver {
                 if self.restores.is_empty() { due.fold(self.journal.next_look(), Time::min) } else { Time::ZERO };
             let woken = inbox.wait(&self.shared.runtime, self.maintained_at, Some(wake)).await;
             self.maintained_at = self.read_clock();
-            self.journal.stalls.woke(self.maintained_at, wake);
+            self.note_running(self.maintained_at, wake);
             if inbox.has_slept {
                 self.yielded_at = self.maintained_at;
             }
@@ -251,7 +243,7 @@ impl Driver {
         let now = self.recent_time();
         self.shared.stall_guard.turned(now);
         self.shared.stats.longest_turn_us.at_least(now.since(self.maintained_at).as_micros() as u64);
-        self.journal.stalls.ran(now);
+        self.note_running(now, Time::ZERO);
         self.handle_urgent();
         if now.since(self.heard) >= LIVENESS_PERIOD {
             self.heard = now;
@@ -287,7 +279,6 @@ impl Driver {
         self.check_mismatches(now);
         self.check_settings(now);
         self.check_quorums(now);
-        self.check_search(now);
     }
 
     fn read_clock(&mut self) -> Time {
@@ -497,7 +488,6 @@ impl Driver {
     fn step(&mut self, now: Time, input: Input) {
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
-        self.guard_search(now, &input);
         self.recall_for(now, &input);
         self.shared.stats.inputs.one();
         let mut effects = take(&mut self.effects);

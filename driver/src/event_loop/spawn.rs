@@ -14,7 +14,6 @@ use crate::error::StartNodeError;
 use crate::event_loop::Driver;
 use crate::event_loop::dialler::Dialler;
 use crate::event_loop::inbox::Inbox;
-use crate::event_loop::name_conflict::NameConflict;
 use crate::event_loop::persisting::Persister;
 use crate::event_loop::saving::Saver;
 use crate::options::NodeOptions;
@@ -94,7 +93,6 @@ pub(crate) async fn spawn<R: Runtime, T: Transport>(
     let span = tracing::info_span!(target: LOG, "node", node = %shared.member.node, boot = shared.member.boot.0);
     let dialler = Dialler { links: links.clone(), span: span.clone() };
     let mut driver = Driver::new(node, shared.clone(), Box::new(dialler), stop);
-    driver.name_conflict = NameConflict::new(&options.membership);
     let (written, from_store) = mpsc::unbounded_channel();
     driver.persister = options.store.clone().and_then(|store| Persister::new(store, written));
     driver.saver = options.store.map(Saver::new);

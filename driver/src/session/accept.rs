@@ -1,6 +1,5 @@
 //! Accepts connections from other nodes, and turns them into authenticated links.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,12 +9,13 @@ use process_hub_core::Time;
 use process_hub_core::driver::SearchEvent;
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
+use process_hub_core::log_backoff::Troubles;
 use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, oneshot};
 
-use crate::log_backoff::Trouble;
 use crate::options::{LinkLimits, NodeOptions};
+use crate::log_backoff::Trouble;
 use crate::runtime::Runtime;
 use crate::session::addresses::Addresses;
 use crate::session::admission::{Admission, Eviction, Ticket};
@@ -33,9 +33,6 @@ use crate::wait::{unless, within};
 /// to clear.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// The most pairs of address and failure reason that are tracked for logging.
-const COMPLAINTS: usize = 256;
-
 /// The state that all links of a node share.
 pub(crate) struct Links<R, T> {
     pub(crate) runtime: R,
@@ -51,9 +48,7 @@ pub(crate) struct Links<R, T> {
     /// Wakes the survey when there is a new indirect address.
     pub(super) new_lead: Notify,
     next: AtomicU64,
-    // Limits the log rate for each pair of address and failure reason: connection attempts repeat forever, and must not
-    // flood the log.
-    complaints: Mutex<BTreeMap<(Addr, String), Trouble>>,
+    complaints: Mutex<Troubles>,
 }
 
 /// Dropping this stops the accept loop.
@@ -89,7 +84,7 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.runtime.now()
     }
 
-    pub(crate) fn leads(&self) -> MutexGuard<'_, Leads> {
+    pub(super) fn leads(&self) -> MutexGuard<'_, Leads> {
         self.leads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -114,17 +109,9 @@ impl<R: Runtime, T: Transport> Links<R, T> {
         self.log_link_failure(&source(&peer), "a node from there was rejected", why);
     }
 
-    /// Counts a failure, and returns the count if it is time to log it. Failures can come from any number of addresses,
-    /// so a new pair of address and reason is not logged while `complaints` is full.
+    /// Counts a failure, and returns the count if it is time to log it.
     pub(crate) fn news(&self, addr: &Addr, why: &str) -> Option<u64> {
-        let now = self.now();
-        let mut complaints = self.complaints.lock().unwrap_or_else(PoisonError::into_inner);
-        complaints.retain(|_, trouble| !trouble.is_past(now));
-        let about = (addr.clone(), why.to_owned());
-        if complaints.len() >= COMPLAINTS && !complaints.contains_key(&about) {
-            return None;
-        }
-        complaints.entry(about).or_default().happened(now)
+        self.complaints.lock().unwrap_or_else(PoisonError::into_inner).happened(self.now(), addr, why)
     }
 
     /// Offers an authenticated link to the driver, and runs it if the driver keeps it.
@@ -155,7 +142,6 @@ impl<R: Runtime, T: Transport> Links<R, T> {
             return;
         }
         self.addresses.linked(id, &member, &addr);
-        self.leads().settle(&addr);
         let link = Link {
             runtime: self.runtime.clone(),
             node: self.node.clone(),
@@ -285,7 +271,7 @@ async fn authenticate<R: Runtime, T: Transport>(
         Some(Err(Refusal::Silent)) => hung_up(&peer, ticket),
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {}
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
-            let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
+            links.report(SearchEvent::NameTaken { holder, addr, by }).await;
         }
         Some(Err(
             why @ (Refusal::Open(OpenError::SecondProcess { .. })

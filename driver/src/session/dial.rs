@@ -2,14 +2,15 @@
 
 use std::io;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use process_hub_core::driver::SearchEvent;
+use process_hub_core::driver::{DialFailure, LinkEvent, SearchEvent};
 use process_hub_core::id::Addr;
 use process_hub_core::links::{OpenError, Proved};
 use process_hub_core::wire::HandshakeError;
-use tokio::sync::mpsc;
+use tokio::sync::{Notify, mpsc};
 use tracing::Instrument;
 
 use crate::runtime::Runtime;
@@ -17,7 +18,7 @@ use crate::session::accept::Links;
 use crate::session::addresses::Listener;
 use crate::session::handshake::{self, Refusal};
 use crate::session::{Dialled, SessionEvent};
-use crate::transport::{ConnectError, Transport};
+use crate::transport::{ConnectError, Connection, Transport};
 use crate::wait::{unless, within};
 
 const NOT_JOINED: &str = "the node there cannot be joined";
@@ -41,6 +42,21 @@ pub(crate) enum NoLink {
     Unanswered,
     Rejected,
     Duplicate,
+}
+
+impl NoLink {
+    /// The event that ends the core's dial of `addr`.
+    pub(crate) fn event(self, addr: Addr) -> LinkEvent {
+        let reason = match self {
+            Self::Myself => DialFailure::Myself,
+            Self::Refused => DialFailure::Refused,
+            Self::Unreachable => DialFailure::Unreachable,
+            Self::Unanswered => return LinkEvent::Unanswered { addr },
+            Self::Rejected => DialFailure::Rejected,
+            Self::Duplicate => DialFailure::Duplicate,
+        };
+        LinkEvent::Failed { addr, reason, node: None }
+    }
 }
 
 /// Tries once to open a link to `addr`, and runs it. Reports success or failure to the driver. If `addr` resolves to
@@ -166,6 +182,43 @@ async fn reach<R: Runtime, T: Transport>(
 
 const ALONE: &str = "the name to join resolves only to this node so far: it is looked up again periodically";
 
+/// Opens a secured stream to `at`. The log calls the address `named`.
+async fn connect<R: Runtime, T: Transport>(
+    links: &Links<R, T>,
+    named: &Addr,
+    at: &Addr,
+) -> Result<Connection<T::Stream>, NoLink> {
+    let accepted = Notify::new();
+    let is_silent = AtomicBool::new(false);
+    let on_accept = || accepted.notify_one();
+    let connection =
+        within(&links.runtime, links.limits.connect_timeout, links.transport.connect_observed(at, &on_accept));
+    // The search would be over before a security layer's handshake times out.
+    let late = links.now() + SearchEvent::SILENCE.min(links.limits.connect_timeout / 2);
+    let watch = async {
+        accepted.notified().await;
+        is_silent.store(true, Ordering::Relaxed);
+        links.runtime.sleep_until(late).await;
+        links.report(SearchEvent::Silent { at: at.clone() }).await;
+        std::future::pending::<()>().await;
+    };
+    Err(match unless(watch, connection).await.unwrap_or(None) {
+        Some(Ok(connection)) => return Ok(connection),
+        Some(Err(ConnectError::Refused)) => {
+            links.report(SearchEvent::Refused { at: at.clone() }).await;
+            NoLink::Refused
+        }
+        None if is_silent.load(Ordering::Relaxed) => links.silent(named, at, TIMED_OUT).await,
+        Some(Err(ConnectError::Unreachable)) | None => NoLink::Unreachable,
+        Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
+            links.log_link_failure(named, NOT_JOINED, &error.to_string());
+            NoLink::Rejected
+        }
+        Some(Err(ConnectError::Other(error))) if is_close(&error) => links.silent(named, at, UNSECURED).await,
+        Some(Err(ConnectError::Other(error))) => links.not_found(named, &error),
+    })
+}
+
 /// Connects to `at`, one of the addresses that `addr` resolves to, and runs the handshake.
 pub(super) async fn open<R: Runtime, T: Transport>(
     links: &Links<R, T>,
@@ -174,20 +227,7 @@ pub(super) async fn open<R: Runtime, T: Transport>(
 ) -> Result<(T::Stream, Proved), NoLink> {
     let Links { runtime, transport, limits, .. } = links;
     let named = if addr == at { addr.clone() } else { Addr::new(format!("{addr} ({at})")) };
-    let connection = match within(runtime, limits.connect_timeout, transport.connect(at)).await {
-        Some(Ok(connection)) => connection,
-        Some(Err(ConnectError::Refused)) => {
-            links.leads().settle(at);
-            return Err(NoLink::Refused);
-        }
-        Some(Err(ConnectError::Unreachable)) | None => return Err(NoLink::Unreachable),
-        Some(Err(ConnectError::Other(error))) if is_rejection(&error) => {
-            links.log_link_failure(&named, NOT_JOINED, &error.to_string());
-            return Err(NoLink::Rejected);
-        }
-        Some(Err(ConnectError::Other(error))) if is_close(&error) => return Err(links.silent(&named, at, UNSECURED)),
-        Some(Err(ConnectError::Other(error))) => return Err(links.not_found(&named, &error)),
-    };
+    let connection = connect(links, &named, at).await?;
     // A certificate is an answer too.
     let (mut stream, mut has_answered) = (connection.stream, connection.channel.certified.is_some());
     let proof = handshake::initiate(
@@ -203,15 +243,15 @@ pub(super) async fn open<R: Runtime, T: Transport>(
         links.log_link_failure(&named, NOT_JOINED, &why);
         NoLink::Rejected
     };
-    let unanswered = |why| if has_answered { links.broke_off(&named, at) } else { links.silent(&named, at, why) };
+    let unanswered = |why| links.unanswered(&named, at, has_answered, why);
     let failure = match outcome {
         Some(Ok(proved)) => {
-            links.answered(addr, at, &[&proved.peer.addr]);
+            links.answered(addr, at, &[&proved.peer.addr]).await;
             return Ok((stream, proved));
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::Myself)))) => {
             links.addresses.met(at, &links.node.member);
-            links.answered(addr, at, &[&links.node.advertises, &links.node.listens_at]);
+            links.answered(addr, at, &[&links.node.advertises, &links.node.listens_at]).await;
             return Err(NoLink::Myself);
         }
         Some(Err(Refusal::Open(OpenError::Handshake(why @ HandshakeError::Version { .. })))) => {
@@ -219,16 +259,16 @@ pub(super) async fn open<R: Runtime, T: Transport>(
             NoLink::Rejected
         }
         Some(Err(Refusal::Open(OpenError::Handshake(HandshakeError::NameTaken { holder, addr, by })))) => {
-            let _ = links.news.send(SessionEvent::NameTaken { holder, addr, by }).await;
+            links.report(SearchEvent::NameTaken { holder, addr, by }).await;
             NoLink::Rejected
         }
         Some(Err(Refusal::Stream(broken))) => match transport.explain(&broken) {
             Some(why) => rejected(why),
             None if is_rejection(&broken) => rejected(broken.to_string()),
-            None => unanswered(CLOSED),
+            None => unanswered(CLOSED).await,
         },
-        Some(Err(Refusal::Closed)) => unanswered(CLOSED),
-        None => unanswered(TIMED_OUT),
+        Some(Err(Refusal::Closed)) => unanswered(CLOSED).await,
+        None => unanswered(TIMED_OUT).await,
         Some(Err(why)) => rejected(why.to_string()),
     };
     links.node.stats.handshakes_failed.one();
@@ -274,26 +314,33 @@ impl<R: Runtime, T: Transport> Links<R, T> {
     }
 
     /// Records that a dial of `addr` has reached, at `at`, a node with the addresses `own`.
-    fn answered(&self, addr: &Addr, at: &Addr, own: &[&Addr]) {
-        if own.contains(&addr) || own.contains(&at) || !self.seeds.contains(addr) {
-            return self.leads().settle(at);
-        }
+    async fn answered(&self, addr: &Addr, at: &Addr, own: &[&Addr]) {
+        let is_direct = own.contains(&addr) || own.contains(&at) || !self.seeds.contains(addr);
         let is_searching = self.is_searching();
-        if self.leads().answered_indirectly(addr, at, is_searching) {
+        if !is_direct && self.leads().answered_indirectly(addr, at, is_searching) {
+            // The survey must count before the answer ends a silence at this address.
+            if is_searching {
+                self.report(SearchEvent::Survey { is_running: true }).await;
+            }
             self.new_lead.notify_one();
         }
+        self.report(SearchEvent::Answered { at: at.clone(), is_direct }).await;
     }
 
-    fn silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLink {
+    async fn silent(&self, named: &Addr, at: &Addr, why: &str) -> NoLink {
         self.log_link_failure(named, "no node answers at this address", why);
-        self.leads().was_silent(self.now(), at);
+        self.report(SearchEvent::Silent { at: at.clone() }).await;
         NoLink::Unanswered
     }
 
-    fn broke_off(&self, named: &Addr, at: &Addr) -> NoLink {
+    /// Reports a handshake that has closed or timed out. `why` is the cause to log if no byte has arrived.
+    async fn unanswered(&self, named: &Addr, at: &Addr, has_begun: bool, why: &str) -> NoLink {
+        if !has_begun {
+            return self.silent(named, at, why).await;
+        }
         let why = "the handshake breaks off after the first answer: check the network, and any proxy in between";
         self.log_link_failure(named, NOT_JOINED, why);
-        self.leads().broke_off(self.now(), at);
+        self.report(SearchEvent::BrokeOff { at: at.clone() }).await;
         NoLink::Unanswered
     }
 

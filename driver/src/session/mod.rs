@@ -33,7 +33,6 @@ pub(crate) use process_hub_core::links::LinkId;
 pub(crate) use crate::session::accept::{Links, Stop, accept};
 pub(crate) use crate::session::dial::{NoLink, dial, resolve_periodically};
 pub(crate) use crate::session::handshake::Credentials;
-pub(crate) use crate::session::leads::{BROKEN, Doubt, Leads};
 pub(crate) use crate::session::survey::survey;
 
 /// An event that a link sends to the driver.
@@ -51,10 +50,8 @@ pub(crate) enum SessionEvent {
     Lost { link: LinkId, member: Member, why: SmolStr },
     /// A dial failed.
     Failed { addr: Addr, reason: NoLink },
-    /// Progress in the search for other nodes: a DNS look-up has ended, or a handshake has failed.
+    /// Progress in the search for other nodes: a DNS look-up has ended, or a handshake has ended.
     Search(SearchEvent),
-    /// The member `by` rejects this node, because the member `holder` at `addr` already uses this node's name.
-    NameTaken { holder: Member, addr: Addr, by: Member },
     /// No more connections are accepted.
     NotListening,
 }

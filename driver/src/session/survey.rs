@@ -23,6 +23,8 @@ const PAUSE_UNREADY: Duration = Duration::from_secs(1);
 pub(crate) async fn survey<R: Runtime, T: Transport>(links: &Arc<Links<R, T>>) {
     links.new_lead.notified().await;
     loop {
+        let is_running = links.leads().is_surveying();
+        links.report(SearchEvent::Survey { is_running }).await;
         let usual = if links.is_ready() { links.search_period() } else { PAUSE_UNREADY };
         let pause = links.leads().pause(usual, links.runtime.random_u64());
         if within(&links.runtime, pause, links.new_lead.notified()).await.is_some() {

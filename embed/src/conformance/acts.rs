@@ -6,6 +6,8 @@ use std::format;
 use std::vec::Vec;
 
 use process_hub_checks::Check;
+use process_hub_core::Phase;
+use process_hub_core::config::Partition;
 use process_hub_core::driver::Request;
 use process_hub_core::id::Kind as ChildKind;
 use process_hub_core::request::{StartOptions, StopOptions};
@@ -28,6 +30,7 @@ fn checks_after(kind: Kind) -> Vec<Check> {
     let holds = |check: &Check| match check {
         Check::Served => kind <= Kind::Stranger,
         Check::Moved => kind <= Kind::Break,
+        Check::Single | Check::Tokens | Check::Stopped => kind < Kind::LostPeer,
         _ => true,
     };
     Check::ALL.iter().copied().filter(holds).collect()
@@ -116,6 +119,7 @@ impl World<'_> {
             }
             Kind::Outage if self.has_disk => self.outage(node)?,
             Kind::Outage => {}
+            Kind::LostPeer => self.lose_only_peer()?,
         }
         self.run(millis(300))?;
         self.rest()
@@ -180,6 +184,30 @@ impl World<'_> {
             let verb = if fails { "fails" } else { "hangs" };
             self.probes.add_line(format_args!("The disk of {} {verb} for {span:?}", NAMES[node]));
         }
+    }
+
+    /// n2 is cut off after the hello of n1, and before its registry.
+    fn lose_only_peer(&mut self) -> Result<(), Broken> {
+        self.config.partition = Partition::Divergence;
+        self.probes.add_line("The hub gets `divergence` instead");
+        self.boot(0)?;
+        self.rest()?;
+        (0..CHILDREN).try_for_each(|child| self.start(0, child))?;
+        self.rest()?;
+        self.boot(1)?;
+        let end = self.probes.now + TIMEOUT;
+        while self.hub(1).is_none_or(|hub| hub.view().is_empty()) && self.probes.now < end {
+            self.run(Duration::from_micros(100))?;
+        }
+        self.probes.add_line("n2 has met n1, and is cut off");
+        self.net.cut = Some(1);
+        self.run(TIMEOUT * 2)?;
+        self.net.cut = None;
+        if self.hub(1).is_some_and(|hub| hub.phase() != Phase::Joining && hub.registry().is_empty()) {
+            let text = "n2 begins without the registry of n1: report a dial as refused only if the host refuses";
+            return Err((Rule::SecondCluster, text.into()));
+        }
+        Ok(())
     }
 
     /// All nodes lose power, once they have had time to save. Two of them must serve before `last` returns.

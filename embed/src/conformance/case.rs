@@ -12,6 +12,7 @@ use super::{Failure, Rule};
 pub(super) const NODES: usize = 3;
 pub(super) const CHILDREN: usize = 4;
 const ACTS: usize = 10;
+const LOST_PEER: &str = "lost-peer";
 
 /// The kinds of act. Each breaks the premises that those before it break, or more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -29,6 +30,8 @@ pub(super) enum Kind {
     Disk,
     Refuse,
     Outage,
+    /// Never drawn: this act needs a hub without a quorum, so the act is a whole case.
+    LostPeer,
 }
 
 /// The kinds by name. A kind that is listed more often is drawn more often.
@@ -72,7 +75,7 @@ impl Act {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Case {
     /// Decides the kind of swap, the calls, and the timing of the network and the disks.
     pub(super) seed: u64,
@@ -87,6 +90,10 @@ impl Case {
         Self { seed, acts: (0..ACTS).map(|_| Act::new(KINDS[rng.random_range(0..kinds)].0, rng.random())).collect() }
     }
 
+    pub(super) fn lost_peer() -> Self {
+        Self { seed: 0, acts: [Act::new(Kind::LostPeer, [0; 3])].into() }
+    }
+
     pub(super) fn from_bytes(bytes: &[u8]) -> Self {
         let (seed, rest) = bytes.split_first().unwrap_or((&0, &[]));
         let act = |[kind, rest @ ..]: &[u8; 4]| Act::new(KINDS[usize::from(*kind) % KINDS.len()].0, *rest);
@@ -94,6 +101,9 @@ impl Case {
     }
 
     pub(super) fn parse(text: &str) -> Result<Self, Failure> {
+        if text == LOST_PEER {
+            return Ok(Self::lost_peer());
+        }
         let case = text.split_once(':').and_then(|(seed, acts)| {
             Some(Self {
                 seed: seed.parse().ok()?,
@@ -109,6 +119,9 @@ impl Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if *self == Self::lost_peer() {
+            return f.write_str(LOST_PEER);
+        }
         let name = |kind: Kind| KINDS.iter().find(|(known, _)| *known == kind).map_or("", |(_, name)| name);
         let act = |Act { kind, node, child, amount }: &Act| format!("{}.{node}.{child}.{amount}", name(*kind));
         write!(f, "{}:{}", self.seed, Vec::from_iter(self.acts.iter().map(act)).join(","))

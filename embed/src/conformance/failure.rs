@@ -34,6 +34,8 @@ pub enum Rule {
     Stuck,
     /// The driver has panicked or returned an error, or the text of the case is invalid.
     Error,
+    /// A joining node has lost its only peer before the registry arrived, and has founded a cluster.
+    SecondCluster,
 }
 
 /// A rule, and a sentence on how it was broken.

@@ -3,7 +3,7 @@
 //! Each seed runs three of your drivers under `majority:3` with handover, on simulated sockets and files. It draws
 //! moves, restarts, crashes, cuts, failing disks and power cuts, while callers send messages. The children are the
 //! test's own [`Probes`]. The core's diagnostics and the checks of `process-hub-checks` judge the run, and a failing
-//! run is shrunk.
+//! run is shrunk. After the seeds, the case `lost-peer` cuts a joining node off in a hub without a quorum.
 //!
 //! ```no_run
 //! use process_hub_embed::Embedded;
@@ -173,6 +173,7 @@ impl Conformance {
             (Cases::Drawn(case), _) => self.run_and_shrink(case.clone(), start, &mut summary)?,
             (Cases::Seeds(seeds), None) => {
                 seeds.clone().try_for_each(|seed| self.run_and_shrink(Case::draw(seed), start, &mut summary))?;
+                self.run_case(&Case::lost_peer(), start, &mut summary)?;
             }
         }
         Ok(summary)
@@ -196,7 +197,9 @@ impl Conformance {
     fn run_case(&self, case: &Case, start: Start<'_>, summary: &mut Summary) -> Result<(), Failure> {
         let (mut world, mut begun) = (World::new(case.seed, self.has_disk, start), 0);
         let run = || {
-            world.form()?;
+            if *case != Case::lost_peer() {
+                world.form()?;
+            }
             for act in &case.acts {
                 begun += 1;
                 world.act(*act)?;

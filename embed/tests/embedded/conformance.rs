@@ -1,8 +1,8 @@
 //! Correct drivers pass the conformance test, and each defect fails it under its own name.
 
 use process_hub_core::{Awaited, BreachKind};
-use process_hub_embed::Embedded;
 use process_hub_embed::conformance::{Check, Conformance, Failure, Rule};
+use process_hub_embed::{Embedded, Setup};
 
 use crate::custom::{Custom, Defect};
 use crate::size;
@@ -22,6 +22,19 @@ fn embedded_passes_and_every_check_judges() {
 fn embedded_passes_without_a_disk() {
     let test = Conformance::new().without_disk().seeds(6..size(8, 100));
     assert!(test.run(|setup, _| Embedded::without_disk(setup)).unwrap().judged(Check::Moved) > 0);
+}
+
+#[test]
+fn node_that_loses_its_only_peer_before_the_registry_founds_no_cluster() {
+    let test = Conformance::new().case("lost-peer");
+    test.run(Embedded::new).unwrap();
+    // A first start founds a cluster on purpose, which shows that the cut precedes the registry.
+    let founder = |mut setup: Setup, files| {
+        setup.hub.first_start = true;
+        Embedded::new(setup, files)
+    };
+    let failure = test.run(founder).unwrap_err();
+    assert_eq!((failure.rule(), failure.case().as_str()), (Rule::SecondCluster, "lost-peer"));
 }
 
 #[test]

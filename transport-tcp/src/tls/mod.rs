@@ -251,7 +251,16 @@ impl Transport for Tls {
     }
 
     async fn connect(&self, addr: &Addr) -> Result<Connection<Self::Stream>, ConnectError> {
+        self.connect_observed(addr, &|| {}).await
+    }
+
+    async fn connect_observed(
+        &self,
+        addr: &Addr,
+        on_accept: &(dyn Fn() + Sync),
+    ) -> Result<Connection<Self::Stream>, ConnectError> {
         let Connection { stream, peer, .. } = Tcp.connect(addr).await?;
+        on_accept();
         let anybody = ServerName::try_from(PLACEHOLDER_NAME).map_err(io::Error::other)?;
         let stream = TlsConnector::from(self.configs().await?.client).connect(anybody, stream).await;
         let mut stream = stream.map_err(unsecured)?;

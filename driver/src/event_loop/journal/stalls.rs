@@ -4,14 +4,14 @@
 use std::time::Duration;
 
 use process_hub_core::Time;
+use process_hub_core::driver::SearchEvent;
 
 use super::seconds;
 use crate::log_backoff::Trouble;
 
 const LOG: &str = "process_hub::driver::journal::stalls";
 
-/// The shortest delay that counts as a stall. It equals the default of the hub setting `pause_bound`.
-const STALL: Duration = Duration::from_secs(1);
+const STALL: Duration = SearchEvent::STALL;
 /// If a hub loses its quorum within this time after a stall, the log names the stall as the cause. The node needs a
 /// moment to notice that its peers have given up on it.
 const AFTERMATH: Duration = Duration::from_secs(2);
@@ -29,17 +29,13 @@ pub(in crate::event_loop) struct Stalls {
 }
 
 impl Stalls {
-    /// Records that the driver is running, and has not slept since the last call.
-    pub(in crate::event_loop) fn ran(&mut self, now: Time) {
-        self.woke(now, Time::ZERO);
-    }
-
-    /// Records that the driver has woken from a sleep that should have ended by `wake`.
-    pub(in crate::event_loop) fn woke(&mut self, now: Time, wake: Time) {
-        let Some(ran) = self.ran.replace(now) else { return };
+    /// Records that the driver has woken from a sleep that should have ended by `wake`, which is zero if the driver
+    /// has not slept. Returns whether the node has stalled.
+    pub(in crate::event_loop) fn woke(&mut self, now: Time, wake: Time) -> bool {
+        let Some(ran) = self.ran.replace(now) else { return false };
         let late = now.since(ran.max(wake));
         if late < STALL {
-            return;
+            return false;
         }
         self.last = Some((now, late));
         (self.count, self.total, self.longest) = (self.count + 1, self.total + late, self.longest.max(late));
@@ -52,6 +48,7 @@ impl Stalls {
                  machine or a child that blocks its thread"
             );
         }
+        true
     }
 
     /// The length of a stall that has just ended.
@@ -74,8 +71,8 @@ mod tests {
         assert_eq!((stalls.count, stalls.recent(at(40_000))), (0, None));
 
         stalls.woke(at(44_000), at(41_000));
-        stalls.ran(at(44_001));
-        stalls.ran(at(45_001));
+        stalls.woke(at(44_001), Time::ZERO);
+        stalls.woke(at(45_001), Time::ZERO);
         assert_eq!((stalls.count, stalls.total.as_secs(), stalls.longest.as_secs()), (2, 4, 3));
         assert_eq!([47_000, 48_000].map(|ms| stalls.recent(at(ms))), [Some(STALL), None]);
     }

@@ -1,7 +1,6 @@
-use process_hub_core::driver::Packet;
-use process_hub_core::id::{Addr, Boot, NodeId};
-
 use super::*;
+use crate::driver::Packet;
+use crate::id::{Addr, Boot, NodeId};
 
 const ADDR: Addr = Addr::new_static("there");
 
@@ -22,21 +21,21 @@ use Event::{Down, Failed, Frame, InView, Left, Restarted, Up};
 fn doubt(events: &[(u64, Event)], now: u64) -> Option<Doubt> {
     let peer = Member { node: NodeId::new("peer").unwrap(), boot: Boot(1) };
     let mut members = [MemberInfo { member: peer.clone(), addr: ADDR, state: MemberState::Up }];
-    let mut doubts = Doubts::new(Time::ZERO + SEARCH, 0);
+    let mut contacts = Contacts::new(Time::ZERO + SEARCH);
     for (at, event) in events {
         let (at, member) = (Time::from_millis(*at), peer.clone());
-        let mut observe = |input: Input| doubts.observe(at, &input, &members);
+        let mut observe = |input: Input| contacts.observe(at, &input, || members.to_vec());
         match *event {
             Up => observe(Input::Link(LinkEvent::Up { member, addr: ADDR, dialled: None, known: None })),
             Down => observe(Input::Link(LinkEvent::Down { member })),
             Frame => observe(Input::Message { from: member, message: Packet::KEEPALIVE }),
             Failed(reason) => observe(Input::Link(LinkEvent::Failed { addr: ADDR, reason, node: None })),
-            InView => doubts.in_view(at, member),
+            InView => contacts.has_registry(at, member),
             Left => members[0].state = MemberState::Left,
             Restarted => members[0].member.boot = Boot(2),
         }
     }
-    doubts.doubt(Time::from_millis(now), &members, 0)
+    contacts.doubt(Time::from_millis(now), &members)
 }
 
 #[test]
@@ -81,12 +80,13 @@ fn a_member_that_leaves_only_the_hub_stops_counting() {
 
 #[test]
 fn stalls_extend_the_search_only_a_few_times() {
-    let mut doubts = Doubts::new(Time::ZERO, 7);
-    assert_eq!(doubts.doubt(Time::ZERO, &[], 7), None);
-    let extends = |stalls: &u64| {
-        let doubt = doubts.doubt(Time::ZERO, &[], *stalls);
-        doubts.extended(Time::ZERO, *stalls);
+    let mut contacts = Contacts::new(Time::ZERO);
+    assert_eq!(contacts.doubt(Time::ZERO, &[]), None);
+    let extends = |_: &u64| {
+        contacts.observe(Time::ZERO, &Input::Search(SearchEvent::Stalled), Vec::new);
+        let doubt = contacts.doubt(Time::ZERO, &[]);
+        contacts.extended(Time::ZERO);
         doubt == Some(Doubt::Stall)
     };
-    assert_eq!(Vec::from_iter((8..20).filter(extends)), [8, 9, 10]);
+    assert_eq!(Vec::from_iter((1..10).filter(extends)), [1, 2, 3]);
 }

@@ -1,18 +1,19 @@
 //! Decides whether a joining node must search for longer, because of the peers that it has met.
 //!
-//! The core founds a cluster if it has no active peer when its search ends. It does not remember a peer whose link has
-//! broken meanwhile.
+//! A hub founds a cluster if it has no active peer when its search ends. The hub does not remember a peer whose link
+//! has broken meanwhile.
 
-use std::collections::BTreeMap;
-use std::time::Duration;
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+use core::time::Duration;
 
-use process_hub_core::driver::{Input, LinkEvent, SearchEvent};
-use process_hub_core::id::Member;
-use process_hub_core::{DialFailure, MemberInfo, MemberState, Time};
+use super::{BROKEN, Doubt};
+use crate::driver::{DialFailure, Input, LinkEvent, SearchEvent};
+use crate::id::Member;
+use crate::node::{MemberInfo, MemberState};
+use crate::time::Time;
 
-use crate::session::{BROKEN, Doubt};
-
-pub(super) const SEARCH: Duration = SearchEvent::PERIOD;
+const SEARCH: Duration = SearchEvent::PERIOD;
 /// A peer sends its hello when the link opens. A frame that arrives this much later shows that no hello is stuck.
 const HELLO: Duration = Duration::from_millis(500);
 /// Replaces [`HELLO`] for a peer that was in the view, or whose link keeps closing: the nodes may first have to revive
@@ -23,19 +24,19 @@ const MOST_STALLS: u8 = 3;
 
 /// The state of the search, for as long as a hub is joining.
 #[derive(Debug)]
-pub(super) struct Doubts {
-    /// The earliest time at which the core's search can end.
+pub(crate) struct Contacts {
+    /// The earliest time at which the search can end.
     ends: Time,
-    /// The peers that may have a registry which this node lacks.
+    /// The peers that may have a registry which this node lacks. Each end of the search drops all but members.
     contacts: BTreeMap<Member, Contact>,
-    /// The node's count of stalls when the search began or was last extended.
-    stalls: u64,
+    /// Whether the node has stalled since the search began or was last extended.
+    has_stalled: bool,
     stalls_left: u8,
 }
 
 #[derive(Debug)]
 struct Contact {
-    /// Whether the peer has been in the view of a joining hub.
+    /// Whether the peer has had the registry of a joining hub.
     is_active: bool,
     link: Link,
     /// How often the link has closed. Once is normal, when two nodes dial each other at the same time.
@@ -71,19 +72,19 @@ impl Contact {
     }
 }
 
-impl Doubts {
-    pub(super) fn new(ends: Time, stalls: u64) -> Self {
-        Self { ends, contacts: BTreeMap::new(), stalls, stalls_left: MOST_STALLS }
+impl Contacts {
+    pub(crate) fn new(ends: Time) -> Self {
+        Self { ends, contacts: BTreeMap::new(), has_stalled: false, stalls_left: MOST_STALLS }
     }
 
-    /// Records that `member` is in the view of a joining hub.
-    pub(super) fn in_view(&mut self, now: Time, member: Member) {
+    /// Records that `member` can send the registry of a joining hub.
+    pub(crate) fn has_registry(&mut self, now: Time, member: Member) {
         let contact = self.contact(now, member);
         (contact.is_active, contact.since) = (true, now);
     }
 
-    /// Applies an input that the core is about to get.
-    pub(super) fn observe(&mut self, now: Time, input: &Input, members: &[MemberInfo]) {
+    /// Applies an input that the node is about to get.
+    pub(crate) fn observe(&mut self, now: Time, input: &Input, members: impl FnOnce() -> Vec<MemberInfo>) {
         match input {
             // If the search is over and the hub is still joining, it waits for something else, such as the nodes that
             // went down with this one. A new peer must not prolong that.
@@ -97,13 +98,16 @@ impl Doubts {
                 contact.losses = contact.losses.saturating_add(1);
             }
             Input::Link(LinkEvent::Failed { addr, reason: DialFailure::Refused, .. }) => {
-                for info in members.iter().filter(|info| info.addr == *addr) {
+                for info in members().iter().filter(|info| info.addr == *addr) {
                     if let Some(contact) = self.contacts.get_mut(&info.member) {
                         contact.link = Link::Refused;
                     }
                 }
             }
-            Input::Message { from, .. } if self.contacts.get(from).is_some_and(|contact| contact.is_settled(now)) => {
+            Input::Search(SearchEvent::Stalled) => self.has_stalled = true,
+            Input::Message { from, .. } | Input::Frame { from, .. }
+                if self.contacts.get(from).is_some_and(|contact| contact.is_settled(now)) =>
+            {
                 self.contacts.remove(from);
             }
             _ => {}
@@ -114,14 +118,14 @@ impl Doubts {
         self.contacts.entry(member).or_insert(Contact { is_active: false, link: Link::Open, losses: 0, since: now })
     }
 
-    /// Whether the core may end its search in a step at `now`.
-    pub(super) fn is_due(&self, now: Time) -> bool {
+    /// Whether a hub may end its search in a step at `now`.
+    pub(crate) fn is_due(&self, now: Time) -> bool {
         now >= self.ends
     }
 
     /// The strongest reason to search on. Forgets the peers that have left, have restarted, or give no such reason.
-    pub(super) fn doubt(&mut self, now: Time, members: &[MemberInfo], stalls: u64) -> Option<Doubt> {
-        let mut strongest = (stalls != self.stalls && self.stalls_left > 0).then_some(Doubt::Stall);
+    pub(crate) fn doubt(&mut self, now: Time, members: &[MemberInfo]) -> Option<Doubt> {
+        let mut strongest = (self.has_stalled && self.stalls_left > 0).then_some(Doubt::Stall);
         self.contacts.retain(|member, contact| {
             let info = members.iter().find(|info| info.member == *member && info.state != MemberState::Left);
             let doubt = info.and_then(|info| contact.doubt(now, info));
@@ -132,10 +136,10 @@ impl Doubts {
         strongest
     }
 
-    /// Records that the core's search has been extended.
-    pub(super) fn extended(&mut self, now: Time, stalls: u64) {
-        self.stalls_left = self.stalls_left.saturating_sub(u8::from(stalls != self.stalls));
-        (self.ends, self.stalls) = (now + SEARCH, stalls);
+    /// Records that the search has been extended.
+    pub(crate) fn extended(&mut self, now: Time) {
+        self.stalls_left = self.stalls_left.saturating_sub(u8::from(self.has_stalled));
+        (self.ends, self.has_stalled) = (now + SEARCH, false);
     }
 }
 

@@ -1,13 +1,12 @@
-//! A node's search for its cluster. Finding no member does not prove that there is none: a node that was rejected, or
-//! could not look a name up, must not found a second cluster.
+//! A node that was rejected, or could not look a name up, must not found a second cluster.
 
 use alloc::collections::{BTreeMap, BTreeSet};
 use core::time::Duration;
 
-use super::readiness::NotReady;
 use crate::config::NodeConfig;
 use crate::driver::{DialFailure, LinkEvent, SearchEvent};
 use crate::id::Addr;
+use crate::peers::readiness::NotReady;
 use crate::time::Time;
 
 /// How long a rejected handshake keeps this node from founding a cluster, unless the rejection is repeated. This is
@@ -20,7 +19,7 @@ const MAX_REJECTIONS: usize = 64;
 
 /// The reasons to doubt that the node is the first of its cluster.
 #[derive(Debug)]
-pub(crate) struct Search {
+pub(crate) struct Obstacles {
     /// The join addresses, except this node's own.
     seeds: BTreeSet<Addr>,
     /// The join addresses whose host names are not resolved, each with the reason.
@@ -30,7 +29,7 @@ pub(crate) struct Search {
     rejections: BTreeMap<Addr, Time>,
 }
 
-impl Search {
+impl Obstacles {
     pub(crate) fn new(config: &NodeConfig) -> Self {
         let seeds = config.join.iter().filter(|addr| **addr != config.advertise).cloned().collect();
         Self { seeds, unresolved: BTreeMap::new(), rejections: BTreeMap::new() }
@@ -96,7 +95,7 @@ impl Search {
     }
 
     /// The strongest reason not to found a cluster, and the address that it concerns.
-    pub(crate) fn obstacle(&self) -> Option<(NotReady, &Addr)> {
+    pub(crate) fn strongest(&self) -> Option<(NotReady, &Addr)> {
         let rejected = self.rejections.keys().next().map(|addr| (NotReady::Rejected, addr));
         let unresolved = self.unresolved.iter().map(|(addr, why)| (*why, addr));
         rejected.or_else(|| unresolved.min_by_key(|(why, _)| *why != NotReady::LookUpFailed))

@@ -1,0 +1,57 @@
+//! Logs why a node founds no cluster, at growing intervals.
+
+use alloc::format;
+use core::time::Duration;
+
+use super::Doubt;
+use crate::id::Addr;
+use crate::log_backoff::Trouble;
+use crate::peers::readiness::NotReady;
+use crate::time::Time;
+
+const LOG: &str = "process_hub::driver::search";
+
+const NOT_READY: &str = "not ready, and no child starts here";
+const FOUND: &str =
+    "to found a new cluster on purpose, start the node once with `--set first_start=true` (`HubConfig::first_start`)";
+
+/// How long the look-up of an address to join may take before a warning is logged.
+const SLOW_LOOK_UP: Duration = Duration::from_secs(2);
+
+#[derive(Debug, Default)]
+pub(crate) struct SearchLog {
+    /// The latest obstacle, and since when the obstacle has held up a hub.
+    latest: Option<(NotReady, Time)>,
+    obstacles: Trouble,
+    doubts: Trouble,
+}
+
+impl SearchLog {
+    pub(crate) fn doubt(&mut self, now: Time, doubt: &Doubt) {
+        let (addr, why) = match doubt {
+            Doubt::BrokenLink(addr) => (addr, "a node answers, but the link to it breaks"),
+            Doubt::LostMember(addr) => (addr, "a member was lost before this node had its registry"),
+            _ => return tracing::debug!(target: LOG, ?doubt, "the search for the cluster goes on"),
+        };
+        if self.doubts.happened(now).is_some() {
+            let hint = "check that node, the network and any proxy in between";
+            tracing::warn!(target: LOG, %addr, reason = NotReady::Joining.code(), "{NOT_READY}: {why}: {hint}; {FOUND}");
+        }
+    }
+
+    pub(crate) fn obstacle(&mut self, now: Time, why: NotReady, addr: &Addr) {
+        if self.latest.take_if(|(latest, _)| *latest != why).is_some() {
+            self.obstacles = Trouble::default();
+        }
+        let (_, since) = *self.latest.get_or_insert((why, now));
+        let is_early = why == NotReady::LookingUp && now.since(since) < SLOW_LOOK_UP;
+        if !is_early && self.obstacles.happened(now).is_some() {
+            let hint = match why {
+                // The general hint guesses at causes, whereas the failed handshake has logged its own.
+                NotReady::Rejected => format!("an earlier warning about this address has the cause; {FOUND}"),
+                _ => why.search_hint().unwrap_or_default().into(),
+            };
+            tracing::warn!(target: LOG, %addr, reason = why.code(), "{NOT_READY}: {why}: {hint}");
+        }
+    }
+}
