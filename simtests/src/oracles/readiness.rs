@@ -1,6 +1,6 @@
 //! Checks that a node is ready only after it has joined: invariant READY of `simtests/README.md`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{Effect, Input, LinkEvent, SearchEvent};
 use process_hub_core::id::Addr;
@@ -15,13 +15,16 @@ use crate::base::{HostId, SECOND};
 /// by its own clock, which may run fast.
 const REJECTION: u64 = 19 * SECOND;
 
-/// READY: a node that is rejected by a peer, or cannot resolve a peer's address, does not found a new cluster, and so
-/// starts nothing. A node's first start is exempt: the simulator sets `first_start`, which founds a cluster on purpose.
+/// READY: a node that is rejected by a peer, cannot resolve a peer's address, or is cut off from a member that it has
+/// met, does not found a new cluster, and so starts nothing.
+/// A node's first start is exempt: the simulator sets `first_start`, which founds a cluster on purpose.
 #[derive(Debug, Default)]
 pub(super) struct Joined {
     /// For each joining host: the addresses at which its cluster may still exist, each with the reason why it was not
     /// reached and the time at which that reason expires.
     joining: BTreeMap<HostId, BTreeMap<(Addr, Doubt), u64>>,
+    /// The restarted hosts that have not been ready yet.
+    restarted: BTreeSet<HostId>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,6 +45,7 @@ impl Oracle for Joined {
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
         match *seen {
             Seen::Booted { host, .. } if truth.hosts[host].lives > 1 => {
+                self.restarted.insert(host);
                 drop(self.joining.insert(host, BTreeMap::new()))
             }
             Seen::Input { host, input: Input::Link(event) } => {
@@ -69,7 +73,17 @@ impl Oracle for Joined {
                     _ => {}
                 }
             }
-            Seen::View { host, phase: Phase::Ready, .. } => {
+            Seen::View { host, phase: Phase::Ready, view, .. } => {
+                // With leases, a lone founder stays locked.
+                if self.restarted.remove(&host) && view.len() == 1 && truth.bounds.lease == 0 {
+                    verdict.checked();
+                    let mut met = truth.hosts[host].met.iter().filter_map(|member| truth.host_of(member));
+                    let serves = |other: HostId| truth.hosts[other].phase == Some(Phase::Ready);
+                    if let Some(lost) = met.find(|other| serves(*other) && truth.is_cut(*other, host)) {
+                        let text = format!("it begins alone, although it has met {}", truth.names[lost]);
+                        verdict.fails(Some(host), None, text);
+                    }
+                }
                 let mut doubts = self.joining.remove(&host).into_iter().flatten();
                 if let Some(((addr, why), _)) = doubts.find(|(_, until)| *until > truth.now) {
                     verdict.fails(

@@ -1,6 +1,6 @@
 //! The ground truth: which instances really run, which hosts are connected, and since when views are settled.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::hook::HookEvent;
@@ -109,6 +109,8 @@ pub(crate) struct HostTruth {
     pub(crate) settled: Option<u64>,
     /// For each other host, when it was last removed from this host's view while still running.
     pub(crate) lost: Vec<u64>,
+    /// The members that were in the view of this incarnation while its hub was joining.
+    pub(crate) met: BTreeSet<Member>,
 }
 
 /// The real state of the simulated cluster, against which the oracles check the nodes.
@@ -429,6 +431,9 @@ impl Truth {
     }
 
     fn viewed(&mut self, host: HostId, member: &Member, view: &[Member], hash: u64, phase: Phase) {
+        if phase == Phase::Joining {
+            self.hosts[host].met.extend(view.iter().cloned());
+        }
         let before = &self.hosts[host];
         let is_lost = |other: &HostId| {
             self.hosts[*other].member.as_ref().is_some_and(|it| before.view.contains(it) && !view.contains(it))

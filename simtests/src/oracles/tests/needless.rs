@@ -148,6 +148,19 @@ fn ready_a_node_begins_before_its_look_up() {
 }
 
 #[test]
+fn ready_a_node_begins_after_it_has_lost_a_member() {
+    for (end, fires) in [(Seen::Cut { from: 0, to: 1, on: true }, true), (Seen::Died { host: 0 }, false)] {
+        let (mut bench, phase) = (Bench::settled(2), process_hub_core::Phase::Joining);
+        bench.see(&Seen::Died { host: 1 });
+        bench.see(&Seen::Booted { host: 1, member: &member(1) });
+        bench.see(&Seen::View { host: 1, member: &member(1), view: &[member(0)], hash: 1, phase });
+        bench.see(&end);
+        bench.view(1, &[1]);
+        assert_eq!(bench.fired().contains(&"READY"), fires);
+    }
+}
+
+#[test]
 fn ready_allows_beginning_when_nobody_is_there() {
     Bench::begins_alone_after(&[DialFailure::Unreachable]).assert_quiet();
     Bench::begins_alone_after(&[DialFailure::Rejected, DialFailure::Refused]).assert_quiet();
