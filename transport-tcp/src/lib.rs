@@ -76,5 +76,5 @@ pub use transport::{Tcp, TcpIncoming};
 
 /// The example of this page needs the core with its feature `testing`. The package `manual` tests the other pages.
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/internals/testing.md")]
+#[doc = include_str!("../../docs/core/fuzzing.md")]
 mod guide {}
