@@ -1,4 +1,4 @@
-//! The README's durable service, as a process.
+//! The service of `docs/durable/carts.md`, as a process.
 
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -29,9 +29,9 @@ impl Drop for Service {
 }
 
 #[test]
-fn the_readme_prints_the_whole_service_in_fifty_lines() {
+fn the_manual_prints_the_whole_service_in_fifty_lines() {
     let (_, code) = include_str!("../src/bin/carts.rs").split_once("\n\n").unwrap();
-    assert!(include_str!("../../../README.md").contains(code), "the README differs from carts.rs");
+    assert!(include_str!("../../../docs/durable/carts.md").contains(code), "the page differs from carts.rs");
     assert!(code.lines().count() <= 50);
 }
 
