@@ -3,30 +3,82 @@
 //! [`Embedded`] is a complete driver of the core. Call [`Embedded::pump`] in each turn of your loop, and lend it your
 //! [`Sockets`] and your [`Children`]. It does no I/O by itself, and never blocks.
 //!
-//! ```no_run
+//! This program is one server of three. It takes its name, its address, and the addresses of the others.
+//!
+//! ```rust,no_run
 //! use std::time::{Duration, Instant};
 //!
 //! use process_hub_core::Time;
 //! use process_hub_core::config::{HubConfig, NodeConfig};
-//! use process_hub_core::id::{HubId, NodeId};
+//! use process_hub_core::driver::{Effect, Reply};
+//! use process_hub_core::id::{ChildId, HubId, Kind, NodeId};
+//! use process_hub_core::spec::ChildSpec;
 //! use process_hub_core::wire::Cookie;
-//! use process_hub_embed::{BoxError, Children, Dir, Embedded, Setup, Tcp};
+//! use process_hub_embed::{BoxError, Children, Dir, Embedded, Instance, Setup, Tcp};
 //!
-//! fn run(mut rooms: impl Children, secret: String) -> Result<(), BoxError> {
-//!     let config = NodeConfig::new(NodeId::new("n1")?, "127.0.0.1:7401");
-//!     let setup = Setup::new(config, HubConfig::new(HubId::new("game")?), Cookie::new(secret)?)?;
-//!     let (mut node, mut tcp) = (Embedded::new(setup, Dir::open("data")?)?, Tcp::bind("127.0.0.1:7401")?);
-//!     let began = Instant::now();
-//!     loop {
-//!         for effect in node.pump(Time::ZERO + began.elapsed(), &mut tcp, &mut rooms)? {
-//!             println!("{effect:?}"); // replies to your requests, and hooks
+//! struct Room {
+//!     frames: u64,
+//! }
+//!
+//! struct Rooms;
+//!
+//! impl Children for Rooms {
+//!     type Child = Room;
+//!
+//!     fn start(&mut self, _: &Instance) -> Result<Room, BoxError> {
+//!         Ok(Room { frames: 0 })
+//!     }
+//!
+//!     fn handle(&mut self, room: &mut Room, _message: &[u8]) -> Result<Vec<u8>, BoxError> {
+//!         Ok(room.frames.to_string().into())
+//!     }
+//!
+//!     fn save(&mut self, room: &mut Room) -> Result<Vec<u8>, BoxError> {
+//!         Ok(room.frames.to_le_bytes().into())
+//!     }
+//!
+//!     fn load(&mut self, room: &mut Room, state: &[u8]) -> Result<(), BoxError> {
+//!         room.frames = u64::from_le_bytes(state.try_into()?);
+//!         Ok(())
+//!     }
+//! }
+//!
+//! fn main() -> Result<(), BoxError> {
+//!     let args: Vec<String> = std::env::args().collect();
+//!     let [_, name, addr, join @ ..] = &args[..] else { return Err("usage: game NAME ADDRESS JOIN...".into()) };
+//!     let mut config = NodeConfig::new(NodeId::new(name)?, addr);
+//!     config.join = join.iter().map(Into::into).collect();
+//!     let mut hub = HubConfig::new(HubId::new("game")?);
+//!     hub.set("migration", "hot:handover")?;
+//!     hub.set("partition", "majority:3")?;
+//!     let setup = Setup::new(config, hub, Cookie::new(std::env::var("GAME_COOKIE")?)?)?;
+//!     let (mut node, mut tcp) = (Embedded::new(setup, Dir::open(name)?)?, Tcp::bind(addr)?);
+//!
+//!     let (lobby, began) = (ChildId::new("lobby")?, Instant::now());
+//!     for frame in 0u64.. {
+//!         for effect in node.pump(Time::ZERO + began.elapsed(), &mut tcp, &mut Rooms)? {
+//!             if let Effect::Reply { reply: Reply::Call(answer), .. } = effect {
+//!                 println!("the lobby answers {answer:?}");
+//!             }
+//!         }
+//!         node.serving().for_each(|(_, room)| room.frames += 1);
+//!
+//!         let is_declared = node.hub().is_some_and(|hub| hub.registry().lookup(&lobby).is_some());
+//!         if frame % 60 == 0 && is_declared {
+//!             node.call(lobby.clone(), "frames?", Duration::from_secs(5));
+//!         } else if frame % 60 == 0 && node.readiness().is_ok() {
+//!             node.start([ChildSpec::new(lobby.clone(), Kind::new("room")?, [])]);
 //!         }
 //!         std::thread::sleep(Duration::from_millis(16));
 //!     }
+//!     Ok(())
 //! }
 //! ```
 //!
-//! The manual in the project's source has a whole game loop, in `docs/core/embedding.md`.
+//! Give all three the same secret in `GAME_COOKIE`. A new cluster needs all three servers, and serves after about 9 s.
+//! From then on any two will do, also after a stop of all: they then wait 10 s for the third.
+//!
+//! The guide is `docs/core/embedding.md`, in the project's source.
 //!
 //! | trait | you supply | or take, with the feature `std` |
 //! |---|---|---|
