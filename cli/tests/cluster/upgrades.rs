@@ -66,6 +66,8 @@ const USUAL: Release = Release::This("");
 
 const STEPS: &[Step] = &[
     ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
+    ("from protocol 6 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 5", Release::Protocol(5), |nodes| speak(nodes, 5)),
     ("from protocol 5 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 4", Release::Protocol(4), |_| {}),
@@ -175,19 +177,19 @@ fn node_limiting_the_protocol_is_reported() {
     meet(&[&n1, &n2, &n3]);
     let table = String::from_utf8(run(&["members", "--admin", &n2.admin]).stdout).unwrap();
     let column: Vec<&str> = table.lines().filter_map(|line| line.split_whitespace().next_back()).collect();
-    assert_eq!(column, ["PROTOCOL", "6", "6", "5"]);
+    assert_eq!(column, ["PROTOCOL", "7", "7", "6"]);
 
     n3.signal(Signal::TERM);
     n3.ended();
     until("the version has fallen and risen", || {
         let log = n1.log();
         let said: Vec<_> = log.iter().filter_map(|line| Some(line.split_once("members speak hub=demo ")?.1)).collect();
-        when(said == ["protocol=6", "protocol=5 held_by=\"n3\"", "protocol=6"], format!("{said:?}"))
+        when(said == ["protocol=7", "protocol=6 held_by=\"n3\"", "protocol=7"], format!("{said:?}"))
     });
 
     let refused = run(&["node", "--name", "n4", "--listen", "127.0.0.1:0", "--admin", "off", "--max-protocol", "1"]);
     let said = String::from_utf8(refused.stderr).unwrap();
-    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 to 6"), "{said}");
+    assert!(refused.status.code() == Some(2) && said.contains("protocol versions 2 to 7"), "{said}");
 }
 
 #[test]
@@ -252,7 +254,7 @@ fn far_apart(node: &Node) -> String {
     thread::spawn(move || {
         for newer in listener.incoming().flatten() {
             let Ok(older) = TcpStream::connect(&target) else { return };
-            let _ = shift(&newer, &older, 5).and_then(|()| shift(&older, &newer, -5));
+            let _ = shift(&newer, &older, 6).and_then(|()| shift(&older, &newer, -6));
             let _ = newer.shutdown(Shutdown::Write);
         }
     });
@@ -266,8 +268,8 @@ fn node_without_a_common_version_is_rejected() {
     let before = agreed(&[&n1, &n2], COUNT);
 
     let n3 = Node::start("n3", &["--join", &far_apart(&n1)]);
-    for (node, theirs) in [(&n1, "7 to 11"), (&n3, "0 to 1")] {
-        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 6");
+    for (node, theirs) in [(&n1, "8 to 13"), (&n3, "0 to 1")] {
+        let words = format!("the other side speaks protocol versions {theirs}, this node 2 to 7");
         until(&words, || {
             when(node.log().iter().any(|line| line.contains("ERROR") && line.contains(&words)), node.log())
         });

@@ -20,6 +20,7 @@ fn older_versions_match_released_bytes() {
     check_released(3, include_str!("../../../fuzz/fixtures/encoding-5.txt"));
     check_released(4, include_str!("../../../fuzz/fixtures/encoding-6.txt"));
     check_released(5, include_str!("../../../fuzz/fixtures/encoding-7.txt"));
+    check_released(6, include_str!("../../../fuzz/fixtures/encoding-8.txt"));
 }
 
 /// Encodes each sample message in protocol `version`, and compares it with `fixture`: the bytes that the last release
@@ -142,7 +143,7 @@ fn max_protocol_must_be_supported() {
         }
     };
     let refused = open(PROTOCOL + 1).unwrap_err().to_string();
-    assert!(refused.contains("max_protocol") && refused.contains("versions 2 to 6"), "{refused}");
+    assert!(refused.contains("max_protocol") && refused.contains("versions 2 to 7"), "{refused}");
     assert_eq!(open(OLDEST), Ok(()));
     assert_eq!(held.hub(&hub_id()).map(Hub::max_protocol), Some(OLDEST));
 }

@@ -11,17 +11,18 @@ use crate::support::{until, when};
 
 impl<'a> Cluster<'a> {
     /// Rolls the new program out under `--max-protocol`, and then rolls the old one back. An old node that cannot read a
-    /// record fails its caller. Only the previous protocol has this way back.
+    /// record fails its caller. The test takes this way back from protocol 5 on.
     pub(super) fn roll_out_and_back(&mut self) {
         let (old, new) = (self.programs.0[0], self.programs.1);
         meet(&self.running());
         let (_, members) = self.running()[0].get("/v1/members");
-        if members[0]["protocol"].as_u64().unwrap() != u64::from(PROTOCOL - 1) {
+        let protocol = u16::try_from(members[0]["protocol"].as_u64().unwrap()).unwrap();
+        if !(5..PROTOCOL).contains(&protocol) {
             return;
         }
-        self.max_protocol = Some(PROTOCOL - 1);
+        self.max_protocol = Some(protocol);
         self.roll(new);
-        assert!(!self.is_marked(), "`--max-protocol` holds the mark back");
+        assert!(protocol >= 6 || !self.is_marked(), "`--max-protocol` holds the mark back");
         self.roll(old);
         self.max_protocol = None;
     }
