@@ -1,5 +1,5 @@
-//! Long queues that the previous release has stored and backed up. Without `OLD_PROGRAM`, today's programs write them
-//! under protocol 5.
+//! Long queues that an earlier release has stored and backed up under `OLD_PROTOCOL`, by default 5. Without
+//! `OLD_PROGRAM`, today's programs write the queues.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -50,6 +50,15 @@ fn stored(node: &Node) -> (usize, [u64; 3]) {
     (row.bytes, [alarms, requests, row.unsent as u64 + row.parked])
 }
 
+/// Like [`stored`], once the queues lie in rows.
+fn spilled(node: &Node) -> (usize, [u64; 3]) {
+    until("the queues spill", || {
+        fill(node, 0);
+        let found = stored(node);
+        when(found.0 < 8 << 10, found)
+    })
+}
+
 #[test]
 #[ignore = "long"]
 fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
@@ -59,10 +68,12 @@ fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
     std::fs::write(&hold, "").unwrap();
 
     let program = std::env::var("OLD_PROGRAM").map_or(HOARD.to_owned(), |program| program + "-hoard");
-    let old = start(&program, dir.path(), "old.db", &["--max-protocol", "5"]);
+    let protocol = std::env::var("OLD_PROTOCOL").unwrap_or("5".to_owned());
+    let old = start(&program, dir.path(), "old.db", &["--max-protocol", &protocol]);
     fill(&old, COUNT);
-    let (bytes, queued) = stored(&old);
-    assert!(bytes > 32 << 10 && queued == whole, "{program} has stored {queued:?} in {bytes} bytes");
+    let has_rows = protocol != "5";
+    let (bytes, queued) = if has_rows { spilled(&old) } else { stored(&old) };
+    assert!((has_rows || bytes > 32 << 10) && queued == whole, "{program} has stored {queued:?} in {bytes} bytes");
     let output = Command::new(previous()).args(["durable", "backup", &backup, "--admin", &old.admin]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
     old.signal(Signal::TERM);
@@ -72,11 +83,7 @@ fn the_queues_in_an_old_store_and_its_backup_spill_and_take_effect_once() {
     let nodes = ["old.db", "restored.db"].map(|store| start(HOARD, dir.path(), store, &[]));
     says(&nodes[1], &["durable", "restore", &backup], "restored");
     for node in &nodes {
-        let (head, queued) = until("the queues spill", || {
-            fill(node, 0);
-            let found = stored(node);
-            when(found.0 < 8 << 10, found)
-        });
+        let (head, queued) = spilled(node);
         assert_eq!(queued, whole);
         println!("{queued:?} alarms, requests and messages: the head has shrunk from {bytes} to {head} bytes");
     }

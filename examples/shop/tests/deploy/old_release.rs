@@ -1,4 +1,4 @@
-//! Today's shop after and beside the shop of the previous release, on SQLite. `OLD_SHOP` is the absolute path of that
+//! Today's shop after and beside the shop of an earlier release, on SQLite. `OLD_SHOP` is the absolute path of that
 //! program, which `.ci/run old_services` builds. Without it, today's shop plays both parts.
 
 use std::cell::Cell;
@@ -65,7 +65,7 @@ async fn start(shop: &Shop, nodes: &mut [Process], at: usize, program: &str) {
 /// Starts a cluster of the old shop, and adds stock.
 async fn open(count: usize, provider: &Arc<Provider>) -> (Shop, Vec<Process>) {
     let (shop, mut nodes) = Shop::prepare(count, None, |bank| server(bank, provider.clone())).await;
-    // The old shop lacks this flag.
+    // The shop of protocol 5 lacks this flag.
     nodes.iter_mut().for_each(|node| node.flags.retain(|flag| !flag.starts_with("--admin-port")));
     start(&shop, &mut nodes, 0, &old_shop()).await;
     let peers: Vec<_> = nodes.iter().filter(|_| count > 1).map(|node| format!("--join={}", node.listen)).collect();
@@ -119,7 +119,8 @@ async fn todays_shop_finishes_the_orders_in_an_old_store() {
     assert!(expired.len() < ORDERS as usize, "none of the old shop's open orders is paid");
 }
 
-/// The old shop cuts its charges short when it leaves, so a few orders may expire. The audit checks their refunds.
+/// The shop of protocol 5 cuts its charges short when it leaves, so a few orders may expire. The audit checks their
+/// refunds.
 #[tokio::test]
 #[ignore = "long"]
 async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
@@ -151,5 +152,6 @@ async fn the_old_shop_and_todays_take_orders_side_by_side_in_a_roll() {
     let ((), orders) = tokio::join!(roll, load);
     shop.audit(orders as u64, STOCK).await;
     let paid = shop.search("paid").await.len();
+    println!("{paid} of {orders} orders are paid");
     assert!(paid > orders / 2, "only {paid} of {orders} orders are paid");
 }
