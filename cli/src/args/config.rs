@@ -103,8 +103,11 @@ impl Source<'_> {
                 Some(Role::Store) => value.as_str().and_then(written::sqlite_file),
                 _ => None,
             };
-            if let Some(path) = path {
-                values.check_relative(&key, path, self.path).map_err(|problem| format!("{name}: {problem}"))?;
+            match path.map(|path| values.check_relative(&key, path, self.path)) {
+                // A node creates these two directories, so earlier builds have started with such a file.
+                Some(Err(problem)) if matches!(arg.get_long(), Some("data-dir" | "record")) => values.warn(problem),
+                Some(Err(problem)) => return Err(format!("{name}: {problem}")),
+                _ => {}
             }
             line.splice(2..2, file.take(arg, value, self.given).map_err(|problem| wrong(&problem))?);
             self.command.clone().try_get_matches_from(&line[1..]).map_err(|error| wrong(&super::words(&error).0))?;

@@ -303,8 +303,6 @@ mod tests {
             ("[[child]]\nid = \"a\"\nkind = \"echo\"\nargs = 2020-01-01\n", "put it in quotes"),
             ("[[child]]\nid = \"a\"\nkind = \"echo\"\nrestart = \"never\"\n", "unknown variant `never`"),
             ("[[child]\n", "line 1"),
-            ("[[child]]\nid = 'w-{n}'\nkind = 'echo'\n", "line 2: the id has {n}: add a count"),
-            ("[[child]]\nid = 'a'\nkind = 'echo'\nnodes = ['$HOSTNAME']\n", "line 2: nodes: `$NAME` without braces"),
             ("[[child]]\nid = 'a{n}'\nkind = 'echo'\ncount = ${N}\n", "line 4 has a placeholder outside quotes"),
         ] {
             let problem = parse(text).unwrap_err();

@@ -15,7 +15,7 @@ pub(super) fn resolve(entry: &mut Entry, values: &mut Values) -> Result<(), Stri
         *text = meaning;
     }
     if count.is_none() && !is_literal && id.value.contains("{n}") {
-        return Err(format!("line {line}: the id has {{n}}: add a count, or begin the id with `{LITERAL}` to keep it"));
+        values.warn(format_args!("line {line}: the id keeps its {{n}}: add a count, or begin the id with `{LITERAL}`"));
     }
     for value in metadata.values_mut().chain([args]) {
         data(value, line, count.is_some(), values)?;

@@ -50,6 +50,13 @@ impl Values {
             ));
             meaning = value::resolve(&format!("{LITERAL}{text}"), role, &variable);
         }
+        // Those builds took all other values as written too, and their files must keep working. But a wrong secret or
+        // store does harm at once, and a pattern has never granted what its author meant.
+        let is_strict = matches!(role, Role::Secret | Role::Store) || role == Role::Prefix && text.ends_with('*');
+        if !is_strict && let Err(problem) = &meaning {
+            self.warn(format_args!("{place} is taken as written: {problem}"));
+            meaning = value::resolve(&format!("{LITERAL}{text}"), role, &variable);
+        }
         let meaning = meaning.map_err(|problem| format!("{place}: {problem}"))?;
         if meaning.is_doubtful {
             let escape = format!(", or begin it with `{LITERAL}` if it is meant as written");
@@ -68,6 +75,7 @@ impl Values {
     }
 
     /// Checks a path that starts at the working directory, whereas the author of `file` may have meant its directory.
+    /// Fails if the path exists only there.
     pub(crate) fn check_relative(&mut self, place: impl Display, path: &str, file: &Path) -> Result<(), String> {
         if ["", "-"].contains(&path) || Path::new(path).has_root() || Path::new(path).exists() || !file.is_file() {
             return Ok(());

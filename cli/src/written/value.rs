@@ -1,5 +1,5 @@
 //! The meaning of one value in a file. `${NAME}` is a variable, and `~` the home directory. The placeholders of shells
-//! and templates are refused, and `literal:` before a value turns all of that off.
+//! and templates are errors, and `literal:` before a value turns all of that off.
 //!
 //! No error quotes a value, which may be a secret. The contents of a variable are not searched for placeholders.
 

@@ -66,20 +66,17 @@ fn a_value_that_cannot_be_meant_and_a_file_of_another_type_are_refused() {
         format!("listen = '127.0.0.1:0'\n[[token]]\nsecret = 'hidden'\nprincipal = 'a'\nallow = [{allow}]")
     };
     for (flag, text, words) in [
-        ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
         ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: `$NAME` without braces"),
-        ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
         ("--config", "weight = {{ weight }}", "line 1 has a placeholder outside quotes"),
-        ("--config", "[hubs.'$(hostname)']", "line 1: a key: `$(…)` is not expanded"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
-        ("--config", "[programs.a]\ncommand = ['$HOME/a']", "line 2: command: `$NAME` without braces"),
-        ("--config", "data_dir = 'beside'", "exists only beside this file"),
+        ("--config", "store = 'sqlite:beside'", "exists only beside this file"),
         ("--config", "name: n1", "it looks like YAML"),
         ("--config", "[[child]]\nid = 'a'", "it is a manifest"),
         ("--children", "{\"durable_export\":2}", "it is a backup"),
         ("--children", "```json\n[]\n```", "a fence of Markdown"),
         (gateway, token("{ kind = 'tally', id_prefix = 'a:*', verbs = [] }").as_str(), "line 5: id_prefix: a prefix"),
         (gateway, "listen\u{a0}= 'a'", "a no-break space"),
+        (gateway, token("").replace("hidden", "${MISSING}").as_str(), "secret: the variable MISSING is unset"),
         (gateway, "[hub]", "the configuration of a node"),
         ("--store-file", "DATABASE_URL=postgres://u:hidden@db", "a list of environment variables"),
         ("--store-file", "\"sqlite:db\"", "in quotes"),
@@ -92,6 +89,25 @@ fn a_value_that_cannot_be_meant_and_a_file_of_another_type_are_refused() {
         let (status, log) = briefly(dir.path(), &format!("{flag} etc/file"));
         assert!(status == 2 && log.contains(words) && !log.contains("hidden"), "{text}: {log}");
     }
+}
+
+#[test]
+fn files_from_before_variables_work_with_a_warning() {
+    let dir = directory(&[]);
+    for (flag, text, words) in [
+        ("--config", "label = ['$SYS']", "line 1: label is taken as written: `$NAME` without braces"),
+        ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir is taken as written: the variable MISSING"),
+        ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
+        ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: `$(…)` is not expanded"),
+        ("--config", "data_dir = 'beside'", "exists only beside this file"),
+        ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id is taken as written"),
+        ("--children", "[[child]]\nid = 'w-{n}'\nkind = 'echo'", "line 2: the id keeps its {n}: add a count"),
+    ] {
+        fs::write(dir.path().join("etc/file"), text).unwrap();
+        let (status, log) = briefly(dir.path(), &format!("{flag} etc/file"));
+        assert!(status == 0 && log.lines().any(|line| line.contains("WARN") && line.contains(words)), "{text}: {log}");
+    }
+    assert!(dir.path().join("${MISSING}/data").is_dir());
 }
 
 #[test]
