@@ -62,7 +62,7 @@ pub struct HubConfig {
     /// The longest pause of a node's process that the hub tolerates. After a longer pause, two nodes may serve the same
     /// child. Default 1 s.
     pub pause_bound: Duration,
-    /// The maximum drift between two nodes' clocks, in parts per million. Default 200.
+    /// The maximum drift between two nodes' clocks, in parts per million. Default 1,000.
     pub clock_drift_ppm: u32,
     /// Declares that no node of this name was ever a member of the hub. Default false.
     ///

@@ -73,8 +73,12 @@ impl Quorum {
         };
         let takes_part = topology.phase != Phase::Joining && topology.has_taken_part();
         let only_times = self.partition == config.partition;
+        // Promises from the disk hold under any times, as in `mount`. A node that dropped its promises would need a
+        // quorum of the others, which a small or degraded cluster lacks.
+        let restored = self.restored_ballot().map(|_| self.standing);
         self.switch(config, now, takes_part);
         if only_times {
+            self.standing = restored.unwrap_or(self.standing);
             return;
         }
         self.memory.begin_epoch(epoch, first_size(&self.partition));

@@ -21,6 +21,8 @@ use crate::support::load::Load;
 use crate::support::process::{Node, PROGRAM, run};
 use crate::support::{service, until, when};
 
+mod clock_drift;
+
 const COUNT: usize = 60;
 const CALLS_A_SECOND: u32 = 200;
 
