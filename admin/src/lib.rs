@@ -35,6 +35,7 @@ mod health;
 mod idempotency;
 mod inbox;
 mod large;
+mod leave_hub;
 #[cfg(feature = "signals")]
 mod leaving;
 mod listing;

@@ -3,9 +3,11 @@
 
 use axum::extract::rejection::RawPathParamsRejection;
 use axum::extract::{RawPathParams, Request, State};
+use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use driver::{Hub, Margin, NodeHandle, NodeId, NotReady};
+use process_hub_core::limits;
 
 use crate::error::ApiError;
 use crate::routes::hub;
@@ -21,6 +23,21 @@ pub(crate) fn quorum_row(margin: &Margin) -> QuorumRow {
         waiting: names(&margin.waiting),
         absent: names(&margin.absent),
     }
+}
+
+/// Refuses a cluster size that would lock a serving hub, and so stop all its children.
+pub(crate) fn check_size(hub: &Hub, size: u32) -> Result<(), ApiError> {
+    let settings = hub.operator().settings();
+    let is_majority =
+        settings.effective.iter().any(|(name, value)| name == "partition" && value.starts_with("majority"));
+    let up = hub.members().len();
+    // The core refuses a size beyond the limit.
+    if hub.is_locked() || !is_majority || !(2 * up..=limits::MEMBERS).contains(&(size as usize)) {
+        return Ok(());
+    }
+    let message = format!("a size of {size} would lock hub `{}`: its {up} nodes would be no majority", hub.id());
+    let hint = "correct the size, or stop all children anyway: reset-cluster-size --force, or ?force=true";
+    Err(ApiError::new(StatusCode::CONFLICT, "would_lock", message, hint))
 }
 
 pub(crate) fn lock_row(hub: &Hub) -> Option<LockRow> {

@@ -9,7 +9,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::Response;
 use driver::layer::Layer;
-use driver::{Hub, LeaveHubError, NodeHandle, ResetError, SteerError};
+use driver::{Hub, NodeHandle, ResetError, SteerError};
 use futures_util::future::join_all;
 use process_hub_core::Difference;
 use process_hub_core::id::NodeId;
@@ -172,10 +172,14 @@ pub(crate) async fn forget(
 pub(crate) async fn cluster_size(
     State(node): State<NodeHandle>,
     path: Named,
+    query: Result<Query<Wait>, QueryRejection>,
     body: Body<SizeBody>,
 ) -> Result<Json<Done>, ApiError> {
-    let Sent(body) = body?;
-    done(&node, path, async |hub| hub.operator().reset_cluster_size(body.size).await).await
+    let (Path(name), Query(query), Sent(body)) = (path?, query?, body?);
+    if !query.force {
+        crate::quorum::check_size(&hub(&node, &name)?, body.size)?;
+    }
+    done(&node, Ok(Path(name)), async |hub| hub.operator().reset_cluster_size(body.size).await).await
 }
 
 pub(crate) async fn drain(
@@ -197,19 +201,12 @@ pub(crate) async fn leave(
     let (Path(name), Query(wait)) = (path?, wait?);
     let hub = hub(&node, &name)?;
     let limit = wait_of(wait.timeout_ms, DEFAULT_DRAIN_TIMEOUT);
-    let left = if wait.force { hub.leave(limit).await } else { hub.try_leave(limit).await };
-    let left = left.map_err(|error| match &error {
-        LeaveHubError::Refused(why) => ApiError::worded(StatusCode::NOT_FOUND, "unknown_hub", why),
-        LeaveHubError::LastCopies(last) => {
-            let hint = "fix the other nodes, or leave anyway: leave-hub --force, or ?force=true";
-            ApiError::new(StatusCode::CONFLICT, "last_copies", last, hint)
-        }
-        LeaveHubError::Quorum(needed) => {
-            let hint = "start another node first, or leave anyway: leave-hub --force, or ?force=true";
-            ApiError::new(StatusCode::CONFLICT, "needed_for_quorum", needed, hint)
-        }
-        _ => closed(),
-    })?;
+    let left = if wait.force {
+        hub.leave(limit).await?
+    } else {
+        // In a task, so that a client that disconnects leaves no drain behind.
+        tokio::spawn(crate::leave_hub::once_empty(hub.clone(), limit)).await.map_err(|_| closed())??
+    };
     Ok(drained(&hub, left))
 }
 

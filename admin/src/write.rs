@@ -39,7 +39,7 @@ pub(crate) struct Wait {
     pub(crate) timeout_ms: Option<u64>,
     #[serde(rename = "await")]
     wait: Option<bool>,
-    /// Leave the hub even if that stops the last copy of some children.
+    /// Leave the hub, or reset its size, even if that stops children.
     #[serde(default)]
     pub(crate) force: bool,
 }

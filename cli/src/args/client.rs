@@ -270,7 +270,7 @@ pub(crate) struct DrainArgs {
 
 #[derive(Debug, Args)]
 pub(crate) struct LeaveHubArgs {
-    /// Leave even if that ends the hub's quorum, or stops children that no other node can take
+    /// Leave even if that ends the hub's quorum, or stops children that have not moved by the timeout
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -327,6 +327,9 @@ pub(crate) struct ForgetArgs {
 pub(crate) struct ResetArgs {
     /// How many nodes the cluster has
     pub(crate) size: u32,
+    /// Do not ask, and reset even if that locks the hub
+    #[arg(long)]
+    pub(crate) force: bool,
     #[command(flatten)]
     pub(crate) at: HubArgs,
 }

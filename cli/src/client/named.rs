@@ -69,16 +69,28 @@ fn request(act: &str) -> &'static str {
 
 fn confirm(client: &Client, asked: &str, act: &str) -> Outcome {
     prompt(format_args!("{act} which node? {asked} answers at {}. Type its name to go on: ", client.base()));
-    let mut typed = String::new();
-    // A read error counts as no confirmation.
-    let _ = io::stdin().lock().read_line(&mut typed);
-    if typed.trim() == asked {
+    if is_typed(asked) {
         return Ok(());
     }
     Err(Failure::usage(format!("{act} needs the name of a node: nothing was done")).hint(format!(
         "process-hub {act} NODE, with --admin where that node answers; the nodes are {}",
         members(client).join(", ")
     )))
+}
+
+/// Has an interactive user confirm an act that may be a slip. A script gets a warning, and goes on.
+pub(super) fn confirm_risk(risk: &str) -> Outcome {
+    warn(format_args!("{risk}"));
+    if !io::stdin().is_terminal() {
+        return Ok(());
+    }
+    prompt(format_args!("Type yes to go on: "));
+    if is_typed("yes") { Ok(()) } else { Err(Failure::usage("nothing was done").hint("type yes, or add --force")) }
+}
+
+fn is_typed(word: &str) -> bool {
+    let mut typed = String::new();
+    io::stdin().lock().read_line(&mut typed).is_ok() && typed.trim() == word
 }
 
 /// The names of all nodes that the queried node knows. Empty if the request fails.

@@ -7,12 +7,12 @@ use process_hub_core::request::Status;
 use serde_json::{Value, json};
 
 use super::http::{Client, segment};
-use super::named::at_node;
+use super::named::{at_node, confirm_risk};
 use super::{At, at, print_json, say, table, to_json};
 use crate::api::quorum::{PlanRow, QuorumRow};
 use crate::api::steering::{
-    Done, DrainedRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody, SizeBody, SteeringRow,
-    WeightBody,
+    Done, DrainedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody,
+    SizeBody, SteeringRow, WeightBody,
 };
 use crate::api::{Count, Counts, HubRow, MemberRow};
 use crate::args::{
@@ -202,8 +202,17 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     let (force, args) = (args.force, &args.drain);
     let hub = at_node(&args.at, args.node.as_deref(), "leave-hub")?;
     let children = placed(&hub);
+    if !force
+        && let Some(row) =
+            row_of(&hub)?.filter(|row| row.nodes.len() == 1 && row.other_settings.is_empty() && row.children > 0)
+    {
+        confirm_risk(&format!(
+            "no other node is in hub {}, so a leave ends its {} {children}",
+            hub.name, row.children
+        ))?;
+    }
     let path = format!("/leave?timeout_ms={}&force={force}", args.timeout);
-    let gone: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout))?;
+    let gone: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout) + LAST_STEP_OF_LEAVE)?;
     if args.at.client.json {
         print_json(&gone)?;
     }
@@ -275,7 +284,20 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
 /// Runs `process-hub reset-cluster-size`: sets the cluster size on which the quorum is based.
 pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
     let body = to_json(&SizeBody { size: args.size })?;
-    simple(&args.at, &at(&args.at)?, "cluster-size", &body, |_| format!("the cluster's size is now {}", args.size))
+    let hub = at(&args.at)?;
+    if !args.force
+        && let Some(HubRow { locked: true, quorum, .. }) = row_of(&hub)?
+    {
+        let absent = quorum.map(|it| it.absent.join(", ")).filter(|names| !names.is_empty());
+        let absent = absent.as_deref().unwrap_or("the other nodes");
+        confirm_risk(&format!("if {absent} still serve out of this node's reach, a reset runs every child twice"))?;
+    }
+    let path = format!("cluster-size?force={}", args.force);
+    simple(&args.at, &hub, &path, &body, |_| format!("the cluster's size is now {}", args.size))
+}
+
+fn row_of(hub: &At) -> Outcome<Option<HubRow>> {
+    Ok(hub.client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().find(|row| row.name == hub.name))
 }
 
 fn simple(args: &HubArgs, hub: &At, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {

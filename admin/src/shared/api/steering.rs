@@ -97,6 +97,9 @@ pub struct MigratedRow {
     pub pid: String,
 }
 
+/// How long a leave without force may take beyond its timeout, once the node's children have moved.
+pub const LAST_STEP_OF_LEAVE: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// The outcome of `POST /v1/hubs/{hub}/drain` or `/leave`
 #[derive(Debug, Serialize, Deserialize)]
 pub struct DrainedRow {
