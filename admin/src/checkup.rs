@@ -52,6 +52,7 @@ pub(crate) async fn checkup(State(node): State<NodeHandle>) -> Result<Json<Check
         joins: checkup.joins,
         silent_address: checkup.silent_address.map(|addr| addr.to_string()),
         previous_cookie: checkup.has_previous_cookie,
+        weak_cookie: checkup.has_weak_cookie,
         data_dir: checkup.has_data_dir,
         stalls: checkup.stalls,
         longest_stall_ms: millis(checkup.longest_stall),

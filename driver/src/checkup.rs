@@ -22,6 +22,8 @@ pub struct Checkup {
     /// Whether the node also accepts the previous cookie (the cluster's secret), as it does while the secret is being
     /// rotated.
     pub has_previous_cookie: bool,
+    /// Whether the node accepts a cookie that is short enough to be guessed.
+    pub has_weak_cookie: bool,
     /// Whether the node has storage, such as a data directory, in which it saves its hubs.
     pub has_data_dir: bool,
     /// How many times the node has stalled for a second or more, for example because its process was suspended or its

@@ -68,7 +68,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
 
     // After zoe leaves, anna is both the first and the last node, so it gets all children.
-    zoe.leave(Duration::from_secs(5)).await?;
+    zoe.try_leave(Duration::from_secs(5)).await?;
     for hub in anna.hubs() {
         until(&hub, |hub| hub.children().local().running().len() == 5).await;
     }

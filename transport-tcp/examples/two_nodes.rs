@@ -62,7 +62,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     println!("c7 holds {}", there.child_ref::<Counter>("c7")?.call(Ask::Get).await?);
 
     // A node leaves: its children start again on the other one, since this hub does not hand over state.
-    n2.leave(Duration::from_secs(5)).await?;
+    n2.try_leave(Duration::from_secs(5)).await?;
     until(&here, |hub| hub.children().local().running().len() == 10).await;
     println!("all ten run on {}", n1.member().node);
     n1.shutdown().await;

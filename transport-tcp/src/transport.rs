@@ -26,15 +26,25 @@ pub struct TcpIncoming {
     local: Addr,
 }
 
+impl TcpIncoming {
+    pub(crate) async fn bind(addr: &Addr) -> io::Result<Self> {
+        let socket = TcpListener::bind(addr.as_str()).await?;
+        let local = text(socket.local_addr()?);
+        Ok(Self { socket, local })
+    }
+}
+
 impl Transport for Tcp {
     type Stream = TcpStream;
     type Incoming = (TcpStream, Peer);
     type Listener = TcpIncoming;
 
     async fn listen(&self, addr: &Addr) -> io::Result<TcpIncoming> {
-        let socket = TcpListener::bind(addr.as_str()).await?;
-        let local = text(socket.local_addr()?);
-        Ok(TcpIncoming { socket, local })
+        let incoming = TcpIncoming::bind(addr).await?;
+        if !incoming.socket.local_addr()?.ip().to_canonical().is_loopback() {
+            tracing::warn!(addr = %incoming.local, "other machines can reach this address, and its links have no TLS: use TLS unless the network is encrypted");
+        }
+        Ok(incoming)
     }
 
     async fn resolve(&self, addr: &Addr) -> io::Result<Vec<Addr>> {

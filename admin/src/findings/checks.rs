@@ -49,6 +49,10 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
                 "upgrade the node, and check again",
             ),
         }
+        if node.health.hubs.is_empty() {
+            let remedy = "stop or restart a node that has left its hubs; in a program, start them before the admin API";
+            about.add(Warning, "no_hub", "the node is in no hub, so it counts as ready but serves nothing", remedy);
+        }
         for hub in &node.hubs {
             hub_checks::check(nodes, node, hub, &mut findings.about(Some(&hub.row.name), name));
         }
@@ -171,6 +175,7 @@ fn members(node: &Report, about: &mut About<'_>) {
 fn security(checkup: &CheckupRow, about: &mut About<'_>) {
     const RENEW: &str =
         "write a new one into the node's --tls directory (`process-hub certificate`); no restart is needed";
+    let is_reachable = checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen));
     match checkup.certificate {
         Some(CertificateRow { from_ms, until_ms }) => match until_ms.checked_sub(checkup.clock_ms) {
             None => {
@@ -183,7 +188,13 @@ fn security(checkup: &CheckupRow, about: &mut About<'_>) {
             }
             Some(_) => {}
         },
-        None if checkup.listen.parse::<SocketAddr>().is_ok_and(|listen| !is_loopback(&listen)) => about.add(
+        None if is_reachable && checkup.weak_cookie => about.add(
+            Warning,
+            "weak_cookie",
+            "links have no TLS and the cookie is short, so others on the network can guess the cookie and join",
+            "change to a cookie of 32 random bytes",
+        ),
+        None if is_reachable => about.add(
             Note,
             "plaintext",
             "links have no TLS, so others on the network can read and change them",

@@ -91,6 +91,8 @@ fn nodes_are_checked() {
         (certificate(998, 1_001), ""),
         (certificate(990, 1_001), "warning certificate_expiring"),
         (json!({"checkup.certificate": null}), "note plaintext"),
+        (json!({"checkup.certificate": null, "checkup.weak_cookie": true}), "warning weak_cookie"),
+        (json!({"checkup.weak_cookie": true}), ""),
         (json!({"checkup.certificate": null, "checkup.listen": "127.0.0.1:7401"}), ""),
         (json!({"checkup.previous_cookie": true}), "warning previous_cookie"),
         (json!({"checkup.joins": false}), "warning no_join"),

@@ -15,6 +15,7 @@ impl Driver {
             joins: self.search_log.has_seeds,
             silent_address: self.dialler.leads().silent_address(now),
             has_previous_cookie: self.dialler.has_previous_cookie(),
+            has_weak_cookie: self.dialler.has_weak_cookie(),
             has_data_dir: self.shared.has_store,
             stalls: self.journal.stalls.count,
             longest_stall: self.journal.stalls.longest,

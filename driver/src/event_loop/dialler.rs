@@ -20,6 +20,8 @@ pub(super) trait Dial: Send {
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>>;
 
+    fn has_weak_cookie(&self) -> bool;
+
     fn has_previous_cookie(&self) -> bool;
 }
 
@@ -39,6 +41,10 @@ impl<R: Runtime, T: Transport> Dial for Dialler<R, T> {
 
     fn certificate_validity(&self) -> Option<Range<SystemTime>> {
         self.links.transport.certificate_validity()
+    }
+
+    fn has_weak_cookie(&self) -> bool {
+        self.links.credentials.has_weak_cookie()
     }
 
     fn has_previous_cookie(&self) -> bool {

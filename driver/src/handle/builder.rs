@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use process_hub_core::config::{HubConfig, Partition};
+use process_hub_core::config::HubConfig;
 use process_hub_core::hook::HookKind;
 use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
@@ -212,9 +212,7 @@ impl HubBuilder {
         let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, .. } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;
-        if let Partition::DynamicQuorum { quorum_size: percent @ ..=50, .. } = config.partition {
-            tracing::warn!(hub = %config.id, percent, "both halves of a split cluster keep this dynamic quorum and run every child: choose more than 50 percent");
-        }
+        super::weak_quorum::warn(&config);
         let hooks = Hooks::default();
         changes.into_iter().try_for_each(|change| hooks.change(change))?;
         let view = ReadView::new(node.map_seed, node.member.clone());

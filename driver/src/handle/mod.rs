@@ -20,6 +20,7 @@ mod readiness;
 mod save;
 mod start;
 mod stop;
+mod weak_quorum;
 
 pub use builder::HubBuilder;
 pub use child_ref::ChildRef;

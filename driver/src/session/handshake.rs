@@ -43,6 +43,10 @@ impl Credentials {
         Ok(this)
     }
 
+    pub(crate) fn has_weak_cookie(&self) -> bool {
+        self.current.is_weak() || self.previous.iter().any(wire::Cookie::is_weak)
+    }
+
     pub(crate) fn has_previous_cookie(&self) -> bool {
         self.previous.is_some()
     }

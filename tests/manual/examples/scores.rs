@@ -63,7 +63,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     // The input has ended (Ctrl-D). Leave the cluster, so that the games move to the other nodes before this node
     // stops.
-    let left = node.leave(Duration::from_secs(10)).await?;
+    let left = node.try_leave(Duration::from_secs(10)).await?;
     println!("{name} has left; {left} games ended with it");
     Ok(())
 }

@@ -241,7 +241,7 @@ impl Transport for Tls {
     type Listener = TcpIncoming;
 
     async fn listen(&self, addr: &Addr) -> io::Result<TcpIncoming> {
-        let incoming = Tcp.listen(addr).await?;
+        let incoming = TcpIncoming::bind(addr).await?;
         tokio::spawn(watch_files(Arc::downgrade(&self.0)));
         Ok(incoming)
     }

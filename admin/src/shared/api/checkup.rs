@@ -62,6 +62,7 @@ pub struct CheckupRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub silent_address: Option<String>,
     pub previous_cookie: bool,
+    pub weak_cookie: bool,
     pub data_dir: bool,
     pub stalls: u64,
     pub longest_stall_ms: u64,

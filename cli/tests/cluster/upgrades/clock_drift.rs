@@ -42,8 +42,8 @@ fn is_upgraded(nodes: &[&Node], expected: &[&str]) {
     until("the cluster is healthy", || {
         let (_, report) = nodes[0].get("/v1/findings");
         let grave = report["findings"].as_array().unwrap().iter().filter(|finding| finding["level"] != "note");
-        // A busy machine causes these two.
-        let checks = grave.map(|it| it["check"].as_str().unwrap()).filter(|it| !["overloaded", "stalls"].contains(it));
+        // Other tests may keep the machine busy.
+        let checks = grave.map(|it| it["check"].as_str().unwrap()).filter(|it| *it != "overloaded");
         when(BTreeSet::from_iter(checks).iter().eq(expected), report.clone())
     });
 }
