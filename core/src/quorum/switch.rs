@@ -13,7 +13,7 @@ use crate::config::{HubConfig, Partition};
 use crate::id::{Member, NodeId};
 use crate::peers::Topology;
 use crate::peers::peer::Peer;
-use crate::protocol::{Phase, WireMemory};
+use crate::protocol::{Phase, Standing, WireMemory};
 use crate::steering::Hindrance;
 use crate::time::Time;
 
@@ -75,10 +75,12 @@ impl Quorum {
         let only_times = self.partition == config.partition;
         // Promises from the disk hold under any times, as in `mount`. A node that dropped its promises would need a
         // quorum of the others, which a small or degraded cluster lacks.
-        let restored = self.restored_ballot().map(|_| self.standing);
+        let counts_by_disk = self.restored_ballot().is_some() && self.standing == Standing::Counted;
         self.switch(config, now, takes_part);
         if only_times {
-            self.standing = restored.unwrap_or(self.standing);
+            if counts_by_disk {
+                self.standing = Standing::Counted;
+            }
             return;
         }
         self.memory.begin_epoch(epoch, first_size(&self.partition));
