@@ -7,7 +7,7 @@ use axum::http::StatusCode;
 use axum::middleware::Next;
 use axum::response::{IntoResponse, Response};
 use driver::{Hub, Margin, NodeHandle, NodeId, NotReady};
-use process_hub_core::limits;
+use process_hub_core::config::limits;
 
 use crate::error::ApiError;
 use crate::routes::hub;

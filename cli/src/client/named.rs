@@ -85,7 +85,11 @@ pub(super) fn confirm_risk(risk: &str) -> Outcome {
         return Ok(());
     }
     prompt(format_args!("Type yes to go on: "));
-    if is_typed("yes") { Ok(()) } else { Err(Failure::usage("nothing was done").hint("type yes, or add --force")) }
+    if is_typed("yes") {
+        Ok(())
+    } else {
+        Err(Failure::usage("nothing was done").hint("correct the command, or type yes"))
+    }
 }
 
 fn is_typed(word: &str) -> bool {

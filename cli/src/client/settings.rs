@@ -4,6 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use process_hub_core::config::Migration;
+
+use super::named::confirm_risk;
 use super::{At, at, print_json, table};
 use crate::api::steering::{SettingBody, SettingsRow, UnsetBody};
 use crate::args::SettingsArgs;
@@ -55,6 +58,13 @@ fn set(hub: &At, change: &str) -> Outcome<SettingsRow> {
     let Some((name, value)) = change.split_once('=') else {
         return Err(Failure::usage(format!("--set `{change}` has no value")).hint("write it as migration=hot:handover"));
     };
+    let hands_over = |text: &str| text.trim().parse::<Migration>().ok().map(|migration| migration.hands_over());
+    if name.trim() == "migration" && hands_over(value) == Some(false) {
+        let effective = hub.get::<SettingsRow>("/settings")?.effective;
+        if effective.get("migration").and_then(|now| hands_over(now)) == Some(true) {
+            confirm_risk("this value turns `handover` off, so children will lose their states whenever they move")?;
+        }
+    }
     hub.post("/settings", &SettingBody { name: name.trim().to_owned(), value: value.trim().to_owned() }, Duration::ZERO)
 }
 

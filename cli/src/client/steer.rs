@@ -14,7 +14,7 @@ use crate::api::steering::{
     Done, DrainedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody,
     SizeBody, SteeringRow, WeightBody,
 };
-use crate::api::{Count, Counts, HubRow, MemberRow};
+use crate::api::{Count, Counts, HubRow, MemberRow, RegistryRows};
 use crate::args::{
     ClientArgs, DrainArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs, PlanArgs,
     PlanChange, ResetArgs, WeightArgs,
@@ -264,9 +264,29 @@ pub(crate) fn set_weight(args: &WeightArgs) -> Outcome {
 /// Runs `process-hub set-labels`: replaces a node's labels, which children can require.
 pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "set-labels")?;
+    confirm_lost_labels(&hub, &args.labels)?;
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
     let has = if args.labels.is_empty() { "no labels".to_owned() } else { args.labels.join(" ") };
     simple(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
+}
+
+/// Asks before the node drops a label that a child requires, if no other node has all labels of that child.
+fn confirm_lost_labels(hub: &At, kept: &[String]) -> Outcome {
+    let mut others = hub.get::<SteeringRow>("/steering")?.nodes;
+    let mut lost = others.remove(&hub.client.health()?.node).map(|row| row.labels).unwrap_or_default();
+    // The node offers these labels by itself, and keeps them.
+    lost.retain(|label| !kept.contains(label) && !label.starts_with("store:") && !label.starts_with("program:"));
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let specs = hub.get::<RegistryRows>("/registry")?.into_values().filter_map(|row| row.spec);
+    let mut stranded = specs.filter(|spec| {
+        spec.requires.iter().any(|label| lost.contains(label))
+            && !others.values().any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
+    });
+    let Some(first) = stranded.next() else { return Ok(()) };
+    let (count, lost) = (1 + stranded.count(), lost.join(" "));
+    confirm_risk(&format!("without {lost}, {count} children have no node and lose their states, such as {}", first.id))
 }
 
 /// Runs `process-hub forget`: removes a node that is gone for good from the hub.

@@ -70,6 +70,26 @@ fn a_reset_does_not_lock_a_serving_hub() {
 }
 
 #[test]
+#[cfg(target_os = "linux")]
+fn a_terminal_must_confirm_an_act_that_loses_states() {
+    let node = Node::start("n1", &["--label", "ssd", "--handover"]);
+    node.ready();
+    says(&node, &["start", "tied", "--kind", "counter", "--requires", "ssd", "--timeout", "60s"], "tied");
+    add(&node, "tied", 7);
+    for (line, words) in [
+        ("set-labels --node n1 gpu", "such as tied"),
+        ("settings --set migration=hot", "turns `handover` off"),
+        ("leave-hub n1", "no other node"),
+    ] {
+        let (status, said) = crate::whom_to_ask::at_a_terminal(&node, line, "");
+        assert!(status == 2 && said.contains(words), "{line}: {said}");
+        assert_eq!(add(&node, "tied", 0), 7);
+    }
+    assert_eq!(crate::whom_to_ask::at_a_terminal(&node, "set-labels --node n1 ssd gpu", "").0, 0);
+    assert_eq!(crate::whom_to_ask::at_a_terminal(&node, "leave-hub n1", "yes").0, 0);
+}
+
+#[test]
 fn quorums_that_protect_nothing_warn_at_the_start() {
     for (flags, words) in [
         (&["--partition=majority"][..], "majority:N"),

@@ -77,27 +77,31 @@ fn a_node_is_steered_by_its_name() {
     says(&n2, &["uncordon"], "without the name of a node is deprecated; n2 is taken");
 }
 
+/// Runs a command at a terminal, where the operator answers with `typed`.
+#[cfg(target_os = "linux")]
+pub(crate) fn at_a_terminal(node: &Node, line: &str, typed: &str) -> (i32, String) {
+    use std::io::Write;
+
+    use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
+
+    let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
+    let terminal = openpt(flags).unwrap();
+    grantpt(&terminal).and_then(|()| unlockpt(&terminal)).unwrap();
+    let stdin = ioctl_tiocgptpeer(&terminal, flags).unwrap();
+    let mut terminal = std::fs::File::from(terminal);
+    writeln!(terminal, "{typed}").unwrap();
+    said(&run_with(&Vec::from_iter(line.split(' ').chain(["--admin", node.admin.as_str()])), |command| {
+        command.stdin(stdin);
+    }))
+}
+
 /// On a terminal, a command without a node name asks for one. Otherwise, typing `process-hub drain` just to see its
 /// usage would drain a node.
 #[test]
 #[cfg(target_os = "linux")]
 fn terminal_prompts_for_the_node_name() {
-    use std::io::Write;
-
-    use rustix::pty::{OpenptFlags, grantpt, ioctl_tiocgptpeer, openpt, unlockpt};
-
     let node = Node::start("n1", &[]);
-    let cordon = |typed: &str| {
-        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY;
-        let terminal = openpt(flags).unwrap();
-        grantpt(&terminal).and_then(|()| unlockpt(&terminal)).unwrap();
-        let stdin = ioctl_tiocgptpeer(&terminal, flags).unwrap();
-        let mut terminal = std::fs::File::from(terminal);
-        writeln!(terminal, "{typed}").unwrap();
-        said(&run_with(&["cordon", "--admin", &node.admin], |command| {
-            command.stdin(stdin);
-        }))
-    };
+    let cordon = |typed| at_a_terminal(&node, "cordon", typed);
     let is_cordoned = || node.get("/v1/hubs/demo/steering").1["nodes"]["n1"]["cordoned"].clone();
     let (status, said) = cordon("");
     assert!(status == 2 && said.contains("cordon which node? n1 answers at"), "{said}");
