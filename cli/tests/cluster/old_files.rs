@@ -9,6 +9,7 @@ use driver::saved::{SavedFile, SavedWriter, StateFile};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
+use crate::backup::{alone, reaches};
 use crate::support::cluster::{CHILDREN, add, agreed, meet};
 use crate::support::process::{Node, run, says};
 use crate::support::{until, when};
@@ -107,6 +108,28 @@ fn old_stores_keep_states_alarms_and_rows() {
         }
         says(&node, &["durable", "show", "tally", "payer"], "later-1");
         says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
+    }
+}
+
+#[test]
+fn old_stores_and_backups_keep_long_queues_and_the_inbox() {
+    for (fixture, is_backup) in fixtures("queues").iter().flat_map(|fixture| [(fixture, false), (fixture, true)]) {
+        let dir = tempfile::tempdir().unwrap();
+        if !is_backup {
+            fs::copy(fixture.join("store.db"), dir.path().join("store.db")).unwrap();
+        }
+        let node = alone(dir.path());
+        if is_backup {
+            says(&node, &["durable", "restore", fixture.join("backup.jsonl").to_str().unwrap()], "restored");
+        }
+        let (_, busy) = node.get("/v1/hubs/demo/durable/tally/busy");
+        let busy: process_hub_admin::shared::api::durable::StoredRow = serde_json::from_value(busy).unwrap();
+        assert_eq!(busy.alarms.len() as u64 + busy.unlisted_alarms.unwrap_or(0), 800);
+        says(&node, &["durable", "fire", "tally", "busy", "later-800"], "later-800");
+        reaches(&node, "busy", 1);
+        says(&node, &["durable", "messages", "tally", "s"], "0 to tally z (parked");
+        says(&node, &["durable", "inbox", "tally", "--retry", "--parked"], "1 retried");
+        reaches(&node, "c", if is_backup { 7 } else { 17 });
     }
 }
 

@@ -4,6 +4,7 @@
 
 mod forms;
 mod macros;
+mod releases;
 
 use std::time::Duration;
 

@@ -1,0 +1,14 @@
+//! Descriptions that earlier shops have written with `PROCESS_HUB_RECORD_RELEASE`. Never write one again.
+
+use process_hub::durable::release::{Release, Types};
+use process_hub::durable::{Log, Map};
+use shop::kinds::{Charge, Item, Ledger, Order, Refund};
+
+#[test]
+fn the_shop_follows_the_release_of_protocol_6() {
+    Release::new()
+        .kind(Types::<Order>::new().activity::<Charge>().activity::<Refund>())
+        .kind(Types::<Item>::new().map(Map::<String, u16>::new("taken")))
+        .kind(Types::<Ledger>::new().log(Log::<(String, i64)>::new("entries")))
+        .assert_follows(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/releases/protocol-6.json"));
+}
