@@ -7,14 +7,14 @@ use process_hub_core::request::Status;
 use serde_json::{Value, json};
 
 use super::http::{Client, segment};
-use super::named::at_node;
+use super::named::{at_node, confirm_risk};
 use super::{At, at, print_json, say, table, to_json};
 use crate::api::quorum::{PlanRow, QuorumRow};
 use crate::api::steering::{
-    Done, DrainedRow, ForgetBody, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody, SizeBody, SteeringRow,
-    WeightBody,
+    Done, DrainedRow, ForgetBody, LAST_STEP_OF_LEAVE, LabelsBody, MigrateBody, MigratedRow, NodeRow, PlanBody,
+    SizeBody, SteeringRow, WeightBody,
 };
-use crate::api::{Count, Counts, HubRow, MemberRow};
+use crate::api::{Count, Counts, HubRow, MemberRow, RegistryRows};
 use crate::args::{
     ClientArgs, DrainArgs, ForgetArgs, HubArgs, LabelsArgs, LeaveHubArgs, MigrateArgs, OneNodeArgs, PlanArgs,
     PlanChange, ResetArgs, WeightArgs,
@@ -202,8 +202,17 @@ pub(crate) fn leave_hub(args: &LeaveHubArgs) -> Outcome {
     let (force, args) = (args.force, &args.drain);
     let hub = at_node(&args.at, args.node.as_deref(), "leave-hub")?;
     let children = placed(&hub);
+    if !force
+        && let Some(row) =
+            row_of(&hub)?.filter(|row| row.nodes.len() == 1 && row.other_settings.is_empty() && row.children > 0)
+    {
+        confirm_risk(&format!(
+            "no other node is in hub {}, so a leave ends its {} {children}",
+            hub.name, row.children
+        ))?;
+    }
     let path = format!("/leave?timeout_ms={}&force={force}", args.timeout);
-    let gone: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout))?;
+    let gone: DrainedRow = hub.post(&path, &json!({}), Duration::from_millis(args.timeout) + LAST_STEP_OF_LEAVE)?;
     if args.at.client.json {
         print_json(&gone)?;
     }
@@ -255,9 +264,29 @@ pub(crate) fn set_weight(args: &WeightArgs) -> Outcome {
 /// Runs `process-hub set-labels`: replaces a node's labels, which children can require.
 pub(crate) fn set_labels(args: &LabelsArgs) -> Outcome {
     let hub = at_node(&args.at, args.node.as_deref(), "set-labels")?;
+    confirm_lost_labels(&hub, &args.labels)?;
     let body = to_json(&LabelsBody { labels: args.labels.clone() })?;
     let has = if args.labels.is_empty() { "no labels".to_owned() } else { args.labels.join(" ") };
     simple(&args.at, &hub, "labels", &body, |node| format!("{node} has {has}"))
+}
+
+/// Asks before the node drops a label that a child requires, if no other node has all labels of that child.
+fn confirm_lost_labels(hub: &At, kept: &[String]) -> Outcome {
+    let mut others = hub.get::<SteeringRow>("/steering")?.nodes;
+    let mut lost = others.remove(&hub.client.health()?.node).map(|row| row.labels).unwrap_or_default();
+    // The node offers these labels by itself, and keeps them.
+    lost.retain(|label| !kept.contains(label) && !label.starts_with("store:") && !label.starts_with("program:"));
+    if lost.is_empty() {
+        return Ok(());
+    }
+    let specs = hub.get::<RegistryRows>("/registry")?.into_values().filter_map(|row| row.spec);
+    let mut stranded = specs.filter(|spec| {
+        spec.requires.iter().any(|label| lost.contains(label))
+            && !others.values().any(|node| spec.requires.iter().all(|label| node.labels.contains(label)))
+    });
+    let Some(first) = stranded.next() else { return Ok(()) };
+    let (count, lost) = (1 + stranded.count(), lost.join(" "));
+    confirm_risk(&format!("without {lost}, {count} children have no node and lose their states, such as {}", first.id))
 }
 
 /// Runs `process-hub forget`: removes a node that is gone for good from the hub.
@@ -275,7 +304,20 @@ pub(crate) fn forget(args: &ForgetArgs) -> Outcome {
 /// Runs `process-hub reset-cluster-size`: sets the cluster size on which the quorum is based.
 pub(crate) fn reset_cluster_size(args: &ResetArgs) -> Outcome {
     let body = to_json(&SizeBody { size: args.size })?;
-    simple(&args.at, &at(&args.at)?, "cluster-size", &body, |_| format!("the cluster's size is now {}", args.size))
+    let hub = at(&args.at)?;
+    if !args.force
+        && let Some(HubRow { locked: true, quorum, .. }) = row_of(&hub)?
+    {
+        let absent = quorum.map(|it| it.absent.join(", ")).filter(|names| !names.is_empty());
+        let absent = absent.as_deref().unwrap_or("the other nodes");
+        confirm_risk(&format!("if {absent} still serve out of this node's reach, a reset runs every child twice"))?;
+    }
+    let path = format!("cluster-size?force={}", args.force);
+    simple(&args.at, &hub, &path, &body, |_| format!("the cluster's size is now {}", args.size))
+}
+
+fn row_of(hub: &At) -> Outcome<Option<HubRow>> {
+    Ok(hub.client.get::<Vec<HubRow>>("/v1/hubs")?.into_iter().find(|row| row.name == hub.name))
 }
 
 fn simple(args: &HubArgs, hub: &At, act: &str, body: &Value, words: impl Fn(&str) -> String) -> Outcome {
