@@ -115,6 +115,8 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
         down_child: checkup.down_child.map(|id| id.to_string()),
         unsaved_ms: millis(checkup.unsaved),
         crowded: checkup.crowded,
+        many_forgotten: checkup.many_forgotten,
+        options: layer.local_options(),
         store_failure: store_failure.map(|error| error.to_string()),
         lost_writes: durables.lost_writes().map(|error| error.to_string()),
         overdue_ms: millis(overdue),

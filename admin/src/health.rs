@@ -63,8 +63,7 @@ pub(crate) async fn findings(node: State<NodeHandle>) -> Result<Json<Value>, Api
 }
 
 /// A node's own errors and warnings, as Prometheus text. They bypass the recorder, which cannot delete a series.
-pub(crate) fn as_metric(report: Option<Report>) -> String {
-    let node = report.as_ref().map_or("", |report| &report.health.node);
+pub(crate) fn as_metric(node: &str, report: Option<Report>) -> String {
     let series = |Finding { level, check, hub, cause, .. }| {
         let level = match level {
             Level::Error => "error",
@@ -77,6 +76,9 @@ pub(crate) fn as_metric(report: Option<Report>) -> String {
         let labels = labels.map(|(name, value)| format!("{name}=\"{}\"", escaped(value)));
         Some(format!("process_hub_finding{{{}}} 1\n", labels.join(",")))
     };
-    let lines = BTreeSet::from_iter(check(report.as_slice(), &[], &[]).into_iter().filter_map(series));
+    let silence = report.is_none().then(|| Silence::of_member(node.to_owned()));
+    // The other members export their own findings.
+    let own = check(report.as_slice(), silence.as_slice(), &[]).into_iter().filter(|it| it.check != "unchecked");
+    let lines = BTreeSet::from_iter(own.filter_map(series));
     format!("# TYPE process_hub_finding gauge\n{}\n", String::from_iter(lines))
 }

@@ -34,6 +34,7 @@ mod guard;
 mod health;
 mod idempotency;
 mod inbox;
+mod instances;
 mod large;
 #[cfg(feature = "signals")]
 mod leaving;

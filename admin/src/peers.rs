@@ -1,5 +1,5 @@
-//! Asks other nodes for their reports, their calls and work, and their failed handovers. The requests take the cluster's own
-//! links, so they need no store, quorum or admin address.
+//! Asks other nodes for their reports, their calls and work, their instances and their failed handovers. The requests take
+//! the cluster's own links, so they need no store, quorum or admin address.
 
 use std::time::Duration;
 
@@ -11,13 +11,14 @@ use process_hub_durable::DurableHub;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::{checkup, steer};
+use crate::{checkup, instances, steer};
 
 /// The services. All answer in JSON. An embedded node's `Links` fails the calls to names that begin with `admin.`.
 pub(crate) const REPORT: &str = "admin.report";
 pub(crate) const TRAFFIC: &str = "admin.traffic";
 pub(crate) const WORK: &str = "admin.work";
 pub(crate) const HANDOVER: &str = "admin.handover";
+pub(crate) const INSTANCE: &str = "admin.instance";
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a question about one child, whose answer only adds a detail.
@@ -44,6 +45,13 @@ pub fn answer_peers(node: &NodeHandle) {
             layer.spawn(async move {
                 let failed = steer::handover_failed_here(&hub, &id).await;
                 responder.send(serde_json::to_vec(&failed).unwrap_or_default().into());
+            });
+        });
+        layer.serve(INSTANCE, |layer, id, responder| {
+            let hub = layer.hub().clone();
+            layer.spawn(async move {
+                let instance = instances::here(&hub, &id).await;
+                responder.send(serde_json::to_vec(&instance).unwrap_or_default().into());
             });
         });
         layer.serve(REPORT, |layer, _, responder| {

@@ -100,7 +100,7 @@ async fn metrics(State(node): State<NodeHandle>, Extension(render): Extension<Me
     );
     let mut text = without_forgotten(&render(), &node);
     if text.contains("process_hub_") {
-        text.insert_str(0, &health::as_metric(report.ok().and_then(Result::ok)));
+        text.insert_str(0, &health::as_metric(node.member().node.as_str(), report.ok().and_then(Result::ok)));
     }
     ([(CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text)
 }

@@ -240,6 +240,7 @@ pub(crate) async fn explain(
     let why = hub.operator().explain(&id).await?;
     let mut row = explanation(&hub, &why);
     row.obstacles.splice(0..0, handover_failed_elsewhere(&hub, &why).await);
+    crate::instances::add(&hub, &why, &mut row).await;
     Ok(Json(row))
 }
 
@@ -319,6 +320,8 @@ fn explanation(hub: &Hub, why: &Explanation) -> ExplanationRow {
     ExplanationRow {
         avoided: avoided.collect(),
         served_by: None,
+        instances: Default::default(),
+        unchecked: Vec::new(),
         id: why.id.to_string(),
         rule: rule(&why.rule),
         owners: names(&why.owners),

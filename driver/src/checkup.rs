@@ -5,6 +5,7 @@ use std::ops::Range;
 use std::time::{Duration, SystemTime};
 
 use process_hub_core::id::{Addr, ChildId, HubId, NodeId};
+use serde::{Deserialize, Serialize};
 
 /// The condition of a node. Returned by [`NodeHandle::checkup`](crate::NodeHandle::checkup). All counts are totals
 /// since the node started.
@@ -33,6 +34,21 @@ pub struct Checkup {
     pub hubs: Vec<HubCheckup>,
 }
 
+/// The condition of one instance.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct InstanceCheckup {
+    /// Whether the child's `start` has yet to return.
+    pub starting: bool,
+    /// The time since the node first saw the running callback. `None` if no callback runs.
+    pub callback_seconds: Option<u32>,
+    /// Whether that callback is old enough for a finding.
+    pub hangs: bool,
+    /// How many messages are queued.
+    pub mailbox: usize,
+}
+
 /// The condition of one hub on one node.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
@@ -55,6 +71,8 @@ pub struct HubCheckup {
     pub unsaved: Duration,
     /// A warning that includes a remedy, if the number of nodes that the hub remembers is close to a limit.
     pub crowded: Option<String>,
+    /// The number of forgotten node names, if a new node can be ready before it has fetched them all.
+    pub many_forgotten: Option<usize>,
     /// The nodes that are not known to speak this release's protocol: members that announce an older one, and nodes
     /// that are down and have not been forgotten.
     pub older_nodes: Vec<NodeId>,

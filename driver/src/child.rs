@@ -1,7 +1,10 @@
 //! The trait that users implement: a child, as a typed server with asynchronous callbacks.
 
+use std::any::TypeId;
 use std::fmt;
 use std::future::Future;
+use std::pin::Pin;
+use std::task::{self, Poll};
 use std::time::Duration;
 
 use process_hub_core::StopReason;
@@ -140,7 +143,7 @@ pub trait Child: Sized + Send + 'static {
         ctx: &mut Context<Self>,
     ) -> impl Future<Output = Result<Option<State>, ChildError>> + Send {
         let _ = ctx;
-        async { Ok(None) }
+        NoState
     }
 
     /// Takes over the predecessor's state, after [`Child::start`] and before any message. Default: returns an error.
@@ -172,6 +175,25 @@ pub trait Child: Sized + Send + 'static {
         let _ = (cause, ctx);
         async {}
     }
+}
+
+/// The future of the default [`Child::prepare_handover`].
+struct NoState;
+
+impl Future for NoState {
+    type Output = Result<Option<State>, ChildError>;
+
+    fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<Self::Output> {
+        Poll::Ready(Ok(None))
+    }
+}
+
+/// Whether a kind overrides [`Child::prepare_handover`]. The type of the returned future shows that without a call.
+pub(crate) fn has_handover<C: Child>() -> bool {
+    fn future_of<C: Child, F: 'static>(_: impl FnOnce(&'static mut C, &'static mut Context<C>) -> F) -> TypeId {
+        TypeId::of::<F>()
+    }
+    future_of(C::prepare_handover) != TypeId::of::<NoState>()
 }
 
 /// Why an instance starts, judging by the part of the child's history that this node has seen.

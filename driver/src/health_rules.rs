@@ -39,6 +39,10 @@ impl HealthRules {
         self.limits.iter().filter_map(|(kind, failures)| Some((Kind::new(*kind).ok()?, *failures))).collect()
     }
 
+    pub(crate) fn has_precondition(&self, kind: &Kind) -> bool {
+        self.preconditions.contains_key(kind.as_str())
+    }
+
     /// Fails if this node does not meet the precondition of the spec's kind.
     pub(crate) fn check(&self, spec: &ChildSpec) -> Result<(), SmolStr> {
         let Some(check) = self.preconditions.get(spec.kind.as_str()) else { return Ok(()) };

@@ -1,6 +1,7 @@
 //! The interface for crates that build on a hub, such as `process-hub-durable`. Programs do not need it.
 
 use std::any::Any;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -16,6 +17,8 @@ use process_hub_core::{NotReady, Time};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+#[doc(hidden)]
+pub use crate::checkup::InstanceCheckup;
 use crate::child::ChildError;
 use crate::codec::{self, CodecError};
 #[doc(hidden)]
@@ -207,6 +210,46 @@ impl Layer {
         let (answer, checkup) = tokio::sync::oneshot::channel();
         self.0.commands().send(crate::shared::Command::Checkup { answer }).await.ok()?;
         checkup.await.ok()?.hubs.into_iter().find(|hub| hub.id == *self.0.id())
+    }
+
+    /// The condition of this node's instance with this sequence number.
+    #[doc(hidden)]
+    pub async fn instance(&self, sequence: u64) -> Option<InstanceCheckup> {
+        let (answer, instance) = tokio::sync::oneshot::channel();
+        self.0.commands().send(Command::Instance { hub: self.0.id().clone(), sequence, answer }).await.ok()?;
+        crate::shared::answered(self.0.commands(), instance).await.ok()?
+    }
+
+    /// The builder's options that should be equal on all nodes, and that nodes do not compare when they meet.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn local_options(&self) -> BTreeMap<String, String> {
+        let shared = self.0.shared();
+        let or_unset = |value: Option<String>| value.unwrap_or_else(|| "unset".to_owned());
+        let is_set = |is_set: bool| or_unset(is_set.then(|| "set".to_owned()));
+        let mut options = BTreeMap::from([
+            ("kinds".to_owned(), shared.kinds.known()),
+            ("startup_nodes".to_owned(), shared.startup_nodes.to_string()),
+            ("HubBuilder::distribution".to_owned(), is_set(shared.distributor.is_some())),
+        ]);
+        let limits = shared.health.limits();
+        for kind in shared.kinds.names() {
+            let delay = shared.takeover_delays.get(kind.as_str()).map(|delay| format!("{delay:?}"));
+            options.insert(format!("takeover_delay of {kind}"), or_unset(delay));
+            options.insert(format!("move_after_failures of {kind}"), or_unset(limits.get(kind).map(u32::to_string)));
+            options.insert(format!("precondition of {kind}"), is_set(shared.health.has_precondition(kind)));
+        }
+        options
+    }
+
+    /// Reports a symptom for the span `lasts`, and logs the symptom at growing intervals.
+    #[doc(hidden)]
+    pub fn warn(&self, lasts: Duration, symptom: Symptom) {
+        if self.vitals().should_log(self.now(), &symptom) {
+            let Symptom { check, message: problem, remedy, .. } = &symptom;
+            tracing::warn!(hub = %self.0.id(), check, problem, remedy, "a health check fails");
+        }
+        self.vitals().report(self.now(), lasts, symptom);
     }
 
     /// The recent calls and failures of the hub on this node.

@@ -49,10 +49,12 @@ mod shortcuts;
 mod spans;
 mod start_cause;
 mod starts;
+mod static_children;
 mod steering;
 mod streamed_replies;
 mod subscriptions;
 mod support;
+mod symptoms;
 mod takeover_delay;
 
 /// The size of a test: `small` in `cargo test`, and `long` with `SIM_LONG=1`.

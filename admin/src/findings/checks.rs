@@ -33,6 +33,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
     identities(nodes, cluster);
     versions(nodes, cluster);
     clocks(nodes, cluster);
+    options(nodes, &mut findings);
     for node in nodes {
         let name = Some(node.health.node.as_str());
         let about = &mut findings.about(None, name);
@@ -43,7 +44,7 @@ pub fn check(nodes: &[Report], silent: &[Silence], without_admin: &[String]) -> 
                 process(node, checkup, about);
             }
             None => about.add(
-                Note,
+                Warning,
                 "old_release",
                 "the release does not report its certificate, disk and flags",
                 "upgrade the node, and check again",
@@ -72,7 +73,7 @@ fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], abou
     }
     if !unchecked.is_empty() {
         about.add(
-            Note,
+            Warning,
             "unchecked",
             format!("the stores, certificates, disks and flags of {} were not checked", list(unchecked)),
             "name their admin APIs: process-hub doctor ADDRESS...; or add --all if they have the same port",
@@ -136,6 +137,22 @@ fn versions(nodes: &[Report], about: &mut About<'_>) {
             format!("the features of protocol {highest} are off, for the sake of {}", list(older)),
             "once you rule out going back, upgrade them and drop --max-protocol",
         );
+    }
+}
+
+/// Compares each option among the nodes that report it. A node reports no options for a kind that it lacks.
+fn options(nodes: &[Report], findings: &mut Findings) {
+    let hubs = nodes.iter().filter_map(|node| node.checkup.as_ref()).flat_map(|checkup| &checkup.hubs);
+    for (hub, name) in BTreeSet::from_iter(hubs.flat_map(|(hub, own)| own.options.keys().map(move |it| (hub, it)))) {
+        let values = grouped(nodes, |node| Some(node.checkup.as_ref()?.hubs.get(hub)?.options.get(name)?));
+        if values.len() > 1 {
+            let (level, check, remedy) = match name.as_str() {
+                "kinds" => (Note, "kinds_differ", "let ordinary children require a label of the nodes with their kind"),
+                _ => (Warning, "options_differ", "give all nodes the same value"),
+            };
+            let message = format!("the nodes differ in {name}: {}", describe(&values));
+            findings.about(Some(hub), None).add(level, check, message, remedy);
+        }
     }
 }
 

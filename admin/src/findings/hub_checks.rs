@@ -16,8 +16,11 @@ const UNSAVED_MS: u64 = 10_000;
 pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut About<'_>) {
     let HubReport { row, settings, steering } = hub;
     let effective = |name| settings.as_ref()?.effective.get(name);
-    // The name of a custom partition strategy does not parse, so the check of the strategy is skipped for it.
     let partition = effective("partition").and_then(|text| text.parse::<Partition>().ok());
+    if let Some(name) = effective("partition").filter(|_| partition.is_none()) {
+        let message = format!("the partition strategy `{name}` is not built in, and was not checked");
+        about.add(Note, "unchecked_strategy", message, "make sure that only one side of a partition can serve");
+    }
     let own = node.checkup.as_ref().and_then(|it| Some((it, it.hubs.get(&row.name)?)));
     // Durable children lose nothing in a move, a partition or a stop of all nodes.
     let is_all_durable = own.is_some_and(|(_, own)| own.shards > 0 && row.children <= own.shards);
@@ -36,6 +39,7 @@ pub(super) fn check(all: &[Report], node: &Report, hub: &HubReport, about: &mut 
         && effective("redundancy").is_some_and(|it| it == "singularity")
         && row.nodes.len() > 1
         && !has_programs
+        && own.is_none_or(|(_, own)| own.symptoms.iter().all(|it| it.check != "handover_unused"))
         && !is_all_durable
     {
         let message = "ordinary children lose their state whenever they move, as in each rolling restart";
@@ -236,6 +240,11 @@ fn condition(own: &HubCheckupRow, about: &mut About<'_>) {
 }
 
 fn history(own: &HubCheckupRow, about: &mut About<'_>) {
+    if let Some(count) = own.many_forgotten {
+        let message = format!("a new node may be ready before it knows all {count} forgotten names");
+        let remedy = "erase the disks of forgotten nodes, which could bring stopped children back; reuse node names";
+        about.add(Note, "many_forgotten", message, remedy);
+    }
     for (check, count, text, remedy) in [
         ("past_locks", own.locks, "losses of the quorum", "the log lines `the hub is locked` name the causes"),
         (

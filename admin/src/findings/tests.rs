@@ -79,9 +79,9 @@ fn nodes_are_checked() {
         (json!({"members.1.state": "left"}), ""),
         (json!({"members.1.protocol": 3}), "note old_protocol"),
         (json!({"health.cluster": "other"}), "error other_cluster"),
-        (json!({"health.node": "n2"}), "error same_name, note unchecked"),
+        (json!({"health.node": "n2"}), "error same_name, warning unchecked"),
         (json!({"checkup.version": "1.1.0"}), "warning mixed_versions"),
-        (json!({"checkup": null, "settings": null, "steering": null}), "warning mixed_versions, note old_release"),
+        (json!({"checkup": null, "settings": null, "steering": null}), "warning mixed_versions, warning old_release"),
         (json!({"ahead": [6_000, 6_010]}), "warning clocks_differ"),
         (json!({"ahead": [-6_010, -6_000]}), "warning clocks_differ"),
         (json!({"ahead": [0, 9_000]}), ""),
@@ -97,9 +97,16 @@ fn nodes_are_checked() {
         (json!({"checkup.silent_address": "10.0.0.4:7401"}), ""),
         (json!({"checkup.timeout_factor": 2}), ""),
         (json!({"checkup.timeout_factor": 3}), "warning overloaded"),
+        (json!({"checkup.hubs.h.many_forgotten": 1_025}), "note many_forgotten"),
         (json!({"checkup.stalls": 1}), "note stalls"),
         (json!({"checkup.blocked_children": 1}), "warning blocked_children"),
     ]);
+}
+
+#[test]
+fn a_node_without_a_report_exports_a_finding() {
+    let metric = crate::health::as_metric("n1", None);
+    assert!(metric.contains(r#"node="n1",hub="",level="error",check="no_answer""#), "{metric}");
 }
 
 #[test]
@@ -155,7 +162,7 @@ fn strategies_are_checked() {
         (partition("static:2:startup-confirm"), ""),
         (partition("dynamic:50"), "warning weak_quorum"),
         (partition("dynamic:51"), "note weak_quorum"),
-        (partition("custom Zones"), ""),
+        (partition("custom Zones"), "note unchecked_strategy"),
         (json!({"settings.effective.migration": "cold"}), "note no_handover"),
         (json!({"settings.effective.migration": "cold", "settings.effective.redundancy": "replication:2"}), ""),
         (json!({"checkup.data_dir": false}), "warning no_data_dir"),
@@ -312,7 +319,7 @@ fn a_lone_node_beside_a_silent_address_gets_a_warning() {
 fn equal_findings_merge_and_errors_come_first() {
     let nodes = ["n1", "n2"].map(|name| node(name, &json!({"steering.paused": true})));
     let findings = check(&nodes, &[Silence::of_member("n4".to_owned())], &[]);
-    assert_eq!(names(&findings), "error no_answer, warning paused, note unchecked");
+    assert_eq!(names(&findings), "error no_answer, warning paused, warning unchecked");
     assert_eq!((list(&findings[1].nodes).as_str(), findings[1].hub.as_deref()), ("n1, n2", Some("h")));
     assert!(findings[2].message.contains("of n3 were"), "{findings:#?}");
     assert_eq!(list((0..10).map(|n| n.to_string())), "0, 1, 2, 3, 4, 5, 6, 7 and 2 more");

@@ -37,7 +37,7 @@ fn symptoms(all: &[Report], own: &HubCheckupRow, about: &mut About<'_>) {
         let level = match symptom.check.as_str() {
             "store_failing" if down.is_some_and(|down| down.cause == symptom.cause) => continue,
             "store_down" | "store_failing" | "record_full" | "record_unreadable" | "kill_unfinished" => Error,
-            "program_ruled_out" => Error,
+            "program_ruled_out" | "static_child_failing" => Error,
             "reindexing" => Note,
             _ => Warning,
         };

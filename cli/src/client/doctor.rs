@@ -52,10 +52,12 @@ pub(crate) fn doctor(args: &DoctorArgs) -> Outcome {
 /// Adds the reports that one node collects over its links. Returns the members that have not answered it, and
 /// those without an admin service.
 fn add_peers(client: &Client, nodes: &mut Vec<Report>) -> Outcome<(Vec<String>, Vec<String>)> {
+    let asked = SystemTime::now();
     let Reports { reports, silent, without_admin } = if_served(client.get("/v1/checkup/all"))?.unwrap_or_default();
-    // Behind a load balancer, another node may have answered, whose clock is unknown.
+    // Behind a load balancer, another node may have answered, whose clock only this request bounds.
     let collector = reports.first().and_then(|first| nodes.iter().find(|node| node.health.node == first.health.node));
     let offset = collector.and_then(|node| node.ahead_ms);
+    let offset = offset.or_else(|| Some(reports.first()?.checkup.as_ref()?.ahead_ms(asked)));
     nodes.extend(reports.into_iter().map(|report| {
         let ahead_ms = report.ahead_ms.zip(offset).map(|(own, by)| [0, 1].map(|at| own[at].saturating_add(by[at])));
         Report { ahead_ms, ..report }

@@ -2,6 +2,7 @@
 
 use std::cell::LazyCell;
 
+use driver::layer::InstanceCheckup;
 use serde_json::Value;
 
 use super::http::segment;
@@ -54,9 +55,15 @@ pub(crate) fn explain(args: &ExplainArgs) -> Outcome {
     } else {
         table::print(&rows);
     }
-    match why.obstacles.as_slice() {
-        [] => line("it is where it belongs"),
-        several => several.iter().for_each(|obstacle| line(format_args!("in the way: {}", obstacle_words(obstacle)))),
+    why.instances.iter().for_each(|(node, it)| line(format_args!("on {node}, {}", instance_words(it))));
+    for node in &why.unchecked {
+        line(format_args!("{node} has not reported on the child's callback and mailbox"));
+    }
+    for obstacle in &why.obstacles {
+        line(format_args!("in the way: {}", obstacle_words(&why, obstacle)));
+    }
+    if why.obstacles.is_empty() && why.instances.values().all(|it| !it.hangs) {
+        line("it is where it belongs");
     }
     Ok(())
 }
@@ -73,7 +80,8 @@ pub(super) fn why_late(hub: &At, children: &[NewChild], errors: &[FailureRow]) -
         let why: ExplanationRow = hub.get(&format!("/children/{}/explain", segment(&child.id))).ok()?;
         let obstacle = why.obstacles.first()?;
         let lacking = why.owners.iter().find_map(|node| Some((node, missing(node, programs::name_of(child)?)?)));
-        let cause = lacking.map_or_else(|| obstacle_words(obstacle), |(node, it)| format!("on {node}, {}", it.message));
+        let cause =
+            lacking.map_or_else(|| obstacle_words(&why, obstacle), |(node, it)| format!("on {node}, {}", it.message));
         let mut text = format!("{} stays declared, and waits: {cause}", child.id);
         if matches!(obstacle, ObstacleRow::NoOwner) && !child.requires.is_empty() {
             text += &format!(" ({})", child.requires.join(", "));
@@ -116,7 +124,18 @@ fn rule(rule: &RuleRow) -> String {
     }
 }
 
-fn obstacle_words(obstacle: &ObstacleRow) -> String {
+fn instance_words(instance: &InstanceCheckup) -> String {
+    let callback = if instance.starting { "the start" } else { "a callback" };
+    let work = match instance.callback_seconds {
+        Some(seconds) if instance.hangs => format!("{callback} hangs: it has run for {seconds} s"),
+        Some(seconds) => format!("{callback} has run for {seconds} s"),
+        None => "no callback runs".to_owned(),
+    };
+    format!("{work}; messages in the mailbox: {}", instance.mailbox)
+}
+
+fn obstacle_words(why: &ExplanationRow, obstacle: &ObstacleRow) -> String {
+    let is_starting = |node| why.instances.get(node).is_some_and(|it| it.starting && it.callback_seconds.is_some());
     match obstacle {
         ObstacleRow::NoOwner => "no eligible node is up and has its required labels".to_owned(),
         ObstacleRow::ViewIncomplete { nodes, takeover_ms } => {
@@ -138,6 +157,7 @@ fn obstacle_words(obstacle: &ObstacleRow) -> String {
         }
         ObstacleRow::Queued => "it waits until fewer children are moving".to_owned(),
         ObstacleRow::Locked => "the hub is locked on this node: process-hub hubs says why".to_owned(),
+        ObstacleRow::Starting { node } if is_starting(node) => format!("its start on {node} has not returned"),
         ObstacleRow::Starting { node } => format!("{node} has yet to start it"),
         ObstacleRow::Failed { node, reason } => format!("it failed on {node}: {reason}"),
         ObstacleRow::HandoverFailed { node, reason } => {

@@ -30,6 +30,7 @@ mod files;
 mod finding;
 mod gateway;
 mod generated;
+mod health;
 mod inbox;
 mod manual;
 mod metrics;

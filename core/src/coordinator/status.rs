@@ -113,6 +113,13 @@ impl Hub {
         self.presence.crowded(topology!(self), &self.registry)
     }
 
+    /// The number of forgotten names, if a new node needs several comparisons to fetch them.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn many_forgotten(&self) -> Option<usize> {
+        self.presence.incarnations().many_forgotten()
+    }
+
     /// The nodes that the hub has had and no operator has forgotten. Those that are down may return with any release.
     pub fn remembered_nodes(&self) -> impl Iterator<Item = &NodeId> {
         self.presence.incarnations().names()

@@ -167,6 +167,10 @@ impl Incarnations {
         self.names.len() + self.forgotten.len()
     }
 
+    pub(crate) fn many_forgotten(&self) -> Option<usize> {
+        Some(self.forgotten.len()).filter(|count| *count > FORGOTTEN_WINDOW)
+    }
+
     fn is_full(&self) -> bool {
         self.count() >= MAX_NAMES
     }

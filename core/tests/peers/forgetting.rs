@@ -122,6 +122,7 @@ fn more_names_than_a_message_holds_come_and_go() {
             let (lives, open) = (hub.registry().lives(), if round == 0 { PODS } else { round + 1 });
             assert!((open..=round + 1 + 256).contains(&lives), "round {round}: {lives}");
             assert_eq!(hub.crowded(), None, "round {round}");
+            assert_eq!(hub.many_forgotten(), Some((round + 1) * PODS).filter(|names| *names > 1_024));
         }
     }
 

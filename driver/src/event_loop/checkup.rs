@@ -8,7 +8,16 @@ use crate::checkup::{Checkup, HubCheckup};
 use crate::event_loop::Driver;
 
 impl Driver {
-    pub(super) fn checkup(&self, now: Time) -> Checkup {
+    /// Runs the health checks that are due.
+    pub(super) fn check_health(&mut self, now: Time) {
+        self.children.inspect(now, &self.node);
+        if self.missing_peers.next <= now {
+            self.check_peers(now);
+        }
+    }
+
+    pub(super) fn checkup(&mut self, now: Time) -> Checkup {
+        self.check_peers(now);
         Checkup {
             clock: SystemTime::UNIX_EPOCH + Duration::from_millis(self.shared.runtime.wall_clock_ms()),
             certificate: self.dialler.certificate_validity(),
@@ -38,6 +47,7 @@ impl Driver {
             down_child: down_child.cloned(),
             unsaved: saves.map_or(Duration::ZERO, |saves| saves.unsaved),
             crowded: hub.crowded().map(|crowded| crowded.to_string()),
+            many_forgotten: hub.many_forgotten(),
             older_nodes: older.map(|(node, _)| node.clone()).collect(),
             protocols,
         }

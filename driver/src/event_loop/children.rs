@@ -1,5 +1,7 @@
 //! The driver's table of the instances on this node.
 
+mod inspection;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,6 +43,7 @@ struct Local {
     routed: IdMap<u64, ChildId>,
     blocked: Blocked,
     takeovers: Takeovers,
+    inspection: inspection::Inspection,
 }
 
 #[derive(Debug)]
@@ -113,8 +116,8 @@ impl Children {
 
     pub(crate) fn open(&mut self, hub: Hub) {
         let hooks = Dispatcher::open(hub.clone());
-        let (instances, routed, blocked, takeovers) = Default::default();
-        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers });
+        let (instances, routed, blocked, takeovers, inspection) = Default::default();
+        self.hubs.insert(hub.id().clone(), Local { hub, hooks, instances, routed, blocked, takeovers, inspection });
     }
 
     pub(crate) fn hub(&self, id: &HubId) -> Option<&Hub> {
@@ -266,12 +269,19 @@ impl Children {
 
     /// Puts a message into an instance's mailbox. If the mailbox is full or the instance is gone, returns the call's
     /// key.
-    pub(crate) fn deliver(&mut self, hub: &HubId, sequence: u64, envelope: Envelope) -> Result<(), Option<CallKey>> {
+    pub(crate) fn deliver(
+        &mut self,
+        hub: &HubId,
+        id: &ChildId,
+        sequence: u64,
+        envelope: Envelope,
+    ) -> Result<(), Option<CallKey>> {
         let Some(local) = self.hubs.get_mut(hub) else { return Err(envelope.call) };
         let capacity = local.hub.shared().node.mailbox_capacity;
         let Some(instance) = local.instances.get(&sequence) else { return Err(envelope.call) };
         let waker = instance.mailbox.push(envelope, capacity).map_err(|refused| {
             local.hub.shared().node.stats.mailbox_full.one();
+            local.inspection.full.insert(instance.kind, id.clone());
             refused.call
         })?;
         self.wakeups.delivered(waker, capacity);

@@ -65,7 +65,9 @@ impl Driver {
                 if let Some((core, counter)) = self.node.hub(&hub).zip(self.children.token_counter(&hub, sequence))
                     && !self.is_stateless(&hub, &id)
                 {
-                    self.journal.stopping(core, &id, why, counter);
+                    let loses_state =
+                        why == StopReason::Moved && self.children.moves_without_its_state(core.config(), sequence);
+                    self.journal.stopping(core, &id, why, counter, loses_state);
                 }
                 self.children.stop(&hub, id, sequence, why, now, deadline);
             }
@@ -76,9 +78,9 @@ impl Driver {
                     Layer::of(hub).service_called(&id, call, payload, trace);
                 }
             }
-            Effect::Deliver { hub, sequence, call, payload, .. } => {
+            Effect::Deliver { hub, id, sequence, call, payload } => {
                 let envelope = Envelope { payload, call, trace: self.next_trace.take(), shortcut: None };
-                if let Err(Some(call)) = self.children.deliver(&hub, sequence, envelope) {
+                if let Err(Some(call)) = self.children.deliver(&hub, &id, sequence, envelope) {
                     let event = ChildEvent::Refused { call };
                     self.follow_ups.push_back(Input::Child { hub, sequence, event });
                 } else if self.recorder.is_none() {
@@ -234,6 +236,7 @@ impl Driver {
                 changed
             });
         }
+        self.check_peers(now);
         self.emit(id, || HubEvent::View(members));
     }
 

@@ -18,6 +18,7 @@ mod links;
 #[cfg(feature = "metrics")]
 mod measure;
 mod mismatches;
+mod missing_peers;
 mod name_conflict;
 mod persisting;
 mod quorum;
@@ -132,6 +133,7 @@ struct Driver {
     leave_losses: LeaveLosses,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
+    missing_peers: missing_peers::MissingPeers,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
     search_log: search::SearchLog,
@@ -203,6 +205,7 @@ impl Driver {
             persister: None,
             leave_losses: LeaveLosses::default(),
             mismatches: Mismatches::default(),
+            missing_peers: Default::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
             search_log: search::SearchLog::default(),
@@ -284,6 +287,7 @@ impl Driver {
         self.journal.look(now, &self.node, &self.children);
         #[cfg(feature = "metrics")]
         self.measure_if_due(now);
+        self.check_health(now);
         self.check_mismatches(now);
         self.check_settings(now);
         self.check_quorums(now);
@@ -433,6 +437,7 @@ impl Driver {
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
+            Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),
             Command::Save { hub, answer } => self.save(now, hub, answer),
             Command::Open { hub, answer } => self.open(now, hub, answer),
             Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),

@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use crate::event_loop::inbox::Inbox;
 use crate::log_backoff::Trouble;
 use crate::runtime::AnyRuntime;
-use crate::saved::{StateWrite, Store, WriteResult};
+use crate::saved::{SavedStateStore, StateWrite, Store, WriteResult};
 
 const LOG: &str = "process_hub::driver::persisting";
 
@@ -46,6 +46,10 @@ impl Persister {
     pub(super) fn new(store: Store, results: mpsc::UnboundedSender<WriteResult>) -> Option<Self> {
         store.0.states()?;
         Some(Self { store, results, unconfirmed: BTreeMap::new(), troubles: BTreeMap::new() })
+    }
+
+    pub(super) fn states(&self) -> Option<&dyn SavedStateStore> {
+        self.store.0.states()
     }
 
     /// Loads the saved state of a hub that the node `me` is about to open, as an `Input::Disk` for the core.

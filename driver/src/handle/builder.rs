@@ -7,7 +7,6 @@ use std::time::Duration;
 
 use process_hub_core::config::{HubConfig, Partition};
 use process_hub_core::hook::HookKind;
-use process_hub_core::request::{ChildFailure, Failure};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{NotReady, Phase};
 use tokio::sync::{broadcast, oneshot};
@@ -30,8 +29,6 @@ use crate::watch;
 
 /// How many events a slow receiver may be behind before it misses some.
 const EVENT_CAPACITY: usize = 4_096;
-
-const COUNT_NODES_EVERY: Duration = Duration::from_millis(100);
 
 /// Configures a hub: register kinds, then start it.
 #[derive(Debug)]
@@ -161,7 +158,7 @@ impl HubBuilder {
     }
 
     /// Starts these children once this node has joined the hub and the hub has its quorum. Existing children are left
-    /// alone, so every node can list the same ones. Failures are logged and reported as hook events.
+    /// alone, so every node can list the same ones. A failed start is reported, and repeated after 1 to 30 s.
     ///
     /// A node without addresses to join assumes that it is the first node and starts these children at once, unless
     /// [`NodeOptions::awaits_others`](crate::NodeOptions::awaits_others) is set.
@@ -280,45 +277,10 @@ impl HubBuilder {
             let _ = opened_tx.send(opened);
             let _ = over.await;
             if is_open && !children.is_empty() {
-                start_static(task_hub, children, min_nodes).await;
+                let _ = super::static_children::start(task_hub, children, min_nodes).await;
             }
         }));
         outcome.await.map_err(|_| Closed)??;
         Ok(hub)
-    }
-}
-
-/// Starts a hub's static children that do not exist yet.
-async fn start_static(hub: Hub, children: Vec<ChildSpec>, min_nodes: usize) {
-    if hub.joined().await.is_err() {
-        return;
-    }
-    if hub.members().len() < min_nodes {
-        tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
-    }
-    while hub.members().len() < min_nodes {
-        hub.runtime().sleep_until(hub.runtime().now() + COUNT_NODES_EVERY).await;
-        if !hub.is_alive() {
-            return;
-        }
-    }
-    let start = hub.start_children(children).check_existing(false).wait_for_quorum(true);
-    let started = start.disable_logging(true).await;
-    match started {
-        Ok(result) => {
-            for failure @ Failure { id, reason, .. } in &result.errors {
-                match reason {
-                    // These are not errors: other nodes start the same static children.
-                    ChildFailure::AlreadyStarted | ChildFailure::Superseded => {}
-                    ChildFailure::Timeout => super::start::log_failure(&hub, failure, false),
-                    _ => {
-                        tracing::error!(hub = %hub.id(), %id, reason = reason.to_string(), "a static child does not run")
-                    }
-                }
-            }
-        }
-        Err(error) => {
-            tracing::error!(hub = %hub.id(), error = error.to_string(), "the static children were not started")
-        }
     }
 }

@@ -19,6 +19,7 @@ mod raw_ref;
 mod readiness;
 mod save;
 mod start;
+mod static_children;
 mod stop;
 
 pub use builder::HubBuilder;

@@ -19,6 +19,7 @@ use crate::events::HubEvent;
 use crate::hooks::table::discard;
 use crate::hooks::{Act, AnyEvent, HookHandler};
 use crate::instance::{caught, yield_now};
+use crate::layer::Symptom;
 use crate::runtime::BoxFuture;
 use crate::shared::Hub;
 
@@ -27,6 +28,8 @@ pub(super) const ROOM: usize = 65_536;
 /// The time limit for running all alter handlers on one spec, queueing included. After that, the core stops waiting for
 /// the altered spec.
 const ALTER_LIMIT: Duration = Duration::from_secs(5);
+/// How long a skipped handler stays a finding.
+const SKIP_LASTS: Duration = Duration::from_secs(600);
 
 /// An instance that starts once the handlers have run.
 #[derive(Debug)]
@@ -94,6 +97,7 @@ impl Queue {
     /// Counts a dropped job, and logs once per overflow.
     pub(super) fn note_dropped(&self) {
         self.hub.shared().node.stats.hook_events_dropped.one();
+        report_skip(&self.hub, "the queue is full", "hook events are dropped, and children start unaltered");
         if !self.is_full.swap(true, Ordering::Relaxed) {
             tracing::error!(
                 hub = %self.hub.id(),
@@ -152,6 +156,7 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
         let now = hub.runtime().now();
         if now >= until {
             hub.shared().node.stats.hook_events_dropped.one();
+            report_unaltered(hub, &spec, handler, "earlier handlers were too slow");
             if !std::mem::replace(is_late, true) {
                 tracing::error!(hub = %hub.id(), "handlers are too slow: children start unaltered");
             }
@@ -170,6 +175,7 @@ async fn alter(hub: &Hub, instance: &NewInstance, until: Time, is_late: &mut boo
             }
             Err(why) => why,
         };
+        report_unaltered(hub, &spec, handler, &why);
         report(hub, HookKind::ChildDataAlter, handler, why);
     }
     discard(handlers);
@@ -201,6 +207,17 @@ async fn run<T>(hub: &Hub, limit: Duration, begin: impl FnOnce() -> BoxFuture<T>
     // Dropping an aborted handler also runs user code, which may panic.
     let dropped = caught(|| drop(future.take())).map_err(noted);
     ended.and_then(|value| dropped.map(|()| value))
+}
+
+fn report_unaltered(hub: &Hub, spec: &ChildSpec, handler: &HookHandler, why: &str) {
+    let message = format!("{} starts without the changes of the handler `{}`: {why}", spec.id, handler.id);
+    report_skip(hub, "a spec is not altered", &message);
+}
+
+fn report_skip(hub: &Hub, cause: &str, message: &str) {
+    let remedy = "mend the slow or failing handler, then stop and start the children that need its changes";
+    let symptom = Symptom::new("handler_skipped", cause, message, remedy);
+    hub.shared().timing.vitals.report(hub.runtime().now(), SKIP_LASTS, symptom);
 }
 
 fn report(hub: &Hub, kind: HookKind, handler: &HookHandler, why: SmolStr) {

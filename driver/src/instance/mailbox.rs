@@ -14,6 +14,7 @@ use process_hub_core::{CallKey, StateUse, StopReason, Time};
 use crate::direct::message::{AnyCall, AnyCast};
 use crate::direct::remote::SharedShortcut;
 use crate::instance::caught;
+use crate::instance::progress::Progress;
 
 /// After this many direct casts (one-way messages from the same node) to one mailbox, the sender yields, so that the
 /// child gets a chance to run even if both share a thread.
@@ -78,6 +79,7 @@ pub(crate) struct Mailbox {
     state: Mutex<State>,
     // Checked before each poll of a callback, so it is kept outside the lock.
     killed: AtomicBool,
+    pub(crate) progress: Progress,
 }
 
 #[derive(Debug, Default)]
@@ -237,6 +239,11 @@ impl Mailbox {
     /// Whether the instance was killed.
     pub(crate) fn is_killed(&self) -> bool {
         self.killed.load(Ordering::Acquire)
+    }
+
+    /// How many messages are queued.
+    pub(crate) fn len(&self) -> usize {
+        self.state().queue.len()
     }
 
     /// Takes the queued messages, oldest first. Direct calls go back to their callers, which send them again.

@@ -4,6 +4,7 @@ pub(crate) mod background;
 pub(crate) mod deferral;
 mod handover;
 pub(crate) mod mailbox;
+mod progress;
 pub(crate) mod reply;
 mod spans;
 #[cfg(test)]
@@ -110,6 +111,7 @@ struct Alive<C: Child> {
 /// Starts an instance. If the start fails, reports the failure to the driver and returns `None`.
 async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let Job { hub, spec, sequence, token, role, mailbox, standby, cause } = job;
+    mailbox.progress.callback_begins();
     let args = caught(|| codec::decode_args::<C>(&spec.args));
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
@@ -215,7 +217,9 @@ impl<C: Child> Alive<C> {
                     Box::pin(stop(&mut self.child, &mut self.ctx, &self.mailbox, cause)),
                 ),
                 None => {
+                    self.mailbox.progress.callback_ends();
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
+                    self.mailbox.progress.callback_begins();
                     self.last_was_message = matches!(todo, Todo::Inbox(Next::Message(_)));
                     if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }

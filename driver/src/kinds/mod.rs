@@ -30,6 +30,9 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Returns the kind's restart rule, [`Child::RESTART`].
     fn restart(&self) -> Restart;
 
+    /// Whether the kind has its own [`Child::prepare_handover`].
+    fn has_handover(&self) -> bool;
+
     /// The type that implements [`Child`].
     fn child_type(&self) -> TypeId;
 
@@ -53,6 +56,10 @@ impl<C: Child> AnyKind for Typed<C> {
 
     fn restart(&self) -> Restart {
         C::RESTART
+    }
+
+    fn has_handover(&self) -> bool {
+        crate::child::has_handover::<C>()
     }
 
     fn child_type(&self) -> TypeId {
@@ -96,8 +103,12 @@ impl Kinds {
         self.0.keys().take_while(|known| *known != kind).count() as u32
     }
 
+    pub(crate) fn at(&self, position: u32) -> Option<(&Kind, &dyn AnyKind)> {
+        self.0.iter().nth(position as usize).map(|(name, kind)| (name, kind.as_ref()))
+    }
+
     pub(crate) fn child_type(&self, position: u32) -> Option<TypeId> {
-        self.0.values().nth(position as usize).map(|kind| kind.child_type())
+        self.at(position).map(|(_, kind)| kind.child_type())
     }
 
     /// The known kinds, as a list for error messages.

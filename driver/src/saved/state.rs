@@ -24,6 +24,18 @@ pub trait SavedStateStore: Send + Sync {
     /// The writes for one hub must take effect in order. The store may drop a pending write when it receives a newer
     /// write for the same hub.
     fn save_state(&self, write: StateWrite);
+
+    /// The value of [`SavedStateStore::set_last`] from before the node's start. It must not block.
+    fn was_last(&self, hub: &HubId) -> bool {
+        let _ = hub;
+        false
+    }
+
+    /// Records whether all other nodes have left the hub in order. It must not block. With the default, the last node of
+    /// a scale-down reports `peers_missing` after a restart, until an operator forgets the other nodes.
+    fn set_last(&self, hub: &HubId, is_last: bool) {
+        let _ = (hub, is_last);
+    }
 }
 
 /// A request to store a hub's state.

@@ -32,6 +32,8 @@ pub(crate) enum Command {
     LastCopies { answer: oneshot::Sender<Vec<LastCopies>> },
     /// Report the condition of the node.
     Checkup { answer: oneshot::Sender<crate::Checkup> },
+    /// Report the condition of an instance.
+    Instance { hub: HubId, sequence: u64, answer: oneshot::Sender<Option<crate::checkup::InstanceCheckup>> },
     /// Send a datagram to another node.
     #[cfg(feature = "streams")]
     Datagram { hub: HubId, to: process_hub_core::id::NodeId, payload: bytes::Bytes },

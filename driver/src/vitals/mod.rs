@@ -13,6 +13,8 @@ pub use meter::{Meter, Period, Traffic};
 use process_hub_core::Time;
 use serde::{Deserialize, Serialize};
 
+use crate::log_backoff::Trouble;
+
 /// The longest text of an error that is kept, in characters.
 const LONGEST_TEXT: usize = 600;
 
@@ -26,6 +28,8 @@ struct Inner {
     meters: BTreeMap<String, Arc<Meter>>,
     /// The latest symptom of each check and cause, and when it expires.
     symptoms: BTreeMap<(String, String), (Time, Symptom)>,
+    /// The back-off of the log lines of each check and cause.
+    logged: BTreeMap<(String, String), Trouble>,
 }
 
 /// A failure that operators should see. The admin API decides how grave it is.
@@ -80,6 +84,16 @@ impl Vitals {
         if symptoms.get(&key).is_none_or(|(until, _)| *until <= now + lasts) {
             symptoms.insert(key, (now + lasts, symptom));
         }
+    }
+
+    /// Whether a log line about this symptom is due.
+    pub(crate) fn should_log(&self, now: Time, Symptom { check, cause, .. }: &Symptom) -> bool {
+        lock(&self.0).logged.entry((check.clone(), cause.clone())).or_default().happened(now).is_some()
+    }
+
+    /// Ends the symptoms of a check before they expire.
+    pub(crate) fn withdraw(&self, check: &str) {
+        lock(&self.0).symptoms.retain(|(of, _), _| of != check);
     }
 
     /// The symptoms that have not expired.

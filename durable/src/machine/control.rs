@@ -124,6 +124,11 @@ impl Control {
         Mark::Plain.later().filter(|mark| *mark as u8 <= self.format).last().unwrap_or_default()
     }
 
+    /// Whether a later release has raised the mark beyond those that this release knows.
+    pub(crate) fn has_unknown_mark(&self) -> bool {
+        self.mark().later().next().is_none() && self.format > self.mark() as u8
+    }
+
     pub(crate) fn raise(&mut self, mark: Mark) {
         self.format = self.format.max(mark as u8);
     }

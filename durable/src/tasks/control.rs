@@ -1,8 +1,10 @@
 //! Probes the store: opens it, prepares its rows, and keeps the host's settings in step with the control record.
 
 use std::mem::{Discriminant, discriminant};
+use std::time::Duration;
 
 use driver::core::id::Member;
+use driver::layer::Symptom;
 use driver::{NodeId, Runtime};
 use futures_util::{FutureExt, TryFutureExt};
 
@@ -16,6 +18,9 @@ const LOG: &str = "process_hub_durable::driver::control";
 
 /// How often a change of the control record is tried while other nodes write it too.
 const ATTEMPTS: usize = 8;
+
+/// How long the finding about an old node lasts, unless a probe renews it.
+const OLD_NODE_LASTS: Duration = Duration::from_secs(15);
 
 /// The state of the probes. Its lock is held during their requests, so that these cannot overtake each other.
 pub(super) struct Probing {
@@ -181,6 +186,7 @@ impl DurableLayer {
             break;
         }
         self.warn(probing);
+        probing.controller.control().into_iter().for_each(|control| self.report_old_nodes(control));
         let kinds = &self.state.names[..];
         let has_news = mark > stored || probing.controller.control().is_some_and(|control| control.lacks_kinds(kinds));
         if has_news || probing.controller.is_due(self.now()) || lock(&self.state.health).doubts_writes() {
@@ -194,6 +200,20 @@ impl DurableLayer {
             }
             lock(&self.state.health).wrote_control(written.map(drop));
         }
+    }
+
+    /// Reports the members that have joined with a protocol from before the store's mark.
+    fn report_old_nodes(&self, control: &Control) {
+        let (protocols, needed) = (self.layer.hub().operator().protocols(), control.mark().protocol());
+        let old = Vec::from_iter(protocols.iter().filter(|(_, it)| **it < needed).map(|(node, _)| node.as_str()));
+        let problem = match &old[..] {
+            _ if control.has_unknown_mark() => "a later release than this node's".to_owned(),
+            [] => return,
+            old => format!("protocol {needed}, but these nodes speak an older one: {}", old.join(", ")),
+        };
+        let message = format!("the store is past the point of no return to older releases: it needs {problem}");
+        let remedy = "upgrade or stop those nodes, and remove --max-protocol: an older release refuses sound records";
+        self.layer.warn(OLD_NODE_LASTS, Symptom::new("node_too_old", "the store is newer", &message, remedy));
     }
 
     fn warn(&self, probing: &mut Probing) {

@@ -67,6 +67,17 @@ async fn bloat(url: &str) -> String {
     store.bloat().map(|bloat| bloat.to_string()).unwrap_or_default()
 }
 
+#[tokio::test]
+async fn a_failed_measurement_of_bloat_is_reported() {
+    let Some(server) = Server::primary() else { return };
+    let url = server.url();
+    assert_eq!(bloat(&url).await, "");
+    sql(&url, "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node");
+    sql(&url, "REVOKE SELECT ON pg_prepared_xacts FROM PUBLIC");
+    let node = url.replacen("test:", "node:", 1);
+    until("the failure is named", async || bloat(&node).await.contains("cannot be checked for bloat")).await;
+}
+
 fn leave_dead_rows(url: &str, count: u32, bytes: u32) {
     let rows =
         format!("SELECT 'old', n, 0, '', NULL, false, repeat('x', {bytes})::bytea FROM generate_series(1, {count}) n");

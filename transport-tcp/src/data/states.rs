@@ -2,6 +2,7 @@
 //! a large save of the hub's children does not delay them.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
 use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -18,6 +19,9 @@ use crate::private;
 /// The extension of state files.
 pub(super) const EXTENSION: &str = super::files::STATE;
 
+/// The extension of the empty file that exists while all other nodes have left a hub in order.
+const LAST: &str = "phlast";
+
 /// The next pending state write of each hub.
 type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
 
@@ -25,6 +29,9 @@ type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
 pub(super) struct States {
     /// The states that the directory held when it was opened.
     found: BTreeMap<HubId, SavedState>,
+    /// The names of the `LAST` files that the directory held, and the pending changes to such files.
+    found_last: Vec<OsString>,
+    last: Arc<Mutex<BTreeMap<HubId, bool>>>,
     queue: Queue,
     wake: Option<SyncSender<()>>,
     writer: Option<JoinHandle<()>>,
@@ -39,7 +46,10 @@ impl States {
         lock: Arc<File>,
     ) -> io::Result<Self> {
         let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
-        let writes = queue.clone();
+        let names = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name());
+        let found_last = names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST)).collect();
+        let last = Arc::<Mutex<BTreeMap<HubId, bool>>>::default();
+        let (writes, marks) = (queue.clone(), last.clone());
         let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _lock = lock;
             for () in woken {
@@ -48,9 +58,11 @@ impl States {
                     let result = replace(&dir, &cluster, write.state());
                     write.finish(result);
                 }
+                let batch = std::mem::take(&mut *locked(&marks));
+                batch.iter().for_each(|(hub, is_last)| mark_last(&dir, hub, *is_last));
             }
         })?;
-        Ok(Self { found, queue, wake: Some(wake), writer: Some(writer) })
+        Ok(Self { found, found_last, last, queue, wake: Some(wake), writer: Some(writer) })
     }
 }
 
@@ -66,6 +78,15 @@ impl SavedStateStore for States {
         self.found.get(hub).cloned()
     }
 
+    fn was_last(&self, hub: &HubId) -> bool {
+        self.found_last.contains(&file_name(hub, LAST).into())
+    }
+
+    fn set_last(&self, hub: &HubId, is_last: bool) {
+        locked(&self.last).insert(hub.clone(), is_last);
+        self.wake.iter().for_each(|wake| _ = wake.try_send(()));
+    }
+
     fn save_state(&self, write: StateWrite) {
         let hub = write.state().hub().clone();
         locked(&self.queue).insert(hub.clone(), write);
@@ -76,6 +97,18 @@ impl SavedStateStore for States {
         {
             write.finish(Err(io::Error::other("the thread that writes states has ended")));
         }
+    }
+}
+
+/// Only a finding depends on this file, so the write is not synced, which would delay the votes for leases.
+fn mark_last(dir: &Path, hub: &HubId, is_last: bool) {
+    let path = dir.join(file_name(hub, LAST));
+    if let Err(error) = if is_last { private::create(&path).map(drop) } else { fs::remove_file(&path) } {
+        tracing::warn!(
+            ?path,
+            error = error.to_string(),
+            "after a restart, the finding `peers_missing` may be wrong: repair the disk"
+        );
     }
 }
 

@@ -102,6 +102,9 @@ pub struct HubCheckupRow {
     pub unsaved_ms: u64,
     /// A warning, present if the hub remembers so many past and present nodes that it is nearing a limit.
     pub crowded: Option<String>,
+    pub many_forgotten: Option<usize>,
+    /// The options of the hub's builder that should be equal on all nodes.
+    pub options: BTreeMap<String, String>,
     pub store_failure: Option<String>,
     /// Evidence, from the last hour, that the store has gone back in time.
     pub lost_writes: Option<String>,

@@ -173,6 +173,12 @@ pub struct ExplanationRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub requires: Vec<String>,
     pub copies: Vec<CopyRow>,
+    /// The running callback and the mailbox of each instance, by node.
+    #[serde(default)]
+    pub instances: BTreeMap<String, driver::layer::InstanceCheckup>,
+    /// The nodes that were asked for their instance in vain.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unchecked: Vec<String>,
     /// The reasons why the child does not run on its owners.
     pub obstacles: Vec<ObstacleRow>,
     /// The nodes on which the child has failed or cannot run, if it is assigned to others.

@@ -58,8 +58,8 @@ struct HubLog {
     /// loss.
     logged_losses: u64,
     last_loss: SmolStr,
-    /// The losses that the core has counted for children without a state.
-    skipped_losses: u64,
+    /// How many of the losses that the core has counted the journal has seen, also of children without a state.
+    seen_losses: u64,
 }
 
 /// Event counters of one hub on this node, since the hub was opened.
@@ -144,6 +144,7 @@ impl Journal {
             // Count only if the core's number of lost states has risen: the same event also reports a move that failed
             // without losing state.
             HookEvent::MigrationFailed { reason, .. } if hub_log.lacks_loss(hub) => {
+                hub_log.seen_losses += 1;
                 hub_log.counts.lost_states += 1;
                 hub_log.last_loss = reason.clone();
             }
@@ -161,7 +162,7 @@ impl Journal {
     /// Takes the place of `hook` for the failed move of a child without a state.
     pub(super) fn skip_loss(&mut self, hub: &Hub) {
         let hub_log = self.hub_log(&hub.config().id);
-        hub_log.skipped_losses += u64::from(hub_log.lacks_loss(hub));
+        hub_log.seen_losses += u64::from(hub_log.lacks_loss(hub));
     }
 
     /// Counts the lost child states that a hub reports while it closes. By then the core no longer has the hub, so its
@@ -214,13 +215,17 @@ impl Journal {
         }
     }
 
-    /// Counts a running instance that is being stopped, if it is a duplicate. `counter` is the counter of the
-    /// instance's fencing token.
-    pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64) {
+    /// Counts a running instance that is being stopped, if it is a duplicate or `loses_state`. `counter` is the
+    /// counter of the instance's fencing token.
+    pub(super) fn stopping(&mut self, hub: &Hub, child: &ChildId, why: StopReason, counter: u64, loses_state: bool) {
         if let Some(other) = duplicates::rival(hub, child, why, counter) {
             let hub_log = self.hub_log(&hub.config().id);
             hub_log.counts.duplicates += 1;
             hub_log.duplicates.ended(child, other);
+        } else if loses_state {
+            let hub_log = self.hub_log(&hub.config().id);
+            hub_log.counts.lost_states += 1;
+            hub_log.last_loss = SmolStr::new_static("the hub's migration has no handover");
         }
     }
 
@@ -332,7 +337,7 @@ impl Journal {
 impl HubLog {
     /// Whether the core has counted a lost state whose event the journal has yet to see.
     fn lacks_loss(&self, hub: &Hub) -> bool {
-        hub.lost_states() > self.counts.lost_states + self.skipped_losses
+        hub.lost_states() > self.seen_losses
     }
 
     /// Logs a warning about the child states that were lost since the last warning.

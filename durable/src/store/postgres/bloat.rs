@@ -50,6 +50,7 @@ impl Postgres {
 
     /// Measures if that is due. A failure does not fail the probe, since the store works without these statistics.
     pub(super) async fn watch_bloat(&self) {
+        let is_first = self.measured().is_none();
         {
             let mut measured = self.measured();
             if measured.as_ref().is_some_and(|(at, _)| at.elapsed() < EVERY) {
@@ -59,10 +60,21 @@ impl Postgres {
             let last = measured.take().and_then(|(_, found)| found);
             *measured = Some((Instant::now(), last));
         }
-        match timeout(LONGEST, self.measure()).await {
-            Ok(Ok(found)) => *self.measured() = Some((Instant::now(), found)),
-            Ok(Err(error)) => tracing::debug!(error = error.to_string(), "the store's bloat cannot be measured"),
-            Err(_) => tracing::debug!("measuring the store's bloat takes too long"),
+        let problem = match timeout(LONGEST, self.measure()).await {
+            Ok(Ok(found)) => {
+                *self.measured() = Some((Instant::now(), found));
+                return;
+            }
+            Ok(Err(error)) => error.detail,
+            // The first measurement competes with the node's start.
+            Err(_) if is_first => return,
+            Err(_) => format!("{}: its statistics took over {LONGEST:?}", self.0.pool.name()),
+        };
+        let mut unchecked = StoreError::new(StoreTrouble::Bloated, problem);
+        unchecked.words =
+            ("cannot be checked for bloat", "let the user read the server's statistics, or lower its load");
+        if let Some((_, found @ None)) = &mut *self.measured() {
+            *found = Some(unchecked);
         }
     }
 

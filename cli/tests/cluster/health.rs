@@ -1,0 +1,216 @@
+//! `doctor` finds the faults that fail no call, and finds none in a healthy cluster.
+
+use std::collections::BTreeSet;
+use std::future::pending;
+use std::path::Path;
+use std::process::Command;
+use std::time::Duration;
+
+use driver::{Child, ChildError, Context, HubConfig};
+use process_hub_tcp::admin::Admin;
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use crate::support::cluster::{CHILDREN, agreed, cluster, meet, sees, settled, start_counters};
+use crate::support::process::{Node, client, eventually_says, says};
+use crate::support::{http, ports, until, when};
+
+/// The errors and warnings, except those that a busy machine causes.
+fn faults(node: &Node) -> BTreeSet<String> {
+    let report: Value = serde_json::from_str(client(node, &["doctor", "--json"]).1.lines().next().unwrap()).unwrap();
+    let found = report["findings"].as_array().unwrap().iter().filter(|it| it["level"] != "note");
+    found.map(|it| it["check"].as_str().unwrap().to_owned()).filter(|check| check != "overloaded").collect()
+}
+
+fn doctor_says(node: &Node, parts: &[&str]) {
+    until(&format!("doctor prints {parts:?}"), || {
+        let (status, said) = client(node, &["doctor"]);
+        when(status == 1 && parts.iter().all(|part| said.contains(part)), said)
+    });
+}
+
+fn metrics(node: &Node) -> String {
+    http::text(&format!("{}/metrics", node.admin))
+}
+
+fn stop(node: Node) -> Vec<String> {
+    node.signal(Signal::TERM);
+    node.ended().1
+}
+
+fn with_disk(dir: &Path, name: &str, join: &str, more: &[&str]) -> Node {
+    let data = dir.join(name);
+    let flags = ["--data-dir", data.to_str().unwrap(), "--join", join, "--migration", "hot", "--handover"];
+    let node = Node::start(name, &[&flags, more].concat());
+    node.ready();
+    node
+}
+
+#[test]
+fn a_node_without_the_peers_on_its_disk_is_reported() {
+    let (dir, wrong) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let start = |name, join: &str| with_disk(dir.path(), name, join, &[]);
+    // n3 has once been the last node, which must not excuse it later.
+    let n3 = start("n3", &wrong);
+    stop(start("n1", &n3.listen));
+    sees(&n3, &["n3"]);
+    let [n1, n2] = ["n1", "n2"].map(|name| start(name, &n3.listen));
+    start_counters(&n1, "c", 60);
+    agreed(&[&n1, &n2, &n3], 60);
+    stop(n3);
+    let n3 = start("n3", &wrong);
+    assert!(faults(&n3).contains("peers_missing"));
+    n3.logs(&["WARN", "peers_missing", "n1, n2"]);
+    until("the metric agrees", || when(metrics(&n3).contains("check=\"peers_missing\""), ()));
+    for name in ["n1", "n2"] {
+        says(&n3, &["forget", name], "");
+    }
+    assert!(!faults(&n3).contains("peers_missing"));
+}
+
+#[test]
+fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
+    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let store = format!("sqlite:{}", dir.path().join("store.db").display());
+    let start = |name: &str, join: &str| with_disk(dir.path(), name, join, &["--store", &store]);
+    let start_all = || {
+        let n1 = start("n1", &unused);
+        let [n2, n3] = ["n2", "n3"].map(|name| start(name, &n1.listen));
+        vec![n1, n2, n3]
+    };
+    let is_healthy = |stage: &str, nodes: &[Node]| {
+        meet(&Vec::from_iter(nodes));
+        until(stage, || Some(faults(&nodes[0])).filter(|found| !found.is_empty()).map_or(Ok(()), Err));
+    };
+    let has_no_alarm = |log: Vec<String>| {
+        let alarms = ["a health check fails", "prepare_handover"];
+        assert_eq!(log.iter().find(|line| alarms.iter().any(|alarm| line.contains(alarm))), None);
+    };
+    let mut nodes = start_all();
+    start_counters(&nodes[0], "c", 12);
+    is_healthy("in a new cluster", &nodes);
+    for name in ["n1", "n2", "n3"] {
+        has_no_alarm(stop(nodes.remove(0)));
+        nodes.push(start(name, &nodes[0].listen));
+    }
+    is_healthy("after a roll", &nodes);
+
+    nodes.drain(..).for_each(Node::kill);
+    nodes = start_all();
+    is_healthy("after a cold start", &nodes);
+    nodes.drain(1..).for_each(|node| has_no_alarm(stop(node)));
+    is_healthy("after a scale-down", &nodes);
+    stop(nodes.remove(0));
+    nodes.push(start("n1", &unused));
+    is_healthy("after a cold start of the last node", &nodes);
+    has_no_alarm(stop(nodes.remove(0)));
+}
+
+#[test]
+fn unused_handover_callbacks_are_reported_and_their_losses_counted() {
+    let [n1, n2] = cluster(["n1", "n2"]);
+    start_counters(&n1, "c", 20);
+    let on_n2 = settled(&[&n1, &n2], 20).values().filter(|(at, _)| at == "n2").count();
+    doctor_says(&n1, &["warning handover_unused", "`prepare_handover` of counter"]);
+    n2.logs(&["WARN", "never calls", "kind=counter"]);
+    says(&n2, &["drain", "n2"], "");
+    let counts = |line: &str| line.starts_with("process_hub_lost_states_total") && line.ends_with(&format!(" {on_n2}"));
+    until("the metric counts each move", || when(metrics(&n2).lines().any(counts), on_n2));
+    says(&n2, &["undrain", "n2"], "");
+    settled(&[&n1, &n2], 20);
+    let before = n2.log().len();
+    assert!(stop(n2)[before..].iter().any(|line| line.contains("lost their states")), "a leave loses states too");
+}
+
+#[test]
+fn an_old_node_past_the_point_of_no_return_is_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = format!("sqlite:{}", dir.path().join("store.db").display());
+    let n1 = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
+    n1.ready();
+    let _n2 = Node::start("n2", &["--store", &store, "--join", &n1.listen, "--max-protocol", "5"]);
+    doctor_says(&n1, &["warning node_too_old", "speak an older one: n2"]);
+    n1.logs(&["WARN", "node_too_old"]);
+}
+
+#[test]
+fn a_member_that_cannot_be_checked_fails_the_doctor() {
+    let n1 = Node::start("n1", &[]);
+    let _n2 = Node::start("n2", &["--join", &n1.listen, "--max-protocol", "4"]);
+    doctor_says(&n1, &["warning unchecked"]);
+    assert!(!metrics(&n1).contains("unchecked"), "n2 exports its own findings");
+}
+
+/// Hangs in `start` if its argument is true. Each message sends the child 1,100 casts, and then hangs.
+struct Hanging;
+
+impl Child for Hanging {
+    const KIND: &'static str = "hanging";
+    type Args = bool;
+    type Message = u8;
+    type Reply = ();
+
+    async fn start(hangs: bool, _: &mut Context<Self>) -> Result<Self, ChildError> {
+        if hangs { pending().await } else { Ok(Self) }
+    }
+
+    async fn handle(&mut self, _: u8, ctx: &mut Context<Self>) {
+        let own = ctx.hub().child(ctx.id()).typed::<Self>();
+        for _ in 0..1_100 {
+            own.cast(0).await.unwrap();
+        }
+        pending().await
+    }
+}
+
+/// Runs a node with the kind [`Hanging`] until it is killed. A node that joins has other options and one more kind.
+async fn serve(flags: &str) {
+    tracing_subscriber::fmt().with_ansi(false).with_writer(std::io::stderr).init();
+    let value = |flag| flags.split(' ').skip_while(|word| *word != flag).nth(1);
+    let node = process_hub_tcp::Node::builder(value("--name").unwrap()).listen("127.0.0.1:0").join(value("--join"));
+    let node = node.start().await.unwrap();
+    let mut hub = node.hub(HubConfig::new("demo".parse().unwrap())).child::<Hanging>();
+    if value("--join").is_some() {
+        hub = hub.takeover_delay::<Hanging>(Duration::from_secs(9)).child::<process_hub_tcp::kinds::Counter>();
+    }
+    hub.start().await.unwrap();
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let admin = listener.local_addr().unwrap();
+    let _server = Admin::new(node.clone()).serve(listener).unwrap();
+    eprintln!("the node runs listen={} admin=http://{admin}", node.listens_at());
+    pending().await
+}
+
+#[test]
+fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
+    if let Ok(flags) = std::env::var("NODE_FLAGS") {
+        tokio::runtime::Runtime::new().unwrap().block_on(serve(&flags));
+    }
+    let start = |name, args: &[&str]| {
+        let mut shell = Command::new("sh");
+        shell.args(["-c", r#"NODE_FLAGS="$*" exec "$0" --exact "$TEST" --nocapture"#]);
+        shell.arg(std::env::current_exe().unwrap()).env("TEST", std::thread::current().name().unwrap());
+        Node::start_by(shell, name, args)
+    };
+    let n1 = start("n1", &[]);
+    let n2 = start("n2", &["--join", &n1.listen]);
+    meet(&[&n1, &n2]);
+    eventually_says(&n2, &["ready"], "");
+    let child = |id, hangs, ms| json!({"children": [{"id": id, "kind": "hanging", "args": hangs}], "timeout_ms": ms});
+    n1.post(CHILDREN, &child("stuck", false, 90_000));
+    let host = if settled(&[&n1, &n2], 1)["stuck"].0 == "n1" { &n1 } else { &n2 };
+    host.post(&format!("{CHILDREN}/stuck/call?timeout_ms=2000"), &json!(0));
+    n1.post(CHILDREN, &child("unborn", true, 2_000));
+    doctor_says(&n1, &["warning mailbox_full", "of stuck (hanging) was full", "note kinds_differ"]);
+    doctor_says(&n1, &["warning options_differ", "takeover_delay of hanging: 9s on n2; unset on n1"]);
+    host.logs(&["WARN", "callback_hanging", "a callback of stuck"]);
+    doctor_says(&n1, &["warning callback_hanging", "warning start_hanging", "the start of unborn"]);
+    assert!(!faults(&n1).contains("handover_unused"), "no running kind has handover callbacks");
+    for node in [&n1, &n2] {
+        eventually_says(node, &["explain", "stuck"], "a callback hangs: it has run for ");
+        eventually_says(node, &["explain", "stuck"], "messages in the mailbox: 1024");
+        eventually_says(node, &["explain", "unborn"], "has not returned");
+    }
+    client(&n1, &["stop", "stuck", "unborn"]);
+    until("the findings end", || when(faults(&n1).iter().all(|check| !check.ends_with("hanging")), ()));
+}

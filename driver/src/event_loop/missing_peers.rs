@@ -1,0 +1,72 @@
+//! Reports a node that serves without any of the peers that its disk names.
+//!
+//! A hub also remembers the nodes that have left in order. So the last node of a scale-down marks its disk, and expects
+//! no peer after a restart.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use process_hub_core::id::{HubId, NodeId};
+use process_hub_core::{MemberState, Phase, Time};
+
+use crate::event_loop::Driver;
+use crate::layer::{Layer, Symptom};
+
+const CHECK: &str = "peers_missing";
+const PERIOD: Duration = Duration::from_secs(1);
+/// How many of the missing peers the finding names.
+const NAMED: usize = 8;
+
+#[derive(Debug, Default)]
+pub(super) struct MissingPeers {
+    pub(super) next: Time,
+    hubs: BTreeMap<HubId, Peers>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Peers {
+    /// The node has met no peer since it opened the hub.
+    Awaited,
+    /// The node has met a peer. If that peer is lost, the member list reports the loss.
+    Met,
+    /// All peers have left in order, while this node stayed.
+    Left,
+}
+
+impl Driver {
+    pub(super) fn check_peers(&mut self, now: Time) {
+        self.missing_peers.next = now + PERIOD;
+        self.missing_peers.hubs.retain(|id, _| self.node.hub(id).is_some());
+        let (me, disk) = (&self.shared.member.node, self.persister.as_ref().and_then(|persister| persister.states()));
+        let has_lost_one =
+            || self.node.members().iter().any(|it| matches!(it.state, MemberState::Suspect | MemberState::Down));
+        for core in self.node.hubs() {
+            let id = &core.config().id;
+            let Some(layer) = self.children.hub(id).map(Layer::of) else { continue };
+            let saved = || if disk.is_some_and(|disk| disk.was_last(id)) { Peers::Left } else { Peers::Awaited };
+            let peers = self.missing_peers.hubs.entry(id.clone()).or_insert_with(saved);
+            let was_last = *peers == Peers::Left;
+            if layer.hub().members().iter().any(|member| member.node != *me) {
+                *peers = Peers::Met;
+            } else if *peers == Peers::Met && core.phase() == Phase::Ready && !has_lost_one() {
+                *peers = Peers::Left;
+            }
+            if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
+                disk.set_last(id, !was_last);
+            }
+            let missing =
+                Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(NAMED));
+            if *peers != Peers::Awaited || missing.is_empty() || core.readiness().is_err() {
+                layer.vitals().withdraw(CHECK);
+                continue;
+            }
+            let missing = missing.join(", ");
+            let message = format!(
+                "the node serves alone, but its disk names peers, such as {missing}: if they run, children run twice"
+            );
+            let remedy = "check --join and the network, or start those nodes; remove one that is gone for good with \
+                          `process-hub forget NAME`";
+            layer.warn(60 * PERIOD, Symptom::new(CHECK, "the node serves alone", &message, remedy));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! Starts the children that a hub's builder lists, and repeats the starts that fail.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use process_hub_core::NotReady;
+use process_hub_core::driver::{Reply, Request};
+use process_hub_core::hook::HookEvent;
+use process_hub_core::id::ChildId;
+use process_hub_core::request::{ChildFailure, GetOrStartError, StartOptions, StartOutcome};
+use process_hub_core::spec::{ChildSpec, Restart};
+
+use crate::error::Closed;
+use crate::events::HubEvent;
+use crate::layer::{Layer, Symptom};
+use crate::shared::{Hub, answered, ask, submit};
+use crate::wait::unless;
+
+const CHECK: &str = "static_child_failing";
+const POLL_PERIOD: Duration = Duration::from_millis(100);
+/// The pause between two attempts doubles from the first to the longest.
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const LONGEST_PAUSE: Duration = Duration::from_secs(30);
+/// How many starts are open at once, which leaves room for the program's own requests.
+const AT_ONCE: usize = 8_192;
+
+/// The children that need another attempt, and the last failure.
+#[derive(Default)]
+struct Failed {
+    ids: BTreeSet<ChildId>,
+    last: Option<(ChildId, String)>,
+}
+
+impl Failed {
+    fn add(&mut self, id: &ChildId, reason: &impl ToString) {
+        self.ids.insert(id.clone());
+        self.last = Some((id.clone(), reason.to_string()));
+    }
+}
+
+/// Returns once each child has started, or stays declared so that the hub itself starts the child.
+pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usize) -> Result<(), Closed> {
+    hub.joined().await?;
+    if hub.members().len() < min_nodes {
+        tracing::info!(hub = %hub.id(), min_nodes, "the static children wait for more nodes");
+    }
+    until(&hub, || hub.members().len() >= min_nodes).await?;
+    until(&hub, || !hub.is_locked()).await?;
+    children.retain(|spec| hub.0.view.declared(&spec.id).is_none());
+    let (layer, mut pause) = (Layer::of(&hub), FIRST_PAUSE);
+    while !children.is_empty() && hub.readiness() != Err(NotReady::Leaving) {
+        let (mut events, mut failed) = (hub.events(), Failed::default());
+        match hub.check_start(&children, StartOptions::default().timeout).await {
+            Ok(timeout) => {
+                let (jobs, permanent) =
+                    (start_jobs(&hub, &children, timeout), start_permanent(&hub, &children, timeout));
+                let (jobs, permanent) = futures_util::future::try_join(jobs, permanent).await?;
+                failed = Failed { ids: &jobs.ids | &permanent.ids, last: permanent.last.or(jobs.last) };
+            }
+            Err(refusal) => children.iter().for_each(|spec| failed.add(&spec.id, &refusal)),
+        }
+        if let Some((id, reason)) = &failed.last {
+            let message = format!("static children that do not run: {}, such as {id}: {reason}", failed.ids.len());
+            let remedy = "mend the cause, or take the child out of `static_children`; the node keeps trying";
+            layer.warn(4 * LONGEST_PAUSE, Symptom::new(CHECK, "a first start fails", &message, remedy));
+        }
+        // Another node may start a child meanwhile. A retry must not undo a later stop, or repeat a finished job.
+        let started_elsewhere = async {
+            while !failed.ids.is_empty()
+                && let Some(event) = events.next().await
+            {
+                if let HubEvent::Hook(HookEvent::ChildRegistered { id, .. }) = event {
+                    failed.ids.remove(&id);
+                }
+            }
+        };
+        let _ = unless(hub.runtime().sleep_until(hub.runtime().now() + pause), started_elsewhere).await;
+        children.retain(|spec| failed.ids.contains(&spec.id));
+        pause = LONGEST_PAUSE.min(pause * 2);
+        until(&hub, || !hub.is_locked()).await?;
+    }
+    layer.vitals().withdraw(CHECK);
+    Ok(())
+}
+
+/// Uses get-or-starts, so that one member declares each child, however many nodes list the child.
+async fn start_permanent(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<Failed, Closed> {
+    let mut failed = Failed::default();
+    for batch in children.chunks(AT_ONCE) {
+        let mut open = Vec::new();
+        for spec in batch {
+            if spec.restart == Restart::Permanent {
+                let request = Request::GetOrStart { hub: hub.id().clone(), spec: spec.clone(), timeout };
+                open.push((&spec.id, submit(hub.commands(), request).await?));
+            }
+        }
+        for (id, reply) in open {
+            match answered(hub.commands(), reply).await? {
+                Reply::GetOrStart(Ok(_) | Err(GetOrStartError::OtherKind(..))) => {}
+                Reply::GetOrStart(Err(GetOrStartError::Timeout(_))) if hub.0.view.declared(id).is_some() => {}
+                Reply::GetOrStart(Err(error)) => failed.add(id, &error),
+                _ => return Err(Closed),
+            }
+        }
+    }
+    Ok(failed)
+}
+
+/// Starts the children that can finish. A get-or-start could miss a short run of such a child, and repeat the run.
+async fn start_jobs(hub: &Hub, children: &[ChildSpec], timeout: Duration) -> Result<Failed, Closed> {
+    let jobs = Vec::from_iter(children.iter().filter(|spec| spec.restart != Restart::Permanent).cloned());
+    let mut failed = Failed::default();
+    if jobs.is_empty() {
+        return Ok(failed);
+    }
+    let options = StartOptions { check_existing: false, timeout, ..StartOptions::default() };
+    match ask(hub.commands(), Request::Start { hub: hub.id().clone(), children: jobs.clone(), options }).await? {
+        Reply::Start(Ok(StartOutcome::Done(result))) => {
+            for failure in &result.errors {
+                match failure.reason {
+                    ChildFailure::StartFailed(_) => failed.add(&failure.id, &failure.reason),
+                    ChildFailure::AlreadyStarted | ChildFailure::Superseded => {}
+                    _ => super::start::log_failure(hub, failure, false),
+                }
+            }
+        }
+        Reply::Start(Err(error)) => jobs.iter().for_each(|spec| failed.add(&spec.id, &error)),
+        _ => return Err(Closed),
+    }
+    Ok(failed)
+}
+
+async fn until(hub: &Hub, holds: impl Fn() -> bool) -> Result<(), Closed> {
+    while hub.is_alive() && !holds() {
+        hub.runtime().sleep_until(hub.runtime().now() + POLL_PERIOD).await;
+    }
+    hub.is_alive().then_some(()).ok_or(Closed)
+}
