@@ -17,6 +17,7 @@ mod links;
 #[cfg(feature = "metrics")]
 mod measure;
 mod mismatches;
+mod missing_peers;
 mod persisting;
 mod quorum;
 mod restoring;
@@ -129,6 +130,7 @@ struct Driver {
     leave_losses: LeaveLosses,
     /// Peers whose hub settings conflict with this node's.
     mismatches: Mismatches,
+    missing_peers: missing_peers::MissingPeers,
     settings_monitor: settings::SettingsMonitor,
     quorum_monitor: quorum::QuorumMonitor,
     /// Whether the node has an address to join.
@@ -197,6 +199,7 @@ impl Driver {
             persister: None,
             leave_losses: LeaveLosses::default(),
             mismatches: Mismatches::default(),
+            missing_peers: Default::default(),
             settings_monitor: settings::SettingsMonitor::default(),
             quorum_monitor: quorum::QuorumMonitor::default(),
             has_seeds: false,
@@ -276,6 +279,7 @@ impl Driver {
         self.journal.look(now, &self.node, &self.children);
         #[cfg(feature = "metrics")]
         self.measure_if_due(now);
+        self.check_health(now);
         self.check_mismatches(now);
         self.check_settings(now);
         self.check_quorums(now);
@@ -424,6 +428,7 @@ impl Driver {
             Command::Request { request, answer } => self.request(now, request, Caller::Handle(answer)),
             Command::LastCopies { answer } => drop(answer.send(self.last_copies())),
             Command::Checkup { answer } => drop(answer.send(self.checkup(now))),
+            Command::Instance { hub, sequence, answer } => _ = answer.send(self.children.checkup(now, &hub, sequence)),
             Command::Save { hub, answer } => self.save(now, hub, answer),
             Command::Open { hub, answer } => self.open(now, hub, answer),
             Command::Hooks { hub, change, answer } => drop(answer.send(self.change_hooks(now, hub, change))),
