@@ -62,6 +62,9 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// messages pass it. The pause between attempts starts at 5 s and doubles. With `None`, a message that fails or is
     /// refused blocks its sender's later ones for as long as a retry is safe: 15 days, or 12 hours without rows.
     const MESSAGE_ATTEMPTS: Option<u32> = Some(5);
+    /// Whether [`Durable::undelivered`] also runs for this kind's messages that their receivers have rejected with an
+    /// `Err`. Otherwise those messages wait for an operator.
+    const HANDLES_REJECTIONS: bool = false;
     /// How long a child of this kind waits for the reply to a [`Turn::ask`].
     const ASK_TIMEOUT: Duration = Duration::from_secs(300);
 
@@ -72,8 +75,8 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     /// Whether a turn of [`Durable::handle`] with this reply is undone: its changes to the state, and everything that it
     /// has requested from its [`Turn`]. Return `reply.is_err()` to use `?` in `handle`. Default: never.
     ///
-    /// The message still counts as handled, and its caller or asker gets the reply. A sent message and a result have
-    /// neither, so the node logs a warning.
+    /// A caller or an asker gets the reply. A message from [`Turn::send`] or the inbox is parked as *rejected*, unless
+    /// the turn has called [`Turn::make_err_final`]. A result counts as handled, and the node logs a warning.
     fn rolls_back(reply: &Self::Reply) -> bool {
         let _ = reply;
         false
@@ -115,7 +118,8 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
 
     /// Handles a message from this child's [`Turn::send`] that was parked, because it could not be delivered. Like an
     /// alarm, it runs at least once, and its changes take effect once. It does not run for a deleted child, or for an
-    /// ask, whose result is the report. Default: keeps the message for an operator.
+    /// ask, whose result is the report. A rejected message needs [`Durable::HANDLES_REJECTIONS`]. Default: keeps the
+    /// message for an operator.
     ///
     /// # Errors
     /// After an error the state is unchanged. The callback gets five attempts, and the message stays parked.

@@ -69,7 +69,7 @@ pub enum Cause {
     Send(CallName, Bytes),
     /// The alarm of this name.
     Alarm(SmolStr),
-    /// The report that the message with this number is parked, or is an ask that has failed.
+    /// The report that the message with this number is parked, or has failed and is dropped.
     Report(u64),
     /// The result of an activity or ask.
     Result(RequestId, Box<Pending>),
@@ -157,6 +157,8 @@ pub struct Sizes {
     pub deliveries: usize,
     /// An outbox with more messages keeps no errors for unsent ones, so that failures cannot outgrow the record.
     pub explained: usize,
+    /// With this many parked messages, a sender drops further rejected ones. So does the inbox, for each kind.
+    pub parked: u64,
     /// How many calls may wait for one child.
     pub calls: usize,
     /// The entries of this many nodes stay in a head, so that their calls need no read. At least 1.
@@ -190,6 +192,7 @@ impl Sizes {
         batch_bytes: 256 << 10,
         deliveries: 64,
         explained: 1_000,
+        parked: 100_000,
         calls: 1_024,
         callers: 16,
         loading: 16,

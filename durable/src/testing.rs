@@ -229,7 +229,7 @@ impl<D: Durable> TestChild<D> {
         let job = Job { principal, ..Job::new(&self.record, work) };
         let problem = match run::<D>(env, &self.address, job, rows).now_or_never() {
             Some(Ok(Ran::Done { state, orders, reply })) => return (state, orders, reply),
-            Some(Ok(Ran::Failed(text))) => text,
+            Some(Ok(Ran::Failed(text) | Ran::Rejected(text))) => text,
             Some(Ok(Ran::Refused(refusal)) | Err(refusal)) => refusal.text,
             Some(Ok(Ran::Dropped)) | None => "it waits for something: use a fake that answers at once".to_owned(),
         };

@@ -32,12 +32,14 @@ pub struct Turn<D> {
     pub(crate) orders: Vec<Order>,
     pub(crate) rows: Rows,
     pub(crate) failure: Option<ChildError>,
+    pub(crate) is_err_final: bool,
     kind: PhantomData<fn() -> D>,
 }
 
 impl<D: Durable> Turn<D> {
     pub(crate) fn begin(id: ChildId, env: Env, sender: Option<Receiver>, published: u64, rows: Rows) -> Self {
-        Self { id, env, sender, principal: None, published, orders: Vec::new(), rows, failure: None, kind: PhantomData }
+        let (principal, orders, failure, is_err_final) = Default::default();
+        Self { id, env, sender, principal, published, orders, rows, failure, is_err_final, kind: PhantomData }
     }
 
     /// The child's id.
@@ -132,7 +134,7 @@ impl<D: Durable> Turn<D> {
     /// Sends a message to a durable child of this hub, once this turn is stored. Messages to one child arrive in
     /// order, and the reply is dropped. Each takes effect once, or is parked and reported to [`Durable::undelivered`]:
     /// after [`Durable::MESSAGE_ATTEMPTS`] failures of the receiver's handler, an hour of refusals, or 15 days without
-    /// an answer.
+    /// an answer. An `Err` from the receiver parks the message at once: see [`Durable::HANDLES_REJECTIONS`].
     ///
     /// # Errors
     /// When the id is invalid, the hub lacks the kind, or the message cannot be encoded. Nothing is sent then.
@@ -236,6 +238,13 @@ impl<D: Durable> Turn<D> {
     /// [`ErrorKind::Failed`] with this text, and a result, an alarm or another child's message is retried.
     pub fn fail(&mut self, error: impl Into<ChildError>) {
         self.failure = Some(error.into());
+    }
+
+    /// Declares that an `Err` from this turn needs no attention. The turn is still [rolled back](Durable::rolls_back),
+    /// but a message from another child or the inbox counts as handled, and is not parked. `#[call(final_err)]` calls
+    /// this for each turn of a method.
+    pub fn make_err_final(&mut self) {
+        self.is_err_final = true;
     }
 
     /// Discards the state, maps, logs and stored events at the end of this turn, and cancels the alarms set so far.

@@ -93,6 +93,9 @@ pub(crate) struct Batch {
     pub(crate) keep_ms: u64,
     /// Whether the sender can park a message. If not, the receiver never gives up on one.
     pub(crate) may_park: bool,
+    /// Whether the sender distinguishes a rejection from other failures. A node of protocol 6 omits and ignores this.
+    #[serde(default)]
+    pub(crate) knows_rejections: bool,
     /// The sender.
     #[serde(default)]
     pub(crate) from: Option<Receiver>,

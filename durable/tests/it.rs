@@ -16,6 +16,8 @@ mod messages;
 #[cfg(feature = "postgres")]
 mod postgres;
 mod queues;
+#[cfg(feature = "json")]
+mod rejections;
 mod releases;
 mod requests;
 mod retries;

@@ -94,7 +94,7 @@ impl<D: Durable> DurableRef<D> {
 
     /// Like [`DurableRef::call`], under a key of 1 to 256 bytes that the caller chooses. For the duration of
     /// [`Durable::KEEP_KEYS`], any further call to this child under that key gets the first call's reply, even if its
-    /// message differs. The child's node then logs a warning; [`DurableRef::call_strict`] fails instead.
+    /// message differs. The log and `doctor` then warn; [`DurableRef::call_strict`] fails instead.
     ///
     /// # Errors
     /// The same as for [`DurableRef::call`]. It is safe to repeat the call after any error, even from another process.

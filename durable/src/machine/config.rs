@@ -99,6 +99,7 @@ pub(crate) struct KindConfig {
     pub(crate) uses_rows: bool,
     pub(crate) index_version: u32,
     pub(crate) attempts: Option<u32>,
+    pub(crate) handles_rejections: bool,
     pub(crate) activities: Vec<Policy>,
 }
 

@@ -10,6 +10,7 @@
 //! | `throttle` | when the rate of an activity allows its next attempt |
 //! | `scanner` | when to look for due records |
 //! | `relay` | which messages of the inbox go to their children, and when to poll |
+//! | `parking` | for how long a refused message is retried |
 //! | `control` | when to write the hub's control record, and which settings follow from it |
 //! | `health` | whether the node offers to host shards |
 //! | `contact` | whether the node has lost its store |
@@ -31,6 +32,7 @@ mod control;
 mod health;
 mod host;
 mod paging;
+mod parking;
 mod permits;
 pub(crate) mod relay;
 pub(crate) mod roster;
@@ -166,6 +168,8 @@ pub(crate) enum Ran {
         reply: Bytes,
     },
     Failed(String),
+    /// A message without a caller or asker is rolled back. The text shows the reply.
+    Rejected(String),
     /// The callback has not run, or has met a row that it cannot decode.
     Refused(Refusal),
     /// The callback was dropped at a read, because [`Effect::Rows`] had no page.
@@ -245,11 +249,15 @@ pub(crate) enum Note {
     /// A delivery has failed, and will be repeated.
     Undelivered(Receiver, String),
     Parked(Receiver, String),
+    /// The child has rejected a message.
+    Rejected,
+    /// A rejected message cannot be parked, for this reason.
+    Dropped(String),
     /// The callback for a parked message has failed.
     ReportFailed(String),
     /// Trouble with the activity of this name or an ask of this kind, and its cause.
     Request(SmolStr, Mishap, String),
-    /// A turn was rolled back, and no caller gets its reply. The text names the turn's cause.
+    /// The turn of a result was rolled back. The text names the result and the reply.
     RolledBack(String),
 }
 

@@ -11,9 +11,10 @@ use std::time::Duration;
 
 use driver::core::Time;
 
-use super::{Config, Now};
+use super::{Config, Now, parking};
+use crate::record::rejection::is_rejection;
 use crate::record::{Schedule, brief};
-use crate::store::inbox::{First, InboxChange, InboxMessage, InboxRead};
+use crate::store::inbox::{First, InboxBacklog, InboxChange, InboxMessage, InboxRead};
 use crate::wire::{Refusal, Why};
 
 /// The pause between polls while messages flow.
@@ -22,10 +23,12 @@ pub(crate) const SHORTEST_PAUSE: Duration = Duration::from_millis(20);
 const PAUSES: [(Duration, Duration); 2] =
     [(Duration::from_secs(2), SHORTEST_PAUSE), (Duration::from_secs(3_600), Duration::from_millis(150))];
 pub(crate) const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// The most messages in a round, and their most bytes unless the first is larger.
+/// The most messages in a round, and the bytes that every round may have. Spare memory allows as many as in a delivery.
 const ROUND: (usize, usize) = (64, 16 << 10);
 /// The memory for the rounds of one kind. Each counts with its first message, and twice the bytes of a round.
 const KIND_BYTES: usize = 8 << 20;
+/// How often a node counts the parked messages while its children reject some. A count is valid for twice as long.
+const COUNT_EVERY: Duration = Duration::from_secs(5);
 
 /// A kind's index in [`Config::kinds`], and an id that may be invalid.
 pub(crate) type Recipient = (usize, String);
@@ -36,6 +39,8 @@ pub(crate) struct Relay {
     lanes: Vec<Lane>,
     /// When a message was last due, on any node.
     active_at: Option<Time>,
+    /// When the last count of the parked messages began.
+    counted_at: Option<Time>,
     /// Only a deliberate defect reads this.
     highest: u64,
 }
@@ -47,14 +52,35 @@ struct Lane {
     after: String,
     /// The children in a round, and the bytes that count for each.
     rounds: BTreeMap<String, usize>,
+    /// Until this time the kind has too many parked messages to park a rejected one.
+    full_until: Option<Time>,
 }
 
 /// The result of one message in a round.
 #[derive(Clone, Debug)]
 pub(crate) enum Fate {
     Taken,
+    /// No release could take the message.
+    Invalid(String),
+    /// Another release may decode the message.
     Undecodable(String),
     Refused(Refusal),
+}
+
+impl Fate {
+    /// The error, if the message's handler has returned one.
+    pub(crate) fn rejection(&self) -> Option<&str> {
+        match self {
+            Self::Refused(Refusal { why: Why::BadMessage, text }) if is_rejection(text) => Some(text),
+            _ => None,
+        }
+    }
+}
+
+/// How many messages of a round have left the queue once `change` is stored. `None` if the rest of the round must wait.
+pub(crate) fn passed(fates: &[Fate], change: &InboxChange) -> Option<usize> {
+    let is_settled = matches!(change, InboxChange::Fail { parked: true, .. } | InboxChange::Drop(_));
+    is_settled.then(|| fates.iter().take_while(|fate| matches!(fate, Fate::Taken)).count() + 1)
 }
 
 fn is_due(now: Now, retry_ms: u64) -> bool {
@@ -63,7 +89,8 @@ fn is_due(now: Now, retry_ms: u64) -> bool {
 
 impl Relay {
     pub(crate) fn new(config: Config) -> Self {
-        Self { lanes: config.kinds.iter().map(|_| Lane::default()).collect(), config, active_at: None, highest: 0 }
+        let lanes = config.kinds.iter().map(|_| Lane::default()).collect();
+        Self { lanes, config, active_at: None, counted_at: None, highest: 0 }
     }
 
     /// The kind and id after which each page of the next poll begins.
@@ -103,21 +130,51 @@ impl Relay {
         begun
     }
 
+    /// The rounds that begin together share half of their kinds' spare memory.
     pub(crate) fn read(&self, children: &[Recipient]) -> InboxRead {
+        let lanes = self.lanes.iter().enumerate().filter(|(kind, _)| children.iter().any(|child| child.0 == *kind));
+        let used = lanes.map(|(_, lane)| lane.rounds.values().sum::<usize>()).max().unwrap_or(0);
+        let share = KIND_BYTES.saturating_sub(used) / 2 / children.len().max(1);
+        let bytes = (ROUND.1 + share / 2).min(self.config.sizes.batch_bytes);
         let children = children.iter().map(|(kind, id)| (self.config.kinds[*kind].name.to_owned(), id.clone()));
-        InboxRead::Next { children: children.collect(), limit: ROUND.0.min(self.config.sizes.batch), bytes: ROUND.1 }
+        InboxRead::Next { children: children.collect(), limit: ROUND.0.min(self.config.sizes.batch), bytes }
     }
 
     /// The messages of each child's round. Rule 103: a round ends before a message that waits for its retry.
-    pub(crate) fn rounds(&self, now: Now, children: &[Recipient], read: Vec<InboxMessage>) -> Vec<Vec<InboxMessage>> {
+    pub(crate) fn rounds(
+        &mut self,
+        now: Now,
+        children: &[Recipient],
+        read: Vec<InboxMessage>,
+    ) -> Vec<Vec<InboxMessage>> {
         let mut all = BTreeMap::<_, Vec<InboxMessage>>::new();
         read.into_iter().for_each(|it| all.entry((it.kind.clone(), it.id.clone())).or_default().push(it));
         let round = |(kind, id): &Recipient| -> Vec<InboxMessage> {
             let own = all.remove(&(self.config.kinds[*kind].name.to_owned(), id.clone())).unwrap_or_default();
             invariant!(own.is_sorted_by_key(|it| it.number), "rule 103: the messages to {id} are out of order");
+            if let Some(reserved) = self.lanes[*kind].rounds.get_mut(id) {
+                *reserved += 2 * own.iter().skip(1).map(|it| it.message.len()).sum::<usize>().saturating_sub(ROUND.1);
+            }
             own.into_iter().take_while(|it| is_due(now, it.retry_ms)).collect()
         };
         children.iter().map(round).collect()
+    }
+
+    /// Whether the driver must call [`Relay::counted`] before these fates are judged.
+    pub(crate) fn begins_count(&mut self, now: Time, fates: &[Fate]) -> bool {
+        let is_due = self.counted_at.is_none_or(|at| now.since(at) >= COUNT_EVERY);
+        let begins = is_due && fates.iter().any(|fate| fate.rejection().is_some());
+        if begins {
+            self.counted_at = Some(now);
+        }
+        begins
+    }
+
+    pub(crate) fn counted(&mut self, now: Time, backlog: &[InboxBacklog]) {
+        for (kind, lane) in self.config.kinds.iter().zip(&mut self.lanes) {
+            let is_full = backlog.iter().any(|it| it.kind == kind.name && it.parked >= self.config.sizes.parked);
+            lane.full_until = is_full.then(|| now + COUNT_EVERY * 2);
+        }
     }
 
     /// The change to the first message of a round that was not taken, unless the next round can simply try it again.
@@ -125,8 +182,15 @@ impl Relay {
         let at = fates.iter().position(|fate| !matches!(fate, Fate::Taken))?;
         let (message, mut retry) = (round.get(at)?, Schedule { at_ms: 0, attempts: round.get(at)?.attempts });
         retry.postpone(now.wall_ms);
+        let is_rejected = fates[at].rejection().is_some();
         let (parked, error) = match &fates[at] {
-            Fate::Undecodable(text) | Fate::Refused(Refusal { why: Why::KeyReused, text }) => (true, text),
+            Fate::Invalid(text) | Fate::Refused(Refusal { why: Why::KeyReused, text }) => (true, text),
+            Fate::Undecodable(text) => {
+                retry = parking::next_attempt(Schedule { at_ms: 0, attempts: message.attempts }, now.wall_ms);
+                let age_ms = now.wall_ms.saturating_sub(message.sent_ms);
+                (parking::refusal_parks(self.config.kinds.get(kind), message.attempts, age_ms), text)
+            }
+            Fate::Refused(Refusal { text, .. }) if is_rejected => (true, text),
             Fate::Refused(Refusal { why: Why::BadMessage, text }) => {
                 (self.config.kinds[kind].attempts.is_some_and(|most| retry.attempts >= most), text)
             }
@@ -139,6 +203,9 @@ impl Relay {
             "rule 103: a message has passed the failed message {}",
             message.number
         );
+        if is_rejected && Some(now.time) < self.lanes[kind].full_until {
+            return Some(InboxChange::Drop(vec![message.number]));
+        }
         // PostgreSQL refuses a text with a null character.
         let error = brief(error).replace('\0', " ");
         Some(InboxChange::Fail {

@@ -4,6 +4,7 @@
 mod erasing;
 mod existing;
 mod moves;
+mod rejecting;
 mod sending;
 mod spilling;
 mod stripes;
@@ -59,6 +60,7 @@ impl Bench {
             uses_rows: false,
             index_version: 0,
             attempts: Some(2),
+            handles_rejections: false,
             activities: Vec::new(),
         };
         let profile = Profile { batches: 1, ..Profile::default() };

@@ -7,13 +7,14 @@ use bytes::Bytes;
 
 use super::keys::Caller;
 use super::rows::Name;
-use super::{Keys, Outcome, Record, decode_value, encode_value};
+use super::{Keys, Outcome, Record, decode_value, encode_value, rejection};
 
 impl Caller {
     fn erase(&mut self) {
         for outcome in self.outcomes.values_mut() {
             match outcome {
                 Outcome::Reply(reply) => *reply = Bytes::new(),
+                Outcome::Failed(text) if rejection::is_rejection(text) => *text = rejection::labelled(""),
                 Outcome::Failed(text) => text.clear(),
             }
         }

@@ -107,6 +107,8 @@ pub struct SentMessage {
     pub error: Option<String>,
     /// Whether the sender has stopped delivering it.
     pub is_parked: bool,
+    /// Whether the message is parked because the receiver has returned an `Err`, which `error` shows.
+    pub is_rejected: bool,
     /// False only if the receiver has stored its failure. Otherwise a redelivery could apply it a second time.
     pub may_have_taken_effect: bool,
     /// Whether it comes from [`Turn::ask`](crate::Turn::ask). A parked ask cannot be redelivered, since its asker has had
@@ -124,6 +126,7 @@ impl SentMessage {
             sent_ms: Some(sent.since_ms).filter(|since_ms| *since_ms > 0),
             error: sent.error.clone(),
             is_parked,
+            is_rejected: sent.is_rejected(),
             may_have_taken_effect: !sent.has_failed,
             is_ask: sent.ask.is_some(),
             message: sent.message.clone(),

@@ -5,6 +5,7 @@
 //! | `keys` | the calls that have taken effect |
 //! | `digest` | recognises a key that is reused for another message |
 //! | `outbox` | the messages to other children |
+//! | `rejection` | recognises the messages whose handlers have returned an `Err` |
 //! | `pending` | the activities and asks whose results the child has not handled |
 //! | `notice` | the failed attempts that the child has not handled |
 //! | `expediting` | makes an alarm or a retry due now |
@@ -26,6 +27,7 @@ mod keys;
 mod notice;
 mod outbox;
 mod pending;
+pub(crate) mod rejection;
 pub(crate) mod rows;
 pub(crate) mod spill;
 #[cfg(test)]

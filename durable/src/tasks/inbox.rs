@@ -9,8 +9,8 @@ use driver::{ChildId, Runtime};
 use tokio::sync::oneshot;
 
 use super::{AnyKind, DurableLayer, STORE_TIMEOUT, Waiter, lock};
-use crate::machine::relay::{Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
-use crate::machine::{CallId, Input, Mark};
+use crate::machine::relay::{self, Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
+use crate::machine::{Address, CallId, Input, Mark, Note};
 use crate::record::Origin;
 use crate::store::inbox::{InboxBacklog, InboxChange, InboxMessage};
 use crate::store::{InboxStore, StoreError, StoreTrouble, shard_of};
@@ -156,19 +156,39 @@ impl Relaying {
     }
 
     async fn pass_on(self, child: Recipient, round: Vec<InboxMessage>) {
-        let (node, kind) = (&self.node, child.0);
-        let (mut answers, mut after, mut undecodable, mut fates) = (Vec::new(), None, None, Vec::new());
+        let (node, kind, mut messages) = (&self.node, child.0, Vec::new());
         for message in &round {
             // Decoding runs the user's code, which may panic.
             let decoded = node.layer.guard(STORE_TIMEOUT, async { decode(&*node.state.kinds[kind], &message.message) });
             let decoded = decoded.await.unwrap_or_else(|error| Err(error.to_string()));
-            match (decoded, ChildId::new(&message.id).map_err(|error| error.to_string())) {
-                (Ok(bytes), Ok(id)) => answers.push(self.post(kind, id, message, bytes, &mut after)),
-                (Err(text), _) | (_, Err(text)) => {
-                    undecodable = Some(Fate::Undecodable(format!("it cannot be decoded: {text}")));
-                    break;
-                }
+            messages.push(match (decoded, ChildId::new(&message.id)) {
+                (_, Err(error)) => Err(Fate::Invalid(format!("its id is invalid: {error}"))),
+                (Err(text), _) => Err(Fate::Undecodable(format!("it cannot be decoded: {text}"))),
+                (Ok(bytes), Ok(id)) => Ok((id, bytes)),
+            });
+        }
+        let mut next = 0;
+        while let Some(passed) = self.offer(&child, &round[next..], &messages[next..]).await {
+            next += passed;
+            if next >= round.len() {
+                break;
             }
+        }
+        lock(&self.relay).ended(&child);
+    }
+
+    /// Gives a child these messages, and stores the first failure. Returns [`relay::passed`].
+    async fn offer(
+        &self,
+        child: &Recipient,
+        round: &[InboxMessage],
+        decoded: &[Result<(ChildId, Bytes), Fate>],
+    ) -> Option<usize> {
+        let (node, kind) = (&self.node, child.0);
+        let (mut answers, mut after, mut fates) = (Vec::new(), None, Vec::new());
+        for (message, decoded) in round.iter().zip(decoded) {
+            let Ok((id, bytes)) = decoded.clone() else { break };
+            answers.push(self.post(kind, id, message, bytes, &mut after));
         }
         for answer in answers {
             fates.push(match answer.await {
@@ -177,24 +197,46 @@ impl Relaying {
                 _ => Fate::Refused(Refusal::new(Why::Other, "")),
             });
         }
-        fates.extend(undecodable);
-        let failure = lock(&self.relay).judge(node.now(), kind, &round, &fates);
-        let is_stored = match &failure {
-            Some(failure) => node.change_inbox(failure).await == Ok(1),
-            None => false,
-        };
-        if let Some(InboxChange::Fail { number, parked: true, error, .. }) = failure.filter(|_| is_stored) {
-            let (name, id) = (node.state.names[kind], child.1.as_str());
-            node.report_inbox("inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
-            if let Some(times) = node.state.reporter.inbox_parked(node.layer.now()) {
-                let hub = node.layer.hub().id();
-                tracing::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
-            }
+        fates.extend(decoded.get(fates.len()).cloned().and_then(Result::err));
+        if lock(&self.relay).begins_count(node.layer.now(), &fates) {
+            let backlog = node.ask_store(node.inbox().ok()?.backlog(node.layer.hub().id().as_str())).await;
+            lock(&self.relay).counted(node.layer.now(), &backlog.unwrap_or_default());
         }
-        if !is_stored && !matches!(fates.first(), Some(Fate::Taken)) {
+        let failure = lock(&self.relay).judge(node.now(), kind, round, &fates);
+        if let Some(failure) = failure
+            && node.change_inbox(&failure).await == Ok(1)
+        {
+            self.report(child, &failure, &fates);
+            return relay::passed(&fates, &failure);
+        }
+        if !matches!(fates.first(), Some(Fate::Taken)) {
             node.sleep(REST).await;
         }
-        lock(&self.relay).ended(&child);
+        None
+    }
+
+    fn report(&self, (kind, id): &Recipient, failure: &InboxChange, fates: &[Fate]) {
+        let node = &self.node;
+        let (hub, name, now) = (node.layer.hub().id(), node.state.names[*kind], node.layer.now());
+        match failure {
+            InboxChange::Fail { number, parked: true, error, .. } => {
+                node.report_inbox("inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
+                if let Some(times) = node.state.reporter.inbox_parked(now) {
+                    tracing::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
+                }
+            }
+            InboxChange::Fail { number, error, .. } => {
+                if let Some(times) = node.state.reporter.inbox_failed(now) {
+                    tracing::warn!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox has failed, and the child's later messages wait for its retry");
+                }
+            }
+            _ => {
+                if let Some((id, error)) = ChildId::new(id).ok().zip(fates.iter().find_map(Fate::rejection)) {
+                    let cause = format!("the inbox has too many parked messages for the kind: {error}");
+                    node.note(&Address::new(*kind, id), &Note::Dropped(cause));
+                }
+            }
+        }
     }
 
     /// Gives the host one message, which follows the call `after`, and sets that to its own call.

@@ -85,6 +85,7 @@ impl<D: Durable> AnyKind for Typed<D> {
             uses_rows: D::ROWS,
             index_version: D::INDEX_VERSION,
             attempts: D::MESSAGE_ATTEMPTS,
+            handles_rejections: D::HANDLES_REJECTIONS,
             activities: self.activities().iter().map(|activity| activity.policy).collect(),
         }
     }
@@ -238,8 +239,14 @@ pub(crate) async fn run<D: Durable>(
         return Ok(Ran::Failed(failure.to_string()));
     }
     if let (true, Ok(reply)) = (rolls_back, &reply) {
-        if let (Env::Node(node), Some(cause)) = (&turn.env, unheard(&work)) {
-            node.note(address, &Note::RolledBack(format!("{cause}, with the reply {}", readable(reply))));
+        match (&work, &turn.env) {
+            _ if turn.is_err_final => {}
+            (Work::Receive { is_ask: false, .. }, _) => return Ok(Ran::Rejected(readable(reply))),
+            (Work::Result(pending), Env::Node(node)) => {
+                let cause = format!("a result from `{}`, with the reply {}", pending.name, readable(reply));
+                node.note(address, &Note::RolledBack(cause));
+            }
+            _ => {}
         }
         return Ok(Ran::Done { state: None, orders: Vec::new(), reply: reply.clone() });
     }
@@ -269,20 +276,12 @@ fn sender(work: &Work) -> Option<Receiver> {
     }
 }
 
-/// Names the cause of a turn whose reply is dropped.
-fn unheard(work: &Work) -> Option<String> {
-    match work {
-        Work::Receive { is_ask: false, from: Some(from), .. } => {
-            Some(format!("a message from {} `{}`", from.kind, from.id))
-        }
-        Work::Receive { is_ask: false, .. } => Some("a message".to_owned()),
-        Work::Result(pending) => Some(format!("a result from `{}`", pending.name)),
-        _ => None,
-    }
-}
-
-/// The names and texts in an encoded value, for the log. A reply need not implement `Debug`.
+/// An encoded reply as JSON, or else its names and texts. A reply need not implement `Debug`.
 fn readable(value: &[u8]) -> String {
+    #[cfg(feature = "json")]
+    if let Ok(json) = layer::decode::<Value>(value) {
+        return brief(&json.to_string());
+    }
     let words = value.utf8_chunks().flat_map(|chunk| chunk.valid().split(char::is_control));
     brief(&words.filter(|word| !word.is_empty()).collect::<Vec<_>>().join(" "))
 }

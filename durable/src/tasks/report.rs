@@ -36,7 +36,7 @@ pub(super) struct Reporter {
     /// The calls of each kind from this node.
     calls: Vec<Arc<Meter>>,
     vitals: Arc<Vitals>,
-    troubles: Mutex<[Trouble; 12]>,
+    troubles: Mutex<[Trouble; Problem::OtherRelease as usize + 1]>,
     /// One for each variant of [`Mishap`].
     mishaps: Mutex<[Trouble; 8]>,
 }
@@ -50,11 +50,14 @@ enum Problem {
     Alarm,
     Send,
     Parked,
+    Dropped,
     Report,
     NearlyFull,
     KeyReused,
     RolledBack,
+    InboxRetry,
     Inbox,
+    /// Stays last, because its number gives the count.
     OtherRelease,
 }
 
@@ -65,6 +68,9 @@ enum Count {
     AlarmFailures,
     WriteFailures,
     DeliveryFailures,
+    Rejected,
+    Dropped,
+    ReusedKeys,
     NearlyFull,
     AskFailures,
     ResultFailures,
@@ -89,6 +95,10 @@ impl Reporter {
     /// How often the problem has happened since its last log line; `None` if it is too early for another line.
     fn times(&self, problem: Problem, now: Time) -> Option<u64> {
         lock(&self.troubles)[problem as usize].happened(now)
+    }
+
+    pub(super) fn inbox_failed(&self, now: Time) -> Option<u64> {
+        self.times(Problem::InboxRetry, now)
     }
 
     pub(super) fn inbox_parked(&self, now: Time) -> Option<u64> {
@@ -143,6 +153,9 @@ impl Reporter {
                 }
             }
             Note::KeyReused(key) => {
+                meters.count(Count::ReusedKeys);
+                let problem = "has ignored a call whose key was used for another message";
+                report("key_reused", RECORD_LASTS, problem, "give each call a key of its own, or use `call_strict`");
                 if let Some(times) = self.times(Problem::KeyReused, now) {
                     let key = key.as_str();
                     tracing::warn!(target: LOG, %hub, kind, id, key, times, "a key was reused for another message, which was not handled");
@@ -160,6 +173,16 @@ impl Reporter {
                 if let Some(times) = self.times(Problem::Parked, now) {
                     let (to_kind, to_id) = (to.kind.as_str(), to.id.as_str());
                     tracing::error!(target: LOG, %hub, kind, id, to_kind, to_id, error, times, "a message is parked: see `process-hub durable messages`");
+                }
+            }
+            Note::Rejected => meters.count(Count::Rejected),
+            Note::Dropped(cause) => {
+                meters.count(Count::Dropped);
+                let remedy =
+                    "retry or drop the parked messages, and mark a method whose `Err` is routine with `final_err`";
+                report("messages_dropped", RECORD_LASTS, &format!("has dropped a message, because {cause}"), remedy);
+                if let Some(times) = self.times(Problem::Dropped, now) {
+                    tracing::error!(target: LOG, %hub, kind, id, cause, times, "a rejected message is dropped");
                 }
             }
             Note::Request(name, mishap, error) => {
@@ -315,7 +338,7 @@ const LOG: &str = "process_hub_durable::driver::report";
 #[cfg(feature = "metrics")]
 struct Meters {
     /// One counter for each variant of [`Count`], in the same order.
-    counters: [Counter; 8],
+    counters: [Counter; 11],
     write_time: Histogram,
     /// In the order of [`Reporter::gauges`].
     gauges: [Gauge; 7],
@@ -332,6 +355,9 @@ impl Meters {
                 counter!("process_hub_durable_alarm_failures_total", labels.iter()),
                 counter!("process_hub_durable_write_failures_total", labels.iter()),
                 counter!("process_hub_durable_delivery_failures_total", labels.iter()),
+                counter!("process_hub_durable_rejected_messages_total", labels.iter()),
+                counter!("process_hub_durable_dropped_messages_total", labels.iter()),
+                counter!("process_hub_durable_reused_keys_total", labels.iter()),
                 counter!("process_hub_durable_nearly_full_writes_total", labels.iter()),
                 counter!("process_hub_durable_ask_failures_total", labels.iter()),
                 counter!("process_hub_durable_result_failures_total", labels.iter()),

@@ -73,7 +73,7 @@ impl DurableLayer {
     pub(super) fn count_callback(&self, address: &Address, sort: Sort, began: Option<Time>, ran: &Ran) {
         let error = match ran {
             Ran::Done { .. } => None,
-            Ran::Failed(text) => Some(text),
+            Ran::Failed(text) | Ran::Rejected(text) => Some(text),
             Ran::Refused(refusal) => Some(&refusal.text),
             Ran::Dropped => return,
         };

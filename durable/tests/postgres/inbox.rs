@@ -27,6 +27,17 @@ async fn messages_arrive_are_parked_and_move_through_a_pooler() {
 }
 
 #[tokio::test]
+async fn rejected_credits_are_parked_and_take_effect_once() {
+    let Some(url) = database("inbox_rejections") else { return };
+    let client = connect(&url).await;
+    let send = async |all: &[String]| {
+        let calls = Vec::from_iter(all.iter().map(|arguments| format!("SELECT process_hub_send{arguments}")));
+        client.batch_execute(&calls.join(";")).await.unwrap();
+    };
+    crate::rejections::the_inbox_keeps_rejected_credits(Postgres::new(&url).unwrap(), send).await;
+}
+
+#[tokio::test]
 async fn an_open_sender_delays_only_a_move() {
     let Some(url) = database("inbox_open") else { return };
     let (_node, hub) = start(Postgres::new(&url).unwrap()).await;

@@ -12,7 +12,7 @@ use shop::bank::DECLINED;
 use shop::kinds::Basket;
 use tokio::time::sleep;
 
-use self::support::{CALLERS, SHOP, Shop};
+use self::support::{CALLERS, SHOP, Shop, TOKEN, until};
 
 impl Shop {
     /// Places orders, of which some are declined, stuck or cancelled.
@@ -39,6 +39,25 @@ async fn one_node_sells_no_more_than_its_stock() {
     let (shop, _process) = Shop::open(1, 10).await;
     shop.place(20).await;
     shop.audit(20, 10).await;
+}
+
+#[tokio::test]
+async fn reservations_of_a_sold_out_item_stay_in_the_inbox_and_are_reported() {
+    let (shop, mut processes) = Shop::prepare(1, None, |bank| shop::provider::server(bank, Duration::ZERO)).await;
+    processes[0].start(SHOP);
+    shop.add_stock(0).await;
+    let database = rusqlite::Connection::open(shop.dir.path().join("shop.db")).unwrap();
+    let rows = [r#"('shop', 'item', 'tea', NULL, '{"Reserve":1}')"#; 50].join(", ");
+    let send = format!("INSERT INTO process_hub_send VALUES {rows}");
+    until("the inbox is open", async || database.execute_batch(&send).is_ok()).await;
+    let http = reqwest::Client::builder().no_proxy().tls_certs_only(Vec::new()).build().unwrap();
+    let get = async |path: &str| {
+        let request = http.get(format!("http://{}/v1/{path}", processes[0].admin)).bearer_auth(TOKEN);
+        request.send().await.unwrap().text().await.unwrap()
+    };
+    until("no message waits", async || !get("hubs/shop/inbox/item").await.contains(r#""parked":false"#)).await;
+    assert_eq!(get("hubs/shop/inbox/item").await.matches("sold out").count(), 50);
+    until("the node reports the messages", async || get("checkup").await.contains("inbox_parked")).await;
 }
 
 #[tokio::test]

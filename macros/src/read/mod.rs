@@ -32,7 +32,7 @@ impl Sort {
             }
             Self::Durable => {
                 "VERSION READS IDLE KEEP_KEYS TURN_TIMEOUT ROWS INDEX_VERSION INDEX_NAMES AUTO_REINDEX KEEP_EVENTS \
-                 MESSAGE_ATTEMPTS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs"
+                 MESSAGE_ATTEMPTS HANDLES_REJECTIONS ASK_TIMEOUT rolls_back index alarm undelivered migrate_state needs"
             }
         };
         names.split(' ')

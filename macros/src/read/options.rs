@@ -120,6 +120,7 @@ pub(crate) struct MethodOptions {
     /// The sort of a result that is not an activity's.
     pub(super) role: Option<Role>,
     pub(crate) asked: Option<TokenStream>,
+    pub(crate) is_err_final: bool,
     pub(crate) is_public: bool,
     pub(crate) route: Option<String>,
     pub(crate) needs_existing: bool,
@@ -130,7 +131,9 @@ impl MethodOptions {
     pub(super) fn read(sort: Sort, role: Role, marker: &Attribute, mistakes: &mut Mistakes) -> Self {
         let known: &[_] = match (sort, role) {
             (Sort::Child, _) => &["name", "alias", "fields", "tuple", "untagged"],
-            (_, Role::Call) => &["public", "route", "existing", "name", "alias", "fields", "tuple", "untagged"],
+            (_, Role::Call) => {
+                &["public", "route", "existing", "final_err", "name", "alias", "fields", "tuple", "untagged"]
+            }
             (_, Role::Query) => {
                 &["public", "route", "existing", "principal", "name", "alias", "fields", "tuple", "untagged"]
             }
@@ -160,6 +163,7 @@ impl MethodOptions {
             "route" => self.route = Some(text()?),
             "existing" => self.needs_existing = true,
             "principal" => self.takes_principal = true,
+            "final_err" => self.is_err_final = true,
             "failed_attempt" => self.role = Some(Role::FailedAttempt),
             "unreadable" => self.role = Some(Role::Unreadable),
             _ => {

@@ -44,6 +44,7 @@ fn handle(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         let (conditions, pattern, value) = (&method.conditions, enums.messages.value(method), invoke(method));
         let (replies, variant) = (&enums.replies, &method.variant);
         let reply = match &kind.options.reply {
+            _ if method.options.is_err_final => enums.reply(method, &quote!({ __context.make_err_final(); #value })),
             _ if method.role == Role::Call => enums.reply(method, &value),
             Some(_) => {
                 let error = quote_spanned!(method.output=> error());

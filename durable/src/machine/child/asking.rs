@@ -6,11 +6,10 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 
 use super::Step;
-use super::draft::{Draft, Turn};
+use super::draft::Draft;
 use crate::machine::{Mark, Mishap, Note};
-use crate::record::{Order, Pending, Target};
+use crate::record::{Pending, Target};
 use crate::requests::FailureKind;
-use crate::simulation::Cause;
 
 impl Draft {
     /// The numbers of the messages whose replies the child awaits.
@@ -69,8 +68,7 @@ impl Draft {
     pub(super) fn ask_failed(&mut self, number: u64, error: &str, step: &mut Step<'_>) -> bool {
         let is_ask = self.give_ask_up(number, error, false, step);
         if is_ask {
-            let turn = Turn { state: None, orders: vec![Order::DropMessage(number)] };
-            self.apply(turn, || Cause::Report(number), Some(Bytes::new()), step);
+            self.drop_failed(number, step);
         }
         is_ask
     }

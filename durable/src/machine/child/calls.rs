@@ -7,6 +7,7 @@ use super::queue::Needs;
 use super::room::{Claimant, TooLarge};
 use super::{Call, Child, Running, Step};
 use crate::machine::{Effect, Job, Note, Ran, Work};
+use crate::record::rejection::{is_rejection, unlabelled};
 use crate::record::{Identity, Order, Outcome, Seen, digest, is_another_call};
 use crate::wire::{Answer, CallKey, Op, Refusal, Stop, Why};
 
@@ -129,7 +130,7 @@ impl Child {
             op => {
                 let work = if let Op::Query { query, .. } = op {
                     Work::Query(query.clone())
-                } else if call.sender().is_some() || call.post.is_some() {
+                } else if call.is_message() {
                     let from = call.batch.as_ref().and_then(|batch| batch.from.clone()).map(Box::new);
                     Work::Receive { message: call.message(), from, is_ask: call.is_ask() }
                 } else {
@@ -149,7 +150,9 @@ impl Child {
     pub(super) fn call_ran(&mut self, call: Call, ran: Ran, step: &mut Step<'_>) {
         let (turn, outcome) = match ran {
             Ran::Done { state, orders, reply } => (Turn { state, orders }, Outcome::Reply(reply)),
+            Ran::Failed(text) if call.is_message() => (Turn::default(), Outcome::Failed(unlabelled(text))),
             Ran::Failed(text) => (Turn::default(), Outcome::Failed(text)),
+            Ran::Rejected(reply) => return self.reject(call, &reply, step),
             Ran::Refused(refusal) => return self.decline(call, refusal, step),
             Ran::Dropped => return self.run_next(call),
         };
@@ -162,7 +165,7 @@ impl Child {
 
     /// Applies a call to the in-memory record. The outcome is stored even if the call changes nothing (rule 7) or has
     /// failed (rule 11), because a repeat of the call could otherwise get a different outcome.
-    fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
+    pub(super) fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
         let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
         let (claimant, outcome) = match (&call.op, outcome) {
             // The inbox counts the failure. Stored under the message's key, it would rule out a retry.
@@ -183,7 +186,9 @@ impl Child {
             return self.conclude(call, outcome, step);
         }
         match (draft.check_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
-            (Ok(()), Outcome::Failed(text)) if call.sender().is_some() => self.message_failed(call, key, &text, step),
+            (Ok(()), Outcome::Failed(text)) if call.sender().is_some() && !is_rejection(&text) => {
+                self.message_failed(call, key, &text, step);
+            }
             (Ok(()), outcome) => {
                 draft.apply_call(&call, key, turn, &outcome, step);
                 self.conclude(call, outcome, step);

@@ -8,6 +8,7 @@
 //! | `receiving` | applies the messages of other children |
 //! | `inbox` | takes the messages of applications |
 //! | `sending` | delivers and parks the child's own messages |
+//! | `rejecting` | parks the messages whose handlers return an `Err`, within a bound |
 //! | `slots` | which deliveries may begin |
 //! | `asking` | takes the replies to its asks |
 //! | `activities` | starts the attempts of its activities, and takes their results |
@@ -38,6 +39,7 @@ mod queue;
 mod reading;
 mod receiving;
 mod refilling;
+mod rejecting;
 mod room;
 mod sending;
 mod slots;

@@ -70,6 +70,11 @@ impl Call {
         }
     }
 
+    /// Whether the call comes from another child or the inbox.
+    pub(super) fn is_message(&self) -> bool {
+        self.sender().is_some() || self.post.is_some()
+    }
+
     /// The message of a delivery that comes after the applied ones, if there are any and more follow.
     pub(super) fn later_message(&self) -> Option<&(u64, Bytes)> {
         self.batch.as_ref()?.more.get(self.applied.checked_sub(1)?)
@@ -142,7 +147,7 @@ impl Child {
         }
         let call = Call { arrived: self.trips, has_queued: self.running.is_some() || !self.queue.is_empty(), ..call };
         // A repeat must not queue again: under overload it would miss its deadline, although the call has taken effect.
-        let may_pass = call.has_queued && call.sender().is_none() && call.post.is_none();
+        let may_pass = call.has_queued && !call.is_message();
         let keys = self.draft.as_ref().filter(|_| may_pass).map(|it| &it.record.keys);
         if let Some(Seen::Done(outcome, first)) = keys.zip(call.op.key()).and_then(|(keys, key)| keys.find(key)) {
             return self.repeat(call, outcome, first, step);

@@ -4,6 +4,7 @@
 
 use super::Step;
 use super::draft::{Draft, Turn};
+use super::rejecting::allowance;
 use crate::machine::Note;
 use crate::record::{ENTRY, Order, Outbox, Outcome, Pending, Record, Sent, Stage};
 use crate::wire::{CallKey, Refusal, Why};
@@ -111,7 +112,11 @@ impl Draft {
             turn.orders.iter().filter_map(|it| if let Order::DropMessage(it) = it { Some(*it) } else { None });
         let Outbox { messages, parked, .. } = &self.record.outbox;
         let freed = applied.into_iter().chain(dropped).filter_map(|it| messages.get(&it).or(parked.get(&it)));
-        (pending, self.record.outbox.size() - freed.map(Sent::size).sum::<usize>())
+        let (rejected, freed) = freed.fold((self.record.outbox.rejected_size(), 0), |(rejected, freed), sent| {
+            (rejected.saturating_sub(sent.rejected_size()), freed + sent.size())
+        });
+        // Rejections never fill a sender, because they have room of their own.
+        (pending, self.record.outbox.size() - freed - rejected.min(allowance(step)))
     }
 
     /// Refuses a call from outside that would add to full queues. A call that only cancels or deletes is the remedy.

@@ -8,7 +8,8 @@ use super::draft::{Draft, Found};
 use super::room::Claimant;
 use super::slots::{Deliveries, Queue};
 use super::{Child, Step};
-use crate::machine::{Delivery, Effect, KindConfig, Note};
+use crate::machine::{Delivery, Effect, KindConfig, Note, parking};
+use crate::record::rejection::is_rejection;
 use crate::record::rows;
 use crate::record::{Order, Receiver, Sent, brief, decode_value, encode_value, millis};
 use crate::store::Entry;
@@ -16,11 +17,7 @@ use crate::wire::{Batch, Receipt, Refusal, Stop, Why};
 
 /// How long a receiver remembers a sender at least, without rows and with them. A message is parked after half of that.
 pub(super) const SENDER_KEPT: Duration = Duration::from_secs(24 * 3_600);
-const SENDER_KEPT_IN_ROWS: Duration = Duration::from_secs(30 * 24 * 3_600);
-/// A message that its receiver refuses is parked at this age, which leaves time for a rolling upgrade.
-const REFUSED_FOR: Duration = Duration::from_secs(3_600);
-/// The longest pause after a delivery that was refused or not answered.
-const LONGEST_PAUSE: Duration = Duration::from_secs(300);
+const SENDER_KEPT_IN_ROWS: Duration = parking::LONGEST_WAIT.saturating_mul(2);
 
 fn kind_of<'a>(to: &Receiver, step: &'a Step<'_>) -> Option<&'a KindConfig> {
     step.shared.config.kinds.iter().find(|kind| kind.name == to.kind)
@@ -118,7 +115,14 @@ impl Draft {
         let (from, may_park) =
             (Receiver { kind: step.kind().name.into(), id: step.address.id.clone() }, self.may_extend(step));
         let (is_ask, mut bytes) = (asks.contains(&number), first.size());
-        let mut batch = Batch { more: Vec::new(), keep_ms: keep_ms(first), may_park, from: Some(from), is_ask };
+        let mut batch = Batch {
+            more: Vec::new(),
+            keep_ms: keep_ms(first),
+            may_park,
+            knows_rejections: true,
+            from: Some(from),
+            is_ask,
+        };
         for &(number, sent) in &queue[1..] {
             bytes += sent.size();
             reached!(BatchBytes, if bytes > step.sizes().batch_bytes);
@@ -147,10 +151,13 @@ impl Draft {
         }
     }
 
-    /// Rule 32: a message that has not taken effect is retried or parked, and never dropped.
+    /// Rule 32: a message that has not taken effect is retried or parked.
     fn delivery_stopped(&mut self, number: u64, stop: Stop, error: String, step: &mut Step<'_>) {
         if stop == Stop::Failed && self.ask_failed(number, &error, step) {
             return;
+        }
+        if stop == Stop::Failed && is_rejection(&error) && self.may_extend(step) {
+            return self.park_rejected(number, error, step);
         }
         let has_many = !self.may_spill(step) && self.record.outbox.messages.len() > step.sizes().explained;
         reached!(Explained, if has_many);
@@ -160,23 +167,22 @@ impl Draft {
             outbox.messages.remove(&number);
         }
         let Some(sent) = outbox.messages.get_mut(&number) else { return };
-        let is_lasting = sent.retry.attempts > 0 && wall_ms.saturating_sub(sent.since_ms) >= millis(REFUSED_FOR);
-        let blocks = kind_of(&sent.to, step).is_some_and(|kind| kind.attempts.is_none());
-        sent.retry.postpone(wall_ms);
-        sent.retry.at_ms = match stop {
-            Stop::Failing(wait_ms) => wall_ms.saturating_add(wait_ms),
-            _ => sent.retry.at_ms.min(wall_ms.saturating_add(millis(LONGEST_PAUSE))),
-        };
+        let age_ms = wall_ms.saturating_sub(sent.since_ms);
+        let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);
+        sent.retry = parking::next_attempt(sent.retry, wall_ms);
+        if let Stop::Failing(wait_ms) = stop {
+            sent.retry.at_ms = wall_ms.saturating_add(wait_ms);
+        }
         sent.error = is_explained.then(|| error.clone());
         let to = sent.to.clone();
         self.changes += 1;
-        let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting && !blocks;
+        let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting;
         if !(gives_up && self.park(number, error.clone(), stop == Stop::Failed, step)) {
             step.note(Note::Undelivered(to, error));
         }
     }
 
-    fn has_room_for(&self, error: &str, step: &Step<'_>) -> bool {
+    pub(super) fn has_room_for(&self, error: &str, step: &Step<'_>) -> bool {
         let fits = self.may_spill(step) || self.record.size() + error.len() <= Claimant::Explanation.limit(step);
         reached!(RoomForError, if !fits);
         fits

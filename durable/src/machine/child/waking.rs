@@ -231,7 +231,7 @@ impl Child {
         let Some(draft) = self.draft.as_mut().filter(|_| !is_outdated) else { return };
         let turn = match ran {
             Ran::Done { state, orders, .. } => Ok(Turn { state, orders }),
-            Ran::Failed(text) => Err(text),
+            Ran::Failed(text) | Ran::Rejected(text) => Err(text),
             Ran::Refused(refusal) => Err(refusal.text),
             Ran::Dropped => Err("its rows could not be read".to_owned()),
         };
@@ -246,8 +246,8 @@ impl Child {
         match (task, turn) {
             (Task::Alarm(name), Ok(turn)) => draft.apply_alarm(&name, turn, step),
             (Task::Report(number), Ok(turn)) => {
-                draft.record.outbox.parked.entry(number).and_modify(|sent| sent.is_reported = true);
                 draft.apply(turn, || Cause::Report(number), Some(Bytes::new()), step);
+                draft.leave_to_operator(number, step);
             }
             (Task::Result(id), turn) => match handled {
                 Some(pending) => draft.result_handled(id, pending, turn, step),

@@ -16,6 +16,7 @@ fn relay(page: usize) -> Relay {
         uses_rows: false,
         index_version: 0,
         attempts,
+        handles_rejections: false,
         activities: Vec::new(),
     };
     let (kinds, sizes) = (vec![kind("j", Some(2)), kind("k", None)], Sizes { page, ..Sizes::REAL });
@@ -25,6 +26,10 @@ fn relay(page: usize) -> Relay {
 
 fn first(kind: &str, id: &str, bytes: usize, retry_ms: u64) -> First {
     First { kind: kind.to_owned(), id: id.to_owned(), number: 1, bytes, retry_ms }
+}
+
+fn rejected() -> Fate {
+    Fate::Refused(Refusal::new(Why::BadMessage, crate::record::rejection::labelled("a\0")))
 }
 
 fn begun(relay: &mut Relay, firsts: &[First]) -> Vec<String> {
@@ -68,7 +73,8 @@ fn polls_slow_down_at_rest() {
 fn only_a_message_that_is_at_fault_is_parked() {
     let refused = |why| Fate::Refused(Refusal::new(why, "a\0"));
     for (kind, attempts, fate, expected) in [
-        (1, 0, Fate::Undecodable(String::new()), Some(true)),
+        (1, 0, Fate::Invalid(String::new()), Some(true)),
+        (1, 0, rejected(), Some(true)),
         (1, 0, refused(Why::KeyReused), Some(true)),
         (0, 0, refused(Why::BadMessage), Some(false)),
         (0, 1, refused(Why::BadMessage), Some(true)),
@@ -83,5 +89,45 @@ fn only_a_message_that_is_at_fault_is_parked() {
             other => panic!("{fate:?} gives {other:?}"),
         };
         assert_eq!(parked, expected, "{fate:?} after {attempts} attempts");
+    }
+}
+
+#[test]
+fn an_undecodable_message_waits_as_long_as_a_message_from_a_child() {
+    const DAY: u64 = 24 * 60;
+    let fates = [Fate::Undecodable(String::new())];
+    for (kind, attempts, minutes, parks) in
+        [(0, 20, 59, false), (0, 20, 60, true), (0, 0, DAY, false), (1, 20, 14 * DAY, false), (1, 20, 15 * DAY, true)]
+    {
+        let (now, message) = (Now { wall_ms: minutes * 60_000, ..NOW }, InboxMessage { attempts, ..<_>::default() });
+        let change = relay(9).judge(now, kind, &[message], &fates).unwrap();
+        assert!(matches!(change, InboxChange::Fail { retry_ms, .. } if retry_ms <= now.wall_ms + 300_000));
+        assert_eq!(passed(&fates, &change), parks.then_some(1), "{change:?} after {minutes} minutes");
+    }
+}
+
+#[test]
+fn only_a_rejection_is_dropped_and_only_after_a_recent_count() {
+    let mut relay = relay(9);
+    let begins = [Fate::Taken, rejected(), rejected()].map(|fate| relay.begins_count(NOW.time, &[fate]));
+    assert_eq!(begins, [false, true, false]);
+    let backlog = |kind: &str, parked| InboxBacklog { kind: kind.to_owned(), parked, ..InboxBacklog::default() };
+    relay.counted(NOW.time, &[backlog("j", 100_000), backlog("k", 99_999)]);
+    let drops = |(kind, seconds, fate)| {
+        let now = Now { time: NOW.time + Duration::from_secs(seconds), ..NOW };
+        matches!(relay.judge(now, kind, &[InboxMessage::default()], &[fate]), Some(InboxChange::Drop(_)))
+    };
+    let cases = [(0, 9, rejected()), (0, 10, rejected()), (1, 0, rejected()), (0, 0, Fate::Invalid(String::new()))];
+    assert_eq!(cases.map(drops), [true, false, false, false]);
+}
+
+#[test]
+fn few_children_get_large_rounds_and_many_share_the_memory() {
+    for (count, sizes) in [(1, 256 << 10..257 << 10), (200, 16 << 10..17 << 10)] {
+        let mut relay = relay(1_000);
+        let firsts = Vec::from_iter((0..count).map(|id| first("j", &id.to_string(), 9_000, 0)));
+        let children = relay.polled(NOW, &firsts, |_, _| true);
+        assert_eq!(children.len(), count);
+        assert!(matches!(relay.read(&children), InboxRead::Next { bytes, .. } if sizes.contains(&bytes)));
     }
 }

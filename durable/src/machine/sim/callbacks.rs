@@ -124,6 +124,10 @@ impl World {
             Work::Alarm(name) => name.as_bytes(),
             Work::Report(sent) => &sent.message,
         };
+        if let Work::Report(sent) = &job.work {
+            let is_wanted = !sent.is_rejected || self.setting.config.kinds[address.kind].handles_rejections;
+            check!("rejected", is_wanted, "{address:?} gets a report of {sent:?}");
+        }
         let known = &mut self.scripts[stamp(named) as usize];
         let script = match job.work {
             _ if self.setting.is_mended => Script::default(),
@@ -196,6 +200,12 @@ impl World {
         let mut orders = Vec::new();
         match work {
             Work::Query(_) => return Ran::Done { state: None, orders, reply: stamped(state, 0) },
+            // Another run of the same message may succeed, as after a change of the state.
+            Work::Receive { is_ask: false, .. }
+                if self.has_rejections && !self.setting.is_mended && self.chance(30) =>
+            {
+                return Ran::Rejected("no ".repeat(self.pick(&[1, 200])));
+            }
             Work::Alarm(name) if self.now < script.repeats_until => {
                 orders.push(Order::SetAlarm { name, at_ms: wall_ms + SECOND });
             }

@@ -16,6 +16,7 @@
 //! | `restore` | after a restore all children are as they were at one moment |
 //! | `leak` | in the end the store has only the rows that children still need |
 
+mod rejections;
 mod requests;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,8 @@ pub(super) struct Ledger {
     /// Until when work may be late because a wrong clock has scheduled it.
     skewed_until: u64,
     has_wrong_clocks: bool,
+    /// Whether the run begins with senders that cannot park.
+    has_old_senders: bool,
 }
 
 #[derive(Clone, Default)]
@@ -158,6 +161,7 @@ impl Ledger {
             calm_at: 0,
             skewed_until: 0,
             has_wrong_clocks: setting.has_wrong_clocks,
+            has_old_senders: setting.is_held_back,
         }
     }
 
@@ -307,6 +311,7 @@ impl Ledger {
         let mut next = (record.outbox.sender, record.outbox.next - sends.count() as u64);
         for turn in &turns {
             self.take_effect(now, address, turn);
+            self.check_rejection(address, turn, has_rows);
             turn.orders.iter().for_each(|order| self.obey(now, address, order, &mut next));
         }
         if self.deletes(write) {
@@ -417,6 +422,7 @@ impl Ledger {
     fn check_outbox(&mut self, now: u64, address: &Address, record: &Record, table: &RowTable) {
         let parked = parked(record, table);
         check!("loss", parked.len() as u64 == record.outbox.parked_len(), "{address:?} miscounts parked messages");
+        self.check_bound(address, &parked, &record.outbox.parked);
         let (shown, oldest) = (record.outbox.backlog().parked_since_ms, parked.values().map(|it| it.since_ms).min());
         let is_shown = shown.is_some() == oldest.is_some() && shown <= oldest;
         check!("loss", is_shown, "{address:?} shows parked messages since {shown:?}, not {oldest:?}");

@@ -19,7 +19,7 @@ macro_rules! limits {
 limits! {
     Backlogs BatchBytes BatchLength Budget Cache Callers Calls Deliveries DueTimers Explained Loading Pace Reports
     RoomForCall RoomForError RoomForMessage RoomToLoad Senders Silent StoreBatch Timers TrimmedPage Turn Unwritten
-    FullQueues Held LongLane Rest Spilled Unspilled Window;
+    FullQueues Held LongLane Rejections Rest Spilled Unspilled Window;
     PermitQueue RoomForAttempts RoomForOutput RoomForReply
 }
 

@@ -68,6 +68,7 @@ impl Setting {
             uses_rows: has_rows && pick(&[0, 1]) == 1,
             index_version: if has_rows && has_indexes && name != "c" { super::index::LATEST } else { 0 },
             attempts: Some(pick(&[0, 1, 2, 3]) as u32).filter(|attempts| *attempts > 0),
+            handles_rejections: name == "b",
             activities: POLICIES.map(|policy| Policy { has_notices: name != "a", ..policy }).into(),
         });
         let kinds: Vec<_> = kinds.collect();
@@ -88,6 +89,7 @@ impl Setting {
             batch_bytes: pick(&[200, 100_000]),
             deliveries: pick(&[2, 64]),
             explained: pick(&[2, 1_000]),
+            parked: 3,
             calls: pick(&[6, 1_024, 1_024]),
             callers: pick(&[1, 16]),
             loading: pick(&[1, 16]),

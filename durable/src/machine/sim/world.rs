@@ -58,6 +58,8 @@ pub(super) struct World {
     /// How many events have been planned. It also provides unique numbers.
     pub(super) events: u64,
     is_traced: bool,
+    /// Whether handlers reject messages.
+    pub(super) has_rejections: bool,
     /// Whether an operator erases children.
     pub(super) has_erasures: bool,
     /// Whether the run ends with a further chapter, in which a child gets more replies than it has room for.
@@ -82,7 +84,7 @@ impl World {
     pub(super) fn new(seed: u64, broken_rule: u8, has_requests: bool) -> Self {
         let mut random = ChaCha12Rng::seed_from_u64(seed);
         let mut setting = Setting::draw(&mut random, seed % 4 == 3, has_requests, broken_rule);
-        // The known seeds of the defects are for one stripe.
+        // The known seeds of the defects are for one stripe, and have no rejections.
         if broken_rule == 0 {
             setting.config.sizes.stripes = [4, 1, 2][(seed % 3) as usize];
         }
@@ -92,6 +94,7 @@ impl World {
             agenda: BTreeMap::new(),
             events: 0,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
+            has_rejections: broken_rule == 0 && matches!(seed % 5, 1 | 3),
             has_erasures: matches!(seed % 16, 11 | 14),
             gathers_replies: has_requests && setting.has_rows && setting.children.len() >= 8 && seed % 8 >= 6,
             busy_until: 0,

@@ -3,6 +3,7 @@
 mod durable;
 mod gateway;
 mod ordinary;
+mod rejections;
 
 use std::time::Duration;
 

@@ -99,7 +99,8 @@ impl Audit {
             Event::Ran(ran) => {
                 begun.ended = self.running.take();
                 let call = begun.ended.flatten().and_then(|id| self.calls.get_mut(&id));
-                let has_outcome = matches!(ran, Ran::Done { .. } | Ran::Failed(_)) && !self.is_outdated;
+                let has_outcome =
+                    matches!(ran, Ran::Done { .. } | Ran::Failed(_) | Ran::Rejected(_)) && !self.is_outdated;
                 call.filter(|it| has_outcome && it.name.is_some())
                     .into_iter()
                     .for_each(|it| it.needs = (self.sent + 1, 1));
