@@ -37,7 +37,7 @@ impl World {
         self.swell(hot, other);
         for _ in 0..if is_calm { 30 } else { 2 } {
             self.pass(30 * SECOND);
-            if self.ledger.is_drained() {
+            if self.ledger.is_drained() || self.has_rejections && self.ledger.awaits_only_an_operator() {
                 return;
             }
         }

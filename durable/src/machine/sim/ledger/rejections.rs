@@ -9,6 +9,14 @@ use crate::record::{Order, Sent};
 use crate::simulation::{Applied, Cause};
 
 impl Ledger {
+    /// Like [`Ledger::is_drained`], but allows messages that are parked as failed and need no report.
+    pub(in crate::machine::sim) fn awaits_only_an_operator(&self) -> bool {
+        self.children.values().all(|child| {
+            let is_idle = child.alarms.is_empty() && child.pending.is_empty() && child.waiting.is_empty();
+            is_idle && child.outbox.iter().all(|key| self.letters[key].has_failed)
+        })
+    }
+
     /// Every callback that succeeds leaves a new state or deletes the child, so the other turns are the machine's own.
     pub(super) fn check_rejection(&self, address: &Address, turn: &Applied, has_rows: bool) {
         if turn.before != turn.after || turn.orders.contains(&Order::Delete) {
