@@ -64,6 +64,11 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
     const MESSAGE_ATTEMPTS: Option<u32> = Some(5);
     /// How long a child of this kind waits for the reply to a [`Turn::ask`].
     const ASK_TIMEOUT: Duration = Duration::from_secs(300);
+    /// The names that [`Durable::alarm`] handles, for the checks of a release. `*` stands for all other names.
+    const ALARM_NAMES: &'static [&'static str] = &["*"];
+    /// Set by the macro if one method's argument could have the written form of another method's message.
+    #[doc(hidden)]
+    const HAS_UNTAGGED_METHOD: bool = false;
 
     /// Handles one message. The caller gets the reply once the new state is stored. After a panic the state is as it
     /// was, and the caller gets an error.

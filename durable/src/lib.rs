@@ -67,6 +67,7 @@ mod record;
 #[cfg(feature = "json")]
 pub mod release;
 mod requests;
+mod rewrite;
 mod rows;
 mod sabotage;
 #[doc(hidden)]
@@ -91,6 +92,8 @@ pub use messages::{MessageTo, QueryTo};
 pub use outgoing::Outgoing;
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
+#[doc(hidden)]
+pub use rewrite::Distortion;
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
 pub use status::HttpStatus;
 pub use store::StateStore;

@@ -19,6 +19,7 @@ use crate::kind::Durable;
 use crate::machine::{Address, Changes, Job, Ran, Work};
 use crate::record::{Order, Pending, Receiver, Record, RequestId, SentMessage, State, millis};
 use crate::requests::{Activity, Failure};
+use crate::rewrite::encode_request;
 use crate::rows::Source;
 use crate::store::Entry;
 use crate::tasks::{AnyKind, Typed, lock, read_state, run};
@@ -83,7 +84,7 @@ impl<D: Durable> TestChild<D> {
     /// Runs [`Durable::handle`].
     #[track_caller]
     pub fn call(&mut self, message: D::Message) -> D::Reply {
-        decode(&self.turn(Work::Handle(encode(&message))))
+        decode(&self.turn(Work::Handle(or_panic(encode_request::<D, _>(&message)))))
     }
 
     /// Runs [`Durable::handle`] for a message from the child `id` of the kind `S`.
@@ -96,7 +97,7 @@ impl<D: Durable> TestChild<D> {
     /// Runs a query.
     #[track_caller]
     pub fn query(&self, query: D::Query) -> D::Reply {
-        decode(&self.run(Work::Query(encode(&query))).2)
+        decode(&self.run(Work::Query(or_panic(encode_request::<D, _>(&query)))).2)
     }
 
     /// The stored state as a callback gets it, so after [`Durable::migrate_state`] if its version is older. `None` before

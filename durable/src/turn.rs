@@ -17,8 +17,9 @@ use crate::kind::Durable;
 use crate::messages::MessageTo;
 use crate::record::{Order, Pending, Receiver, Target, millis};
 use crate::requests::{Activity, MAX_ACTIVITY, Results};
+use crate::rewrite::encode_request;
 use crate::rows::{Log, LogRef, Map, MapRef, Rows};
-use crate::wire::{MAX_KEY, MAX_MESSAGE};
+use crate::wire::MAX_KEY;
 
 /// The context of one callback. The changes requested through it are stored together with the state, or not at all.
 /// To run a callback in a unit test, use a [`TestChild`](crate::testing::TestChild).
@@ -196,7 +197,7 @@ impl<D: Durable> Turn<D> {
 
     fn post<R: Durable>(&mut self, id: &str, message: &R::Message) -> Result<(ChildId, Bytes), DurableError> {
         self.env.require_kind(R::KIND)?;
-        let (id, message) = (ChildId::new(id).map_err(invalid)?, layer::encode(message, MAX_MESSAGE).map_err(invalid)?);
+        let (id, message) = (ChildId::new(id).map_err(invalid)?, encode_request::<R, _>(message).map_err(invalid)?);
         self.orders.push(Order::Send { kind: R::KIND.into(), id: id.clone(), message: message.clone() });
         Ok((id, message))
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use driver::{ChildId, EventId, Publisher, Runtime, Subscription, layer};
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
@@ -16,8 +17,9 @@ use crate::kind::Durable;
 use crate::machine::{Address, Mark};
 use crate::messages::{MessageTo, QueryTo};
 use crate::record::request_digest;
+use crate::rewrite::encode_request;
 use crate::tasks::DurableLayer;
-use crate::wire::{MAX_MESSAGE, MAX_PRINCIPAL};
+use crate::wire::MAX_PRINCIPAL;
 
 /// Calls one durable child, on any node, and wakes it if it sleeps. Cheap to clone.
 ///
@@ -227,8 +229,8 @@ impl<D: Durable> DurableRef<D> {
         Ok(Ask::Call { name, message: self.encode(message)?, is_strict, request: self.request })
     }
 
-    fn encode(&self, value: impl Serialize) -> Result<Bytes, DurableError> {
-        layer::encode(&value, MAX_MESSAGE).map_err(|error| self.invalid(error))
+    fn encode(&self, value: impl Serialize + DeserializeOwned) -> Result<Bytes, DurableError> {
+        encode_request::<D, _>(&value).map_err(|error| self.invalid(error))
     }
 
     async fn send_request(&self, ask: Ask<'_>) -> Result<Bytes, DurableError> {

@@ -144,6 +144,13 @@ impl Comparison {
                 None if variant.aliases.iter().any(|alias| read.members.contains_key(alias)) => self.renamed(),
                 // `#[serde(other)]` takes only variants without content.
                 None if read.accepts_others && matches!(&variant.shape, Shape::Scalar(it) if it == "nothing") => {
+                    if self.erases {
+                        let remedy = "raise `READS`, and use the variant one release later";
+                        let text = format!("the last release would store this variant as its `other`: {remedy}");
+                        self.report(Fault::Erased, &place, text);
+                    } else if self.way == Way::Forward {
+                        self.report(Fault::Forward, &place, self.way.lacks("variant", &place));
+                    }
                     continue;
                 }
                 None => self.way.lacks("variant", &place),

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::Path;
 
+use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::compare::{Fault, Finding, Way, shapes};
 use super::shape::Shape;
-use super::{Part, Problem, Problems, Release, Stored, ignored};
+use super::values::{Recorded, with_repeats};
+use super::{Part, Problem, Problems, Release, Stored, Waiver, is_within};
 use crate::index::IndexValue;
 use crate::record::digest;
 use crate::record::rows::Layout;
@@ -27,7 +29,7 @@ struct Described {
     shape: Shape,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     stored: Option<Stored>,
-    /// Encoded values in hexadecimal, for the next release's conversions, each with its indexed values.
+    /// Encoded values in hexadecimal, for the next release to read, each with its indexed values.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     values: BTreeMap<String, Option<Indexed>>,
 }
@@ -46,7 +48,22 @@ fn unhex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).filter_map(|at| u8::from_str_radix(text.get(at..at + 2)?, 16).ok()).collect()
 }
 
+impl Described {
+    fn version(&self) -> u32 {
+        self.stored.as_ref().map_or(0, |stored| stored.version)
+    }
+
+    fn recorded<'a>(&'a self, place: &'a str) -> Recorded<'a> {
+        Recorded { place, shape: &self.shape, values: self.values.keys().map(|value| unhex(value)).collect() }
+    }
+}
+
 impl Part {
+    /// `None` if the user's code panics on this invented value.
+    fn rewrite(&self, version: u32, bytes: &[u8]) -> Option<Result<Bytes, String>> {
+        catch_unwind(AssertUnwindSafe(|| (self.read)(version, bytes, &Layout::default()))).ok()
+    }
+
     /// `None` if the kind has no index, or cannot index this invented state.
     fn index(&self, version: u32, bytes: &[u8]) -> Option<Indexed> {
         let (_, index) = self.index?;
@@ -68,6 +85,31 @@ impl Release {
     /// # Errors
     /// Every change that would break a deployment or its rollback, and the errors of [`Release::describe`].
     pub fn check(&self, last: &str) -> Result<(), Problems> {
+        Problems::of(self.unexcused(self.findings(last)?))
+    }
+
+    /// A leftover waiver would excuse a later release's problem.
+    fn check_with_leftovers(&self, last: &str) -> Result<(), Problems> {
+        let found = self.findings(last)?;
+        let is_idle = |waiver: &&Waiver| !found.iter().any(|(fault, problem)| waiver.excuses(*fault, &problem.place));
+        let leftover = |Waiver { method, place, .. }: &Waiver| {
+            Problem::new(place, format!("this release has no such problem: remove `.{method}({place:?})`"))
+        };
+        let leftovers = self.waivers.iter().filter(is_idle).map(leftover).collect();
+        Problems::of([self.unexcused(found), leftovers].concat())
+    }
+
+    fn unexcused(&self, found: Vec<Finding>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        for (fault, problem) in found {
+            if !self.waivers.iter().any(|it| it.excuses(fault, &problem.place)) && !problems.contains(&problem) {
+                problems.push(problem);
+            }
+        }
+        problems
+    }
+
+    fn findings(&self, last: &str) -> Result<Vec<Finding>, Problems> {
         let invalid = |text| {
             Problems(vec![Problem::new("the description", format!("{text}: let the last release write it again"))])
         };
@@ -77,17 +119,8 @@ impl Release {
         if last.format != FORMAT {
             return Err(invalid(format!("it has format {}, not {FORMAT}", last.format)));
         }
-        let (this, mut problems) = (self.description()?, Vec::new());
-        let mut report = |fault: Fault, place: &str, text: String| {
-            let is_within = |(waived, outer): &(Fault, String)| {
-                let rest = place.strip_prefix(outer.as_str()).filter(|_| *waived == fault);
-                rest.is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['/', '.', ':', '[']))
-            };
-            let problem = Problem::new(place, text);
-            if !self.waivers.iter().any(is_within) && !problems.contains(&problem) {
-                problems.push(problem);
-            }
-        };
+        let (this, mut found) = (self.description()?, Vec::new());
+        let mut report = |fault: Fault, place: &str, text: String| found.push((fault, Problem::new(place, text)));
         for (way, writer, reader) in [(Way::Forward, &last, &this), (Way::Back, &this, &last)] {
             let fault = way.fault(Fault::New);
             let lacks_kind = |kind| !reader.parts.contains_key(&format!("{kind}/state"));
@@ -96,7 +129,8 @@ impl Release {
                     [kind, "state"] if way == Way::Forward => report(fault, kind, way.lacks("kind", kind)),
                     [kind, ..] if lacks_kind(kind) => {}
                     [_, sort @ ("activity" | "ask"), _] => report(fault, place, way.lacks(sort, place)),
-                    [_, sort @ ("map" | "log"), ..] if way == Way::Forward => {
+                    [_, "alarm", "*"] => {}
+                    [_, sort @ ("map" | "log" | "alarm"), ..] if way == Way::Forward => {
                         report(fault, place, way.lacks(sort, place))
                     }
                     _ => {}
@@ -108,20 +142,20 @@ impl Release {
                 compare(place, last, this, part, &mut report);
             }
         }
-        Problems::of(problems)
+        Ok(found)
     }
 
     /// [`Release::check`] against a file, for a unit test. If the environment variable `PROCESS_HUB_RECORD_RELEASE` is
     /// set, it writes this release's description to the file instead.
     ///
     /// # Panics
-    /// When the check finds a problem, or the file cannot be used.
+    /// When the check finds a problem, a waiver such as [`Release::unused`] excuses nothing, or the file cannot be used.
     #[track_caller]
     pub fn assert_follows(&self, file: impl AsRef<Path>) {
         let file = file.as_ref();
         let checked = match std::env::var_os(RECORD) {
             Some(_) => self.describe().map_or_else(|problems| Ok(Err(problems)), |it| std::fs::write(file, it).map(Ok)),
-            None => std::fs::read_to_string(file).map(|last| self.check(&last)),
+            None => std::fs::read_to_string(file).map(|last| self.check_with_leftovers(&last)),
         };
         match checked {
             Ok(Ok(())) => {}
@@ -140,13 +174,27 @@ impl Release {
                     format!("`{name}` cannot be described: pass values of it, or of a type around it, to `sample`"),
                 )
             }));
-            let values = part
-                .stored
-                .iter()
-                .flat_map(|stored| found.values.iter().map(|it| (hex(it), part.index(stored.version, it))));
+            let version = part.stored.as_ref().map_or(0, |stored| stored.version);
+            let repeats = found.values.iter().filter_map(|it| part.rewrite(version, &with_repeats(it)?)?.ok());
+            let values = found.values.iter().cloned().chain(repeats).map(|it| (hex(&it), part.index(version, &it)));
             parts.insert(place.clone(), Described { shape, stored: part.stored.clone(), values: values.collect() });
         }
         Problems::of(problems).map(|()| Description { format: FORMAT, parts })
+    }
+}
+
+/// Adds the problems that only values show, unless `found` has their cause.
+fn add_losses(found: &mut Vec<Finding>, place: &str, last: &Described, this: &Described, part: &Part) {
+    // A type may misread its own values, such as an invalid default. That is no change of this release.
+    let rewrite = |bytes: &[u8]| match this.values.contains_key(&hex(bytes)) {
+        true => Ok(Bytes::copy_from_slice(bytes)),
+        false => part.rewrite(last.version(), bytes).unwrap_or_else(|| Err("the value causes a panic".to_owned())),
+    };
+    let recorded = last.recorded(place);
+    for new in [recorded.unreadable(&rewrite), recorded.lost(&rewrite, this.stored.is_some())].concat() {
+        if !found.iter().any(|(_, old)| is_within(&old.place, &new.place) || is_within(&new.place, &old.place)) {
+            found.push((Fault::Forward, new));
+        }
     }
 }
 
@@ -160,10 +208,11 @@ fn conversion(
     let is_state = part.index.is_some();
     let [version, reads, migrate] =
         if is_state { ["VERSION", "READS", "migrate_state"] } else { ["version", "reads", "migrate"] };
-    let values: Vec<_> = last.values.keys().map(|value| unhex(value)).collect();
+    let recorded = last.recorded(place);
+    let values = &recorded.values;
     let read = |version: u32, bytes: &[u8]| {
-        catch_unwind(AssertUnwindSafe(|| (part.read)(version, bytes, &Layout::default())))
-            .unwrap_or_else(|_| Err(format!("`{migrate}` has panicked for a value of version {version}")))
+        part.rewrite(version, bytes)
+            .unwrap_or_else(|| Err(format!("`{migrate}` has panicked for a value of version {version}")))
     };
     let (misfits, mut found) = (shapes(Way::Forward, false, place, &last.shape, &this.shape), Vec::new());
 
@@ -173,18 +222,21 @@ fn conversion(
         );
         found.push((Fault::Forward, Problem::new(place, text)));
     }
-    for field in ignored::fields(place, &last.shape, &values, &|bytes| read(old.version, bytes).is_ok()) {
+    for field in recorded.ignored(&|bytes| read(old.version, bytes)) {
         let text = format!(
             "this release would lose this field of version {}: read and convert it in `{migrate}`, or add `.retired({field:?})` to discard its stored values",
             old.version
         );
         found.push((Fault::Forward, Problem::new(&field, text)));
     }
+    let result = |version: u32, bytes: &[u8]| read(version, bytes).ok().map(|value| digest(&value));
+    let converts = values.iter().any(|value| result(old.version, value) != result(new.version, value));
+    if !converts {
+        add_losses(&mut found, place, last, this, part);
+    }
 
     if new.version <= old.reads {
         // The last release accepts the new version, and writes it too: in its own shape, which nothing converts.
-        let result = |version: u32, bytes: &[u8]| read(version, bytes).ok().map(|value| digest(&value));
-        let converts = values.iter().any(|value| result(old.version, value) != result(new.version, value));
         let back = shapes(Way::Back, converts || new.reads <= old.reads, place, &this.shape, &last.shape);
         for (fault, mut problem) in misfits.into_iter().chain(back) {
             if converts && fault != Fault::New {
@@ -218,7 +270,8 @@ fn compare(place: &str, last: &Described, this: &Described, part: &Part, report:
         }
         _ => {
             let erases = stored.is_some_and(|(old, new)| new.reads <= old.reads);
-            let forward = shapes(Way::Forward, false, place, &last.shape, &this.shape);
+            let mut forward = shapes(Way::Forward, false, place, &last.shape, &this.shape);
+            add_losses(&mut forward, place, last, this, part);
             [forward, shapes(Way::Back, erases, place, &this.shape, &last.shape)].concat()
         }
     };

@@ -3,9 +3,9 @@
 
 mod compare;
 mod description;
-mod ignored;
 mod shape;
 mod store;
+mod values;
 
 use std::any::type_name;
 use std::collections::BTreeMap;
@@ -40,8 +40,15 @@ pub struct Release {
     /// By place.
     parts: BTreeMap<String, Part>,
     samples: Given,
-    waivers: Vec<(Fault, String)>,
+    waivers: Vec<Waiver>,
     mistakes: Vec<Problem>,
+}
+
+/// One call of [`Release::unused`], [`Release::one_way`] or [`Release::retired`].
+struct Waiver {
+    method: &'static str,
+    faults: &'static [Fault],
+    place: String,
 }
 
 /// The types of the kind `D`. List its maps, logs and activities, which the trait does not reveal.
@@ -51,7 +58,7 @@ pub struct Types<D> {
     kind: PhantomData<fn() -> D>,
 }
 
-/// Decodes a value of the given version, with any conversion. Returns a state or row encoded again, and otherwise no bytes.
+/// Decodes a value of the given version, with any conversion. Returns the value encoded again.
 type Read = Box<dyn Fn(u32, &[u8], &Layout) -> Result<Bytes, String> + Send + Sync>;
 /// Decodes a state of the given version, and indexes it.
 type IndexState = fn(u32, &[u8]) -> Result<Option<Arc<Index>>, String>;
@@ -132,29 +139,38 @@ impl Release {
     /// Confirms that this release knows a new variant, field or activity, but never writes it. The place of a message
     /// or query includes the reply of the same name. This excuses no change of a type or version.
     pub fn unused(self, place: &str) -> Self {
-        self.waive(&[Fault::New, Fault::Erased], place)
+        self.waive("unused", &[Fault::New, Fault::Erased], place)
     }
 
     /// Accepts that the last release cannot read a place: its nodes refuse such values during the deployment, and there
     /// is no rollback. This excuses no field that those nodes would erase.
     pub fn one_way(self, place: &str) -> Self {
-        self.waive(&[Fault::New, Fault::Changed], place)
+        self.waive("one_way", &[Fault::New, Fault::Changed], place)
     }
 
     /// Confirms that the last release no longer writes a place, and that the store has no such values. For a field,
     /// it accepts that the stored values are lost.
-    pub fn retired(mut self, place: &str) -> Self {
-        self.waivers.push((Fault::Forward, place.to_owned()));
-        self
+    pub fn retired(self, place: &str) -> Self {
+        self.waive("retired", &[Fault::Forward], place)
     }
 
-    fn waive(mut self, faults: &[Fault], place: &str) -> Self {
-        self.waivers.extend(faults.iter().map(|fault| (*fault, place.to_owned())));
-        if let Some((kind, method)) = place.split_once("/message::").or_else(|| place.split_once("/query::")) {
-            self.waivers.push((Fault::New, format!("{kind}/reply::{method}")));
-        }
+    fn waive(mut self, method: &'static str, faults: &'static [Fault], place: &str) -> Self {
+        self.waivers.push(Waiver { method, faults, place: place.to_owned() });
         self
     }
+}
+
+impl Waiver {
+    fn excuses(&self, fault: Fault, place: &str) -> bool {
+        let request = self.place.split_once("/message::").or_else(|| self.place.split_once("/query::"));
+        let is_reply = |(kind, method)| fault == Fault::New && is_within(place, &format!("{kind}/reply::{method}"));
+        self.faults.contains(&fault) && (is_within(place, &self.place) || request.is_some_and(is_reply))
+    }
+}
+
+fn is_within(place: &str, outer: &str) -> bool {
+    let rest = place.strip_prefix(outer);
+    rest.is_some_and(|rest| outer.is_empty() || rest.is_empty() || rest.starts_with(['/', '.', ':', '[']))
 }
 
 impl<D: Durable> Types<D> {
@@ -178,6 +194,8 @@ impl<D: Durable> Types<D> {
         let types = Self { parts: BTreeMap::new(), kind: PhantomData }.with("state", state);
         let types = types.with("message", Part::of::<D::Message>()).with("query", Part::of::<D::Query>());
         let types = types.with("reply", Part::of::<D::Reply>());
+        let types =
+            D::ALARM_NAMES.iter().fold(types, |types, name| types.with(&format!("alarm/{name}"), Part::of::<()>()));
         Results::<D>::declared()
             .asked_kinds()
             .fold(types, |types, kind| types.with(&format!("ask/{kind}"), Part::of::<()>()))
@@ -242,8 +260,9 @@ impl<D: Durable> Default for Types<D> {
 
 impl Part {
     fn of<T: Serialize + DeserializeOwned>() -> Self {
-        let decode: fn(&[u8]) -> _ = |bytes| layer::decode::<T>(bytes).map(drop).map_err(|error| error.to_string());
-        let read: Read = Box::new(move |_, bytes, _| decode(bytes).map(|()| Bytes::new()));
+        let decode: fn(&[u8]) -> _ =
+            |bytes| layer::decode::<T>(bytes).map(|it| encode_value(&it)).map_err(|error| error.to_string());
+        let read: Read = Box::new(move |_, bytes, _| decode(bytes));
         Self { describe: shape::describe::<T>, read, has_key: |_| true, stored: None, index: None }
     }
 }

@@ -124,6 +124,9 @@ impl Scan<'_> {
         match item {
             Item::Request(_, pending) => self.request(child, pending),
             Item::Message(_, sent) | Item::Report(_, sent) => self.message(child, sent),
+            Item::Alarm(name, _) if !self.release.parts.contains_key(&format!("{}/alarm/*", child.0)) => {
+                self.run(child, format!("{}/alarm/{name}", child.0), |_| Ok(()));
+            }
             Item::Alarm(..) | Item::Lane(..) => {}
         }
     }

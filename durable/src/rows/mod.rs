@@ -25,6 +25,7 @@ use crate::kind::Durable;
 use crate::machine::{Changes, Page, Ran};
 use crate::record::Order;
 use crate::record::rows::{Bounds, Layout};
+use crate::rewrite::unknown_part;
 use crate::store::{Entry, Select};
 use crate::tasks::{Reader, lock};
 use crate::wire::Refusal;
@@ -34,6 +35,7 @@ const MAX_VALUE: usize = 256 << 10;
 /// The most changes of one turn, and their most bytes.
 const MAX_CHANGES: usize = 1_000;
 const MAX_CHANGED_BYTES: usize = 1 << 20;
+const MAX_ORIGINAL_BYTES: usize = 4 * MAX_CHANGED_BYTES;
 /// A range ends early once its values have this many bytes, which a reply can still hold.
 const PAGE_BYTES: usize = 200 << 10;
 
@@ -51,6 +53,10 @@ pub struct Rows {
     changed_layouts: BTreeSet<SmolStr>,
     /// The rows that the callback has read with a version above their map's own.
     newer: Mutex<BTreeMap<Bytes, u32>>,
+    /// The latest rows that the callback has read without a conversion, and their size in bytes.
+    originals: Mutex<(BTreeMap<Bytes, Bytes>, usize)>,
+    /// Names a part of a replaced row that this release does not know.
+    pub(crate) erased: Option<String>,
     /// Set by a change that must refuse the whole call, even if the callback ignores the error.
     pub(crate) refusal: Option<Refusal>,
     logs: BTreeMap<SmolStr, Bounds>,
@@ -81,6 +87,8 @@ impl Rows {
             layouts,
             changed_layouts,
             newer: Mutex::default(),
+            originals: Mutex::default(),
+            erased: None,
             refusal,
             logs,
             changed_logs,
@@ -180,6 +188,10 @@ impl Rows {
             )));
         }
         self.changed_bytes = bytes;
+        if let (Some(stored), Some(_), None) = (lock(&self.originals).0.remove(&name), value, &self.erased) {
+            let unknown = layer::decode::<V>(&stored).ok().and_then(|read| unknown_part(&stored, &read));
+            self.erased = unknown.map(|part| format!("{part} of a row in `{}`", table.name));
+        }
         self.changes.insert(name, row);
         if value.is_some() && layout != before {
             self.layouts.insert(table.label(), layout);
@@ -188,19 +200,28 @@ impl Rows {
         Ok(())
     }
 
-    /// Decodes a row of a map, and keeps a later release's version for a `put` of that row.
+    /// Decodes a row of a map, and keeps its bytes and a later release's version for a `put` of that row.
     fn decode<V: DeserializeOwned>(
         &self,
         table: Table<V>,
         name: &Bytes,
-        stored: &[u8],
+        stored: &Bytes,
         layout: &Layout,
     ) -> Result<V, Refusal> {
         let version = stored.first_chunk().copied().map_or(0, u32::from_be_bytes);
         if table.version.is_some_and(|own| own < version) {
             lock(&self.newer).insert(name.clone(), version);
         }
-        table.decode(stored, self.kind, layout)
+        let value = table.decode(stored, self.kind, layout)?;
+        if version >= table.versions(self.kind).0 {
+            let mut originals = lock(&self.originals);
+            if originals.1 > MAX_ORIGINAL_BYTES {
+                *originals = Default::default();
+            }
+            originals.1 += name.len() + stored.len();
+            originals.0.insert(name.clone(), stored.slice(size_of_val(&version)..));
+        }
+        Ok(value)
     }
 
     fn layout<V>(&self, table: Table<V>) -> Layout {

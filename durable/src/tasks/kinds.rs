@@ -18,6 +18,7 @@ use crate::kind::{Durable, OldState, Parked};
 use crate::machine::{Address, Job, KindConfig, Note, Ran, Work, space};
 use crate::record::{MAX_RECORD, Order, Pending, Receiver, State, brief};
 use crate::requests::{AnyActivity, Results};
+use crate::rewrite::unknown_part;
 use crate::rows::{Rows, Source};
 use crate::turn::Turn;
 use crate::wire::{Answer, MAX_MESSAGE, Refusal, Request, Why};
@@ -177,8 +178,9 @@ impl<D: Durable> AnyKind for Typed<D> {
     #[cfg(feature = "json")]
     fn encode_json(&self, json: &Value, is_query: bool) -> Result<Bytes, String> {
         fn convert<T: serde::Serialize + serde::de::DeserializeOwned>(json: &Value) -> Result<Bytes, String> {
-            layer::encode(&T::deserialize(json).map_err(|error| error.to_string())?, MAX_MESSAGE)
-                .map_err(|error| error.to_string())
+            let request = T::deserialize(json).map_err(|error| error.to_string())?;
+            crate::Distortion::of(&request).map_or(Ok(()), |distortion| Err(distortion.to_string()))?;
+            layer::encode(&request, MAX_MESSAGE).map_err(|error| error.to_string())
         }
         if is_query { convert::<D::Query>(json) } else { convert::<D::Message>(json) }
     }
@@ -201,7 +203,10 @@ pub(crate) async fn run<D: Durable>(
         Refusal::new(Why::BadMessage, format!("the message does not fit the kind on the child's node: {error}"))
     };
     let version = state.as_ref().map_or(D::VERSION, |state| state.version.max(D::VERSION));
+    // `migrate_state` drops fields on purpose.
+    let may_erase = !matches!(work, Work::Query(_)) && state.as_ref().is_some_and(|state| state.version >= D::VERSION);
     let (before, mut child) = (state.as_ref().map(|state| state.bytes.clone()), read_state::<D>(state)?);
+    let unknown = before.as_ref().filter(|_| may_erase).and_then(|stored| unknown_part(stored, &child));
     let rows = Rows::new::<D>(rows, version, logs, layouts);
     let mut turn = Turn::begin(address.id.clone(), env, sender(&work), published, rows);
     turn.principal = principal;
@@ -242,6 +247,11 @@ pub(crate) async fn run<D: Durable>(
             node.note(address, &Note::RolledBack(format!("{cause}, with the reply {}", readable(reply))));
         }
         return Ok(Ran::Done { state: None, orders: Vec::new(), reply: reply.clone() });
+    }
+    if let Some(part) = unknown.map(|part| format!("{part} of its state")).or(turn.rows.erased.take())
+        && let (Env::Node(node), Ok(_), false) = (&turn.env, &reply, turn.orders.contains(&Order::Delete))
+    {
+        node.report_erased(address, &part);
     }
     turn.orders.extend(turn.rows.into_orders());
     let reply = reply.and_then(|reply| {

@@ -19,6 +19,8 @@ use crate::wire::{Refusal, Why};
 const STORE_LASTS: Duration = Duration::from_secs(20);
 /// How long the trouble of one record is reported. The alert rules look back as far.
 const RECORD_LASTS: Duration = Duration::from_secs(2 * 60);
+/// A loss does not repeat itself, so its report must last until an operator looks.
+const ERASED_LASTS: Duration = Duration::from_secs(3_600);
 /// Repeated work is reported from this attempt on, until a margin after its next attempt is due.
 const REPEATEDLY: u32 = 3;
 const MARGIN: Duration = Duration::from_secs(60);
@@ -39,6 +41,7 @@ pub(super) struct Reporter {
     troubles: Mutex<[Trouble; 12]>,
     /// One for each variant of [`Mishap`].
     mishaps: Mutex<[Trouble; 8]>,
+    erased: Mutex<Trouble>,
 }
 
 /// The kinds of problem. The log lines of each are rate-limited separately.
@@ -62,6 +65,7 @@ enum Problem {
 enum Count {
     Wakes,
     Conflicts,
+    ErasedValues,
     AlarmFailures,
     WriteFailures,
     DeliveryFailures,
@@ -83,6 +87,7 @@ impl Reporter {
             vitals,
             troubles: Mutex::default(),
             mishaps: Mutex::default(),
+            erased: Mutex::default(),
         }
     }
 
@@ -265,6 +270,20 @@ impl DurableLayer {
         DurableError::new(ErrorKind::Newer, text)
     }
 
+    /// Reports a turn that drops a stored field or variant. A refusal would stop a release that has removed it on purpose.
+    pub(super) fn report_erased(&self, address: &Address, part: &str) {
+        let (Reporter { hub, names, meters, vitals, erased, .. }, now) = (&self.state.reporter, self.layer.now());
+        let (kind, id) = (names[address.kind], address.id.as_str());
+        let problem = format!("{kind} `{id}` has lost {part}, which this release does not know");
+        let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
+                      in a release that uses a new field";
+        meters[address.kind].count(Count::ErasedValues);
+        vitals.report(now, ERASED_LASTS, Symptom::new("values_erased", kind, &problem, remedy));
+        if let Some(times) = lock(erased).happened(now) {
+            tracing::warn!(target: LOG, %hub, kind, id, part, times, remedy, "a turn erases a value that this release does not know");
+        }
+    }
+
     pub(crate) fn meter<'a>(&'a self, address: &'a Address) -> Metered<'a> {
         Metered { node: self, address, began: self.metered_now(address.kind) }
     }
@@ -315,7 +334,7 @@ const LOG: &str = "process_hub_durable::driver::report";
 #[cfg(feature = "metrics")]
 struct Meters {
     /// One counter for each variant of [`Count`], in the same order.
-    counters: [Counter; 8],
+    counters: [Counter; 9],
     write_time: Histogram,
     /// In the order of [`Reporter::gauges`].
     gauges: [Gauge; 7],
@@ -329,6 +348,7 @@ impl Meters {
             counters: [
                 counter!("process_hub_durable_wakes_total", labels.iter()),
                 counter!("process_hub_durable_conflicts_total", labels.iter()),
+                counter!("process_hub_durable_erased_values_total", labels.iter()),
                 counter!("process_hub_durable_alarm_failures_total", labels.iter()),
                 counter!("process_hub_durable_write_failures_total", labels.iter()),
                 counter!("process_hub_durable_delivery_failures_total", labels.iter()),

@@ -1,5 +1,8 @@
 //! The checks of a release reject careless changes, and accept their careful forms.
 
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use process_hub_durable::prelude::*;
@@ -22,17 +25,23 @@ types! {
     enum Swapped { #[serde(alias = "Deliver")] Enqueue(u32, Option<Box<Swapped>>) }
     enum Extended { Deliver(u32, Option<Box<Extended>>), Pause }
     enum Widened { Deliver(u64, Option<Box<Widened>>) }
-    #[derive(Default)] struct Post { to: Vec<std::net::IpAddr> }
-    #[derive(Default)] struct Numbered { to: Vec<std::net::IpAddr>, number: u64 }
-    #[derive(Default)] struct Defaulted { to: Vec<std::net::IpAddr>, #[serde(default)] number: u64 }
-    #[derive(Default)] struct Sparse { to: Vec<std::net::IpAddr>, #[serde(default, skip_serializing_if = "Option::is_none")] number: Option<u64> }
-    #[derive(Default)] struct Counted { to: Vec<std::net::IpAddr>, #[serde(default, alias = "number")] count: u64 }
-    #[derive(Default)] struct Lost { to: Vec<std::net::IpAddr>, #[serde(default)] count: u64 }
+    #[derive(Default)] struct Post { to: Vec<IpAddr> }
+    #[derive(Default)] struct Numbered { to: Vec<IpAddr>, number: u64 }
+    #[derive(Default)] struct Defaulted { to: Vec<IpAddr>, #[serde(default)] number: u64 }
+    #[derive(Default)] struct Sparse { to: Vec<IpAddr>, #[serde(default, skip_serializing_if = "Option::is_none")] number: Option<u64> }
+    #[derive(Default)] struct Counted { to: Vec<IpAddr>, #[serde(default, alias = "number")] count: u64 }
+    #[derive(Default)] struct Lost { to: Vec<IpAddr>, #[serde(default)] count: u64 }
     #[derive(Default)] struct Reshaped { to: Vec<u8> }
-    #[serde(deny_unknown_fields)] struct Strict { to: Vec<std::net::IpAddr> }
+    #[serde(deny_unknown_fields)] struct Strict { to: Vec<IpAddr> }
     #[serde(tag = "type")] enum Method { Card { last: u16 } }
     #[serde(tag = "type")] enum Checked { Card { last: u16, code: u16 } }
     #[serde(tag = "type")] enum Noted { Card { last: u16, #[serde(default)] code: u16 } }
+    #[derive(Default)] struct Holds<T> { value: Option<T> }
+    #[derive(Default)] struct Unwritten { #[serde(skip_serializing, rename = "value")] _value: Option<u8> }
+    #[derive(Default)] enum Tier { Gold, #[default] #[serde(other)] Unknown }
+    #[derive(Default)] enum NoTier { #[default] #[serde(other)] Unknown }
+    #[derive(Default)] #[serde(rename_all = "lowercase")] enum LowerTier { Gold, #[default] #[serde(other)] Unknown }
+    #[derive(Default)] struct Aliased { to: Vec<IpAddr>, #[serde(default, alias = "count")] number: u64 }
     struct Errand<T>(T);
 }
 
@@ -152,6 +161,8 @@ fn careless_changes_are_rejected_with_their_place() {
         (state::<Post, 0>(), state::<Defaulted, 0>(), "hook/state.number: the last release would erase"),
         (state::<Post, 0>(), state::<Defaulted, 110>(), "hook/state: the last release refuses version 1"),
         (state::<Post, 0>(), state::<Reshaped, 110>().one_way("hook"), "`migrate_state` has failed"),
+        (state::<Tier, 0>(), state::<LowerTier, 0>(), "hook/state::Gold: this release lacks this variant"),
+        (state::<NoTier, 0>(), state::<Tier, 0>(), "hook/state::Gold: the last release would store this variant"),
         (state::<Post, 1>(), state::<Post, 2>(), "hook/index/tries: its values change"),
         (state::<Post, 1>(), state::<Post, 3>(), "add `(\"status\", 1)` to `INDEX_NAMES`"),
         (map::<_, 0>(OWED), map::<u64, 0>(Map::new("owed")), "hook/map/owed: its keys change from u32 to u64"),
@@ -188,6 +199,10 @@ fn careful_changes_are_accepted() {
         vec![state::<Post, 0>(), state::<Defaulted, 10>(), state::<Defaulted, 110>()],
         vec![message::<Counted>(), message::<Lost>().retired("hook/message.count/number")],
         vec![state::<Post, 1>(), state::<Post, 4>()],
+        vec![state::<Defaulted, 0>(), state::<Aliased, 0>(), state::<Counted, 0>()],
+        vec![state::<NoTier, 0>(), state::<Tier, 10>(), state::<Tier, 110>()],
+        vec![state::<Vec<u8>, 0>(), state::<bytes::Bytes, 0>(), state::<Vec<u8>, 0>()],
+        vec![message::<NoTier>(), message::<Tier>()],
         vec![map::<_, 0>(OWED), renamed_map],
         vec![map::<_, 120>(cents()), map::<_, 220>(cents().inherited(1..=2))],
         vec![map::<_, 220>(cents().inherited(1..=2).reads(3)), map::<_, 220>(cents().inherited(1..=2).version(3))],
@@ -197,6 +212,34 @@ fn careful_changes_are_accepted() {
             assert_eq!((last.check(&description), this.check(&description)), (Ok(()), Ok(())), "{description}");
         }
     }
+}
+
+#[test]
+fn changes_that_keep_the_shape_and_lose_values_are_rejected() {
+    for (last, this, place) in [
+        (state::<Holds<Tier>, 0>(), state::<Holds<NoTier>, 0>(), "hook/state.value::Gold"),
+        (state::<Holds<u8>, 0>(), state::<Unwritten, 0>(), "hook/state.value"),
+        (state::<Holds<Vec<String>>, 0>(), state::<Holds<Vec<IpAddr>>, 0>(), "hook/state.value[]"),
+        (message::<Holds<String>>(), message::<Holds<IpAddr>>(), "hook/message.value"),
+        (state::<Holds<Vec<u8>>, 0>(), state::<Holds<BTreeSet<u8>>, 0>(), "hook/state.value"),
+        (state::<Holds<Vec<u8>>, 10>(), state::<Holds<BTreeSet<u8>>, 110>(), "hook/state.value"),
+        (state::<Defaulted, 0>(), state::<Post, 0>(), "hook/state.number"),
+    ] {
+        let (last, this) = (last.describe().unwrap(), this.retired("hook/reply"));
+        let problems = this.check(&last).expect_err(place);
+        assert_eq!(Vec::from_iter(problems.list().iter().map(|it| &it.place)), [place], "{problems}");
+        assert_eq!(this.retired(place).check(&last), Ok(()));
+    }
+}
+
+#[test]
+fn a_leftover_waiver_fails_the_test() {
+    let (file, release) = (tempfile::NamedTempFile::new().unwrap(), state::<Post, 110>().one_way("hook/state"));
+    std::fs::write(&file, state::<Post, 0>().describe().unwrap()).unwrap();
+    release.assert_follows(&file);
+    std::fs::write(&file, release.describe().unwrap()).unwrap();
+    let panic = catch_unwind(AssertUnwindSafe(|| release.assert_follows(&file))).unwrap_err();
+    assert!(panic.downcast::<String>().unwrap().contains(r#"remove `.one_way("hook/state")`"#));
 }
 
 #[test]

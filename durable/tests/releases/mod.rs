@@ -4,6 +4,8 @@
 pub(crate) mod checks;
 #[cfg(feature = "json")]
 mod conversions;
+#[cfg(feature = "json")]
+mod erased;
 pub(crate) mod index;
 mod keys;
 mod methods;

@@ -1,0 +1,97 @@
+//! Finds the changes that a value suffers when a user's type reads it and writes it again.
+
+mod tree;
+
+use std::mem::discriminant;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use bytes::Bytes;
+use driver::layer;
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+
+pub(crate) use self::tree::{Branch, Tree};
+use crate::kind::Durable;
+use crate::record::{brief, digest, encode_value};
+use crate::wire::MAX_MESSAGE;
+
+/// Each trial decodes the whole value once more.
+const MOST_TRIALS: usize = 16;
+
+fn rewrite<T: Serialize + DeserializeOwned>(bytes: &[u8]) -> Option<Bytes> {
+    layer::decode::<T>(bytes).ok().map(|value| encode_value(&value))
+}
+
+/// Names a field or a variant in `stored` that the type does not know. `read` was decoded from `stored`.
+pub(crate) fn unknown_part<T: Serialize + DeserializeOwned>(stored: &[u8], read: &T) -> Option<String> {
+    find_unknown(stored, &encode_value(read), rewrite::<T>)
+}
+
+fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Bytes>) -> Option<String> {
+    // A hash map has another order each time, and must not cost two trees in each turn.
+    if stored == written || byte_counts(stored) == byte_counts(written) {
+        return None;
+    }
+    let (tree, mut tried, mut unknown) = (Tree::of(stored)?, Vec::new(), None);
+    tree.changes(Some(&Tree::of(written)?), &mut Vec::new(), &mut |path, part, counterpart| {
+        let (sort, name) = match (path.last(), part, counterpart) {
+            (Some(Branch::Key(Tree::Text(name))), _, None) if !part.is_blank() => ("field", name),
+            (_, Tree::Text(name), Some(Tree::Text(_))) => ("variant", name),
+            _ => return,
+        };
+        if unknown.is_some() || tried.len() == MOST_TRIALS || tried.contains(&name) {
+            return;
+        }
+        tried.push(name);
+        // An alias and an omitted default also change a value. The type reads those, and so notices a wrong value there.
+        let trial = |wrong| catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(path, wrong)))).ok().flatten();
+        let is_ignored = trial(Tree::misfit()).is_some();
+        let takes_any_name = || trial(Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
+        let is_unknown = if counterpart.is_none() { is_ignored } else { !is_ignored && takes_any_name() };
+        if is_unknown {
+            unknown = Some(format!("the {sort} `{}`", brief(name)));
+        }
+    });
+    unknown
+}
+
+fn byte_counts(bytes: &[u8]) -> [u32; 256] {
+    let mut counts = [0; 256];
+    bytes.iter().for_each(|byte| counts[usize::from(*byte)] += 1);
+    counts
+}
+
+/// Why a child would not get the message or query that its caller has built.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Distortion {
+    /// An untagged value has the written form of another variant.
+    #[error("the value would be read as a message to another method: send another value, or remove `untagged`")]
+    OtherMethod,
+    /// The type converts a value each time that it is read or written.
+    #[error("a value would be converted twice: pair each `deserialize_with` with a `serialize_with` that undoes it")]
+    ConvertedTwice,
+}
+
+impl Distortion {
+    /// Checks a request that was read from JSON, and that the child's node will read a second time.
+    pub fn of<T: Serialize + DeserializeOwned>(request: &T) -> Option<Self> {
+        let sent = encode_value(request);
+        let received = layer::decode::<T>(&sent).ok()?;
+        if discriminant(&received) != discriminant(request) {
+            return Some(Self::OtherMethod);
+        }
+        // A conversion such as trimming can run twice. A default from a clock differs even for equal bytes.
+        let once = encode_value(&received);
+        let gives_the_same = |bytes| rewrite::<T>(bytes).is_none_or(|again| digest(&again) == digest(&once));
+        (sent != once && !gives_the_same(&once) && gives_the_same(&sent)).then_some(Self::ConvertedTwice)
+    }
+}
+
+/// Encodes a message or a query of the kind `D`.
+pub(crate) fn encode_request<D: Durable, T: Serialize + DeserializeOwned>(request: &T) -> Result<Bytes, String> {
+    if D::HAS_UNTAGGED_METHOD && Distortion::of(request) == Some(Distortion::OtherMethod) {
+        return Err(Distortion::OtherMethod.to_string());
+    }
+    layer::encode(request, MAX_MESSAGE).map_err(|error| error.to_string())
+}
