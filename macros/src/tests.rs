@@ -22,8 +22,8 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
             TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),
             _ => None,
         });
-        // The markers give these two.
-        let optional = BTreeSet::from_iter(optional.filter(|name| name != "results" && name != "query_rows"));
+        let from_markers = ["results", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
+        let optional = BTreeSet::from_iter(optional.filter(|name| !from_markers.contains(&name.as_str())));
         assert_eq!(optional, sort.overridable().map(str::to_owned).collect(), "{file}");
     }
 }
@@ -59,6 +59,25 @@ fn assert_refused(sort: Sort, options: &str, item: &str, words: &str) {
 }
 
 #[test]
+fn an_attribute_that_changes_an_argument_on_its_way_gets_a_warning() {
+    for (marker, options, words) in [
+        ("call", r#"deserialize_with = "cents""#, Some("add a `serialize_with`")),
+        ("call", r#"serialize_with = "euros""#, Some("add a `deserialize_with`")),
+        ("call", "default, skip_serializing", Some("`skip_serializing` drops")),
+        ("call", r#"rename(deserialize = "sum")"#, Some("add `alias =")),
+        ("query(public, principal)", "default", Some("add the option `fields`")),
+        ("call", r#"deserialize_with = "cents", serialize_with = "euros""#, None),
+        ("call", r#"rename(deserialize = "sum"), alias = "amount""#, None),
+        ("call(public)", r#"default, rename = "sum", with = "money", skip_serializing_if = "is_zero""#, None),
+    ] {
+        let item =
+            format!("impl Cart {{ #[{marker}] fn pay(&self, by: String, #[serde({options})] amount: u64) {{}} }}");
+        let code = crate::expand(Sort::Durable, quote!(kind = "cart"), item.parse().unwrap()).to_string();
+        assert_eq!(code.contains(words.unwrap_or("SERDE_ATTRIBUTE")), words.is_some(), "{item}");
+    }
+}
+
+#[test]
 fn a_wrong_item_or_option_gets_one_error() {
     let (name, block) = (r#"kind = "cart""#, "impl Cart {}");
     for (options, item, words) in [
@@ -85,6 +104,7 @@ fn a_wrong_method_gets_one_error() {
         (Durable, "#[call] fn add(&mut self, _: u8, count: u8) {}", "give it a name"),
         (Durable, "#[call] fn add(&mut self, #[serde(default)] count: u8) {}", "add the option `fields`"),
         (Durable, "#[call] fn add(&mut self, reply: Responder<u8>) {}", "remove the responder"),
+        (Durable, "#[call] fn add(&mut self, #[cfg(unix)] count: u8) {}", "put this `cfg` on the method"),
         (Durable, "#[call(existing)] fn add(&mut self) {}", "add `public`"),
         (Durable, "#[query(public, principal)] fn mine(&self) {}", "`principal: String`"),
         (Durable, "#[query] fn count(&self, ctx: &mut Turn<Self>) {}", "a query has no turn"),

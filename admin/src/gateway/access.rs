@@ -133,6 +133,10 @@ impl Grant {
         self.allowed.iter().filter(covers).map(|it| &it.ids)
     }
 
+    pub(super) fn has_all_calls_on_some_ids(&self, kind: &str) -> bool {
+        self.ids(kind, Verb::Call, None).any(|ids| !matches!(ids, Ids::Prefix(prefix) if prefix.is_empty()))
+    }
+
     pub(super) fn prefixes(&self, kind: &str, verb: Verb, name: Option<&str>) -> impl Iterator<Item = &str> {
         self.ids(kind, verb, name).filter_map(|ids| if let Ids::Prefix(it) = ids { Some(it.as_str()) } else { None })
     }

@@ -1,13 +1,13 @@
 //! Takes a request to its child, and turns the reply into an answer.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 
 use axum::Json;
 use axum::http::{HeaderValue, StatusCode};
 use axum::response::{IntoResponse, Response};
 use driver::Hub;
 use futures_util::future::BoxFuture;
-use process_hub_durable::{Durable, DurableHub, DurableRef};
+use process_hub_durable::{Distortion, Durable, DurableHub, DurableRef};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -36,6 +36,8 @@ type Reply = BoxFuture<'static, Result<Response, ApiError>>;
 pub(super) struct Operation {
     pub(super) signature: Signature,
     pub(super) begin: Begin,
+    /// The warning about a grant that does not name this call.
+    pub(super) unnamed_call: Once,
 }
 
 #[derive(Serialize)]
@@ -83,6 +85,28 @@ fn on_behalf<D: Durable>(child: DurableRef<D>, principal: &str) -> DurableRef<D>
     })
 }
 
+/// The child's node reads the input again, after the check of the token. That node must get the same method and values.
+fn check_unchanged<D: Durable>(route: &str, input: &Input<D>) -> Result<(), ApiError> {
+    static WARNINGS: Warnings = Warnings::new();
+    let distortion = match input {
+        Input::Message(message) => Distortion::of(message),
+        Input::Query(query) => Distortion::of(query),
+    };
+    let Some(distortion) = distortion else { return Ok(()) };
+    if WARNINGS.is_due() {
+        tracing::warn!(kind = D::KIND, route, error = distortion.to_string(), "the gateway has refused a request");
+    }
+    Err(match distortion {
+        Distortion::OtherMethod => {
+            ApiError::bad("bad_message", "the route cannot take this body", "send another value")
+        }
+        _ => {
+            let message = "the service would convert a value twice";
+            ApiError::new(StatusCode::INTERNAL_SERVER_ERROR, "failed", message, "report it to the operator")
+        }
+    })
+}
+
 impl Operation {
     pub(super) fn new<D: Durable, B, R: Serialize + 'static, E: Serialize + 'static>(
         endpoint: Endpoint<D, B, R, E>,
@@ -90,6 +114,7 @@ impl Operation {
         let Endpoint { verb, signature, build, split, .. } = endpoint;
         let (route, must_exist, is_call) = (signature.name.clone(), signature.must_exist, verb == Verb::Call);
         let (split, part) = (Arc::new(split), signature.statuses.map(|_| "ok"));
+        let bare_error = (is_call && part.is_none()).then(|| Arc::new((Once::new(), route.clone())));
         let begin: Begin = Box::new(move |hub, Admitted { id, principal, key, body }| {
             let mut child = hub.durable_ref::<D>(id).map_err(failed)?;
             if must_exist {
@@ -102,6 +127,8 @@ impl Operation {
                 child = child.for_request(&route, &json);
             }
             let (input, split) = (build(principal, body)?, Arc::clone(&split));
+            check_unchanged(&route, &input)?;
+            let bare_error = bare_error.clone();
             Ok(Box::pin(async move {
                 let reply = match (input, key) {
                     (Input::Message(message), Some(key)) => child.call_strict(&key, message).await,
@@ -110,6 +137,12 @@ impl Operation {
                 };
                 let reply = reply.map_err(failed)?;
                 let has_effect = is_call && !D::rolls_back(&reply);
+                if let Some((warning, route)) = bare_error.as_deref().filter(|_| !has_effect) {
+                    let remedy = "implement `HttpStatus` for the error; an `Endpoint` also needs `statuses`";
+                    warning.call_once(|| {
+                        tracing::warn!(kind = D::KIND, route, remedy, "a route sends an error with status 200")
+                    });
+                }
                 let response = split(reply).and_then(|parts| match parts {
                     Ok(value) => answer(StatusCode::OK, value, part),
                     Err((status, detail)) => rejection(status, detail, has_effect),
@@ -121,6 +154,6 @@ impl Operation {
                 })
             }))
         });
-        Self { signature, begin }
+        Self { signature, begin, unnamed_call: Once::new() }
     }
 }

@@ -6,7 +6,7 @@ use std::marker::PhantomData;
 use process_hub_durable::{Durable, HttpStatus};
 #[cfg(feature = "schemas")]
 use schemars::{JsonSchema, generate::Contract};
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, Deserializer, Error, Visitor};
 
 use super::Verb;
 use super::schema::Schema;
@@ -33,8 +33,9 @@ pub(super) struct Signature {
     /// The statuses of the application's errors. `None` if a reply is sent whole, with 200.
     pub(super) statuses: Option<&'static [u16]>,
     pub(super) body: Schema,
-    /// The members of the body, and whether each is required. If there are any, they replace `body`.
-    pub(super) fields: Vec<(String, bool, Schema)>,
+    /// The members of the body, and whether each is required. If there are any, they replace `body`. A member without
+    /// a name is flattened.
+    pub(super) fields: Vec<(Option<String>, bool, Schema)>,
     pub(super) reply: Schema,
     pub(super) error: Schema,
 }
@@ -171,7 +172,7 @@ impl<D: Durable, B, R, E> fmt::Debug for Endpoint<D, B, R, E> {
 #[derive(Debug)]
 #[must_use]
 pub struct Field<T> {
-    name: String,
+    name: Option<String>,
     is_required: bool,
     schema: Schema,
     value: PhantomData<fn(T)>,
@@ -180,12 +181,47 @@ pub struct Field<T> {
 impl<T> Field<T> {
     /// A member that each body has.
     pub fn required(name: &str) -> Self {
-        Self { name: name.to_owned(), is_required: true, schema: Schema::default(), value: PhantomData }
+        Self { name: Some(name.to_owned()), is_required: true, schema: Schema::default(), value: PhantomData }
     }
 
     /// A member that a body may omit.
     pub fn optional(name: &str) -> Self {
         Self { is_required: false, ..Self::required(name) }
+    }
+
+    /// A member that a body may omit if serde allows that for the type, under whichever alias.
+    #[doc(hidden)]
+    pub fn by_type(name: &str) -> Self
+    where
+        T: DeserializeOwned,
+    {
+        Self { is_required: T::deserialize(Omitted).is_err(), ..Self::required(name) }
+    }
+
+    /// A value whose own members stand in the body.
+    #[doc(hidden)]
+    pub fn flattened() -> Self {
+        Self { name: None, ..Self::optional("") }
+    }
+}
+
+/// The input of a member that the body lacks.
+struct Omitted;
+
+impl<'de> Deserializer<'de> for Omitted {
+    type Error = serde_json::Error;
+
+    fn deserialize_any<V: Visitor<'de>>(self, _: V) -> serde_json::Result<V::Value> {
+        Err(Error::custom("the member is required"))
+    }
+
+    fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> serde_json::Result<V::Value> {
+        visitor.visit_none()
+    }
+
+    serde::forward_to_deserialize_any! {
+        bool u8 u16 u32 u64 u128 i8 i16 i32 i64 i128 f32 f64 char str string bytes byte_buf unit unit_struct seq tuple
+        newtype_struct tuple_struct map struct enum identifier ignored_any
     }
 }
 

@@ -14,6 +14,9 @@ use super::schema::COMPONENTS;
 /// The characters that are escaped in a segment of a path.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
+/// The characters that no id has, as a class of a pattern.
+const CONTROLS: &str = r"\x00-\x1f\x7f-\x9f";
+
 /// The named schemas of the document.
 type Components = Map<String, Value>;
 
@@ -25,8 +28,17 @@ fn content(description: &str, schema: &Value) -> Value {
     json!({"description": description, "content": {"application/json": {"schema": schema}}})
 }
 
-fn parameter(name: &str, place: &str, description: &str) -> Value {
-    json!({"name": name, "in": place, "description": description, "required": place == "path", "schema": {"type": "string"}})
+fn parameter(name: &str, place: &str, description: &str, schema: &Value) -> Value {
+    json!({"name": name, "in": place, "description": description, "required": place == "path", "schema": schema})
+}
+
+fn matching(pattern: &str) -> Value {
+    json!({"type": "string", "pattern": format!("^{pattern}$")})
+}
+
+/// A text of up to 256 bytes. JSON Schema counts characters, so beyond ASCII this allows only as many as always fit.
+fn short_text(shortest: u8, forbidden: &str) -> Value {
+    matching(&format!("([ -~]{{{shortest},256}}|[^{forbidden}]{{1,64}})"))
 }
 
 fn object(required: &[&str], properties: Value) -> Value {
@@ -47,9 +59,40 @@ fn body_schema(signature: &Signature, components: &mut Components) -> Value {
     if signature.fields.is_empty() {
         return signature.body.add_to(components);
     }
-    let required = signature.fields.iter().filter(|(_, is_required, _)| *is_required).map(|(name, ..)| name.as_str());
-    let properties = signature.fields.iter().map(|(name, _, schema)| (name.clone(), schema.add_to(components)));
-    object(&Vec::from_iter(required), Value::Object(properties.collect()))
+    let required =
+        signature.fields.iter().filter_map(|(name, is_required, _)| name.as_deref().filter(|_| *is_required));
+    let (mut body, mut flattened) = (object(&Vec::from_iter(required), json!({})), Vec::new());
+    for (name, _, schema) in &signature.fields {
+        let schema = schema.add_to(components);
+        match name {
+            Some(name) => body["properties"][name] = schema,
+            None => flattened.push(flatten(&schema, &mut components.clone(), &mut body)),
+        }
+    }
+    if !flattened.is_empty() {
+        body["allOf"] = flattened.into();
+    }
+    body
+}
+
+/// The schema of a value whose members stand beside the others of `body`. Each reference is followed at most once.
+fn flatten(schema: &Value, unvisited: &mut Components, body: &mut Value) -> Value {
+    let target = schema["$ref"].as_str().and_then(|it| unvisited.remove(it.strip_prefix(COMPONENTS)?));
+    let Value::Object(mut schema) = target.unwrap_or_else(|| schema.clone()) else { return json!({}) };
+    // Serde reads an `Option` as `None` if its members are absent.
+    if schema.get("type").is_some_and(|it| it == "null") {
+        return json!({});
+    }
+    for keyword in ["additionalProperties", "unevaluatedProperties"] {
+        if let Some(values) = schema.remove(keyword).filter(Value::is_object) {
+            body["unevaluatedProperties"] = values;
+        }
+    }
+    for keyword in ["allOf", "anyOf", "oneOf"] {
+        let choices = schema.get_mut(keyword).and_then(Value::as_array_mut).into_iter().flatten();
+        choices.for_each(|choice| *choice = flatten(choice, unvisited, body));
+    }
+    schema.into()
 }
 
 fn responses(success: Value, signature: Option<&Signature>, components: &mut Components) -> Value {
@@ -86,13 +129,19 @@ fn warn_of_untyped(route: &Route) {
 
 fn operation(route: &Route, components: &mut Components) -> Value {
     warn_of_untyped(route);
-    let id = parameter("id", "path", "The child's id.");
+    let id = parameter(
+        "id",
+        "path",
+        "The child's id: 1 to 256 bytes, without control characters.",
+        &short_text(1, CONTROLS),
+    );
     let (parameters, body, success) = match &route.work {
         Work::Request(operation) => {
             let key = parameter(
                 "Idempotency-Key",
                 "header",
                 "A repeat under this key gets the first reply, and has no effect.",
+                &matching(r#"("[ !#-~]{1,254}"|[!#-~][ -~]{0,255})"#),
             );
             let signature = &operation.signature;
             let body = content("The request.", &body_schema(signature, components));
@@ -101,16 +150,18 @@ fn operation(route: &Route, components: &mut Components) -> Value {
             (parameters, Some((body, signature.needs_body)), reply)
         }
         Work::Search(names) => {
-            let body = content(&format!("A search by one of these names: {}.", names.join(", ")), &named("Search"));
+            let search = json!({"allOf": [named("Search"), {"properties": {"name": {"enum": names}}}]});
+            let body = content("A search by one indexed value.", &search);
             (Vec::new(), Some((body, true)), content("The children that match.", &named("SearchPage")))
         }
         Work::Events(_) => {
-            let resume = "Resumes after the event that has this id.";
+            let event_id = matching("([0-9a-f]{1,16}-)?[0-9]{1,19}");
+            let resume = |name, place| parameter(name, place, "Resumes after the event that has this id.", &event_id);
             let stream = json!({
                 "description": r#"Server-sent events, whose data are `{"number":1,"event":...}` or `{"gap":true}`."#,
                 "content": {"text/event-stream": {"schema": {"type": "string"}}},
             });
-            (vec![id, parameter("Last-Event-ID", "header", resume), parameter("after", "query", resume)], None, stream)
+            (vec![id, resume("Last-Event-ID", "header"), resume("after", "query")], None, stream)
         }
     };
     let mut operation = json!({
@@ -128,19 +179,32 @@ fn operation(route: &Route, components: &mut Components) -> Value {
     json!({"post": operation})
 }
 
+/// The conditions of a search are all texts, or all integers.
+fn search() -> Value {
+    let conditions = |value: Value| json!({"equal": value, "from": value, "above": value, "to": value, "below": value});
+    let (text, flag) = (short_text(0, r"\x00"), json!({"type": "boolean"}));
+    let mut texts = conditions(text.clone());
+    texts["prefix"] = text;
+    let integers = conditions(json!({"type": "integer", "format": "int64", "minimum": i64::MIN, "maximum": i64::MAX}));
+    let forms = [texts, integers].map(|mut members| {
+        members["name"] = json!({"type": "string"});
+        members["id_prefix"] = short_text(0, CONTROLS);
+        (members["descending"], members["partial"]) = (flag.clone(), flag.clone());
+        members["after"] = json!({"type": ["string", "null"], "description": "The `next` of the same search."});
+        members["limit"] = json!({"type": "integer", "minimum": 1, "maximum": 1_000});
+        json!({"type": "object", "required": ["name"], "properties": members, "additionalProperties": false})
+    });
+    json!({"anyOf": forms})
+}
+
 pub(super) fn document(hub: &str, routes: &[Route]) -> Value {
     let (text, flag) = (json!({"type": "string"}), json!({"type": "boolean"}));
     let (value, cursor) = (named("IndexValue"), json!({"type": ["string", "null"]}));
-    let search = json!({
-        "name": text, "equal": value, "prefix": text, "from": value, "above": value, "to": value, "below": value,
-        "id_prefix": text, "descending": flag, "after": cursor, "partial": flag,
-        "limit": {"type": "integer", "minimum": 1, "maximum": 1_000},
-    });
     let page = json!({"hits": {"type": "array", "items": named("Hit")}, "next": cursor, "partial": flag});
     let hit = json!({"id": text, "values": {"type": "object", "additionalProperties": value}});
     let own = [
         ("IndexValue", json!({"oneOf": [text, {"type": "integer", "format": "int64"}]})),
-        ("Search", object(&["name"], search)),
+        ("Search", search()),
         ("Hit", object(&["id", "values"], hit)),
         ("SearchPage", object(&["hits", "next", "partial"], page)),
         ("Failure", failure(None)),

@@ -50,6 +50,22 @@ fn next_renaming(definitions: &Map<String, Value>, components: &Map<String, Valu
     Some((old.clone(), names.find(|name| !definitions.contains_key(name) && fits(name, schema))?))
 }
 
+/// Adds the ranges of integers, which `format` only names. The gateway reads no integer beyond 64 bits.
+#[cfg(feature = "schemas")]
+fn bound_integer(schema: &mut schemars::Schema, is_body: bool) {
+    let (least, most): (i64, u64) = match schema.get("format").and_then(Value::as_str) {
+        Some("uint32") => (0, u32::MAX.into()),
+        Some("int32") => (i32::MIN.into(), i32::MAX.unsigned_abs().into()),
+        Some("uint64" | "uint") => (0, u64::MAX),
+        Some("int64" | "int") => (i64::MIN, i64::MAX.unsigned_abs()),
+        Some("uint128") if is_body => (0, u64::MAX),
+        Some("int128") if is_body => (i64::MIN, u64::MAX),
+        _ => return,
+    };
+    schema.ensure_object().entry("minimum").or_insert(least.into());
+    schema.ensure_object().entry("maximum").or_insert(most.into());
+}
+
 impl Schema {
     pub(super) fn given(root: Value) -> Self {
         Self { root, definitions: Map::new(), lacking: None }
@@ -62,10 +78,15 @@ impl Schema {
     /// A type has two contracts: a field with a default is optional in a body, but always present in a reply.
     #[cfg(feature = "schemas")]
     pub(super) fn of<T: schemars::JsonSchema>(contract: schemars::generate::Contract) -> Self {
-        let mut settings = schemars::generate::SchemaSettings::draft2020_12();
+        use schemars::transform::{RecursiveTransform, Transform};
+
+        let is_body = contract.is_deserialize();
+        let mut bounds = RecursiveTransform(move |schema: &mut schemars::Schema| bound_integer(schema, is_body));
+        let mut settings = schemars::generate::SchemaSettings::draft2020_12().with_transform(bounds.clone());
         (settings.definitions_path, settings.contract) = (COMPONENTS.into(), contract);
         let mut generator = settings.into_generator();
         let mut root = generator.subschema_for::<T>();
+        bounds.transform(&mut root);
         // Some generators of clients do not read the schemas `true` and `false`.
         root.ensure_object();
         Self { root: root.to_value(), definitions: generator.take_definitions(true), lacking: None }

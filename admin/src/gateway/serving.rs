@@ -46,6 +46,8 @@ struct Service {
     searches: Quota,
     streams: Quota,
     events: Streams,
+    /// The kind of each exposed call.
+    calls: Vec<&'static str>,
 }
 
 pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Router<S> {
@@ -61,6 +63,7 @@ pub(super) fn router<S: Clone + Send + Sync + 'static>(gateway: Gateway) -> Rout
         requests: quota("requests", limits.requests),
         streams: quota("streams", limits.streams),
         events: Streams::unlimited(stop),
+        calls: routes.iter().filter(|route| route.verb == Verb::Call).map(|route| route.kind).collect(),
     });
     let mut router = Router::new();
     for route in routes {
@@ -113,9 +116,17 @@ pub(super) fn parse<T: DeserializeOwned>(body: &[u8]) -> Result<T, ApiError> {
     if let Some(number) = exact::beyond_64_bits(text) {
         return Err(ApiError::bad("inexact_number", exact::problem(number), "send it as text"));
     }
-    serde_json::from_str(text).map_err(|error| match error.is_data() {
-        true => ApiError::bad("malformed_request", format!("the body does not fit: {error}"), SEE_DOCUMENT),
-        false => malformed(error.to_string()),
+    let respelt = || match String::from_iter(text.split_ascii_whitespace().take(3)).as_str() {
+        // Only a type without content: for an `Option`, `{}` would hide a missing field.
+        "{}" if size_of::<T>() == 0 => "null".to_owned(),
+        _ if size_of::<T>() == 0 && text.trim_ascii() == "null" => "{}".to_owned(),
+        _ => exact::without_zero_fractions(text),
+    };
+    serde_json::from_str(text).or_else(|error| serde_json::from_str(&respelt()).or(Err(error))).map_err(|error| {
+        match error.is_data() {
+            true => ApiError::bad("malformed_request", format!("the body does not fit: {error}"), SEE_DOCUMENT),
+            false => malformed(error.to_string()),
+        }
     })
 }
 
@@ -182,6 +193,22 @@ impl Service {
         Ok((grant, source))
     }
 
+    /// A customer's `Verb::Call` also covers a call that a later release exposes for the staff.
+    fn warn_of_unnamed_call(&self, route: &Route, operation: &Operation, grant: &Grant) {
+        if route.verb == Verb::Call && grant.has_all_calls_on_some_ids(route.kind) {
+            operation.unnamed_call.call_once(|| {
+                if self.calls.iter().filter(|kind| **kind == route.kind).count() > 1 {
+                    let remedy = "name its calls with `allow_calls` or `allow_id_calls`";
+                    tracing::warn!(
+                        ?route,
+                        remedy,
+                        "a token for some ids may use every call of the kind, also future ones"
+                    );
+                }
+            });
+        }
+    }
+
     async fn read(&self, body: Body) -> Result<Bytes, ApiError> {
         let most = self.limits.body_bytes;
         let too_large = || {
@@ -205,6 +232,7 @@ impl Service {
         let begun = async {
             let (grant, _) = self.admit(&parts, None).await?;
             let id = allowed_child(route, &grant, &mut parts).await?;
+            self.warn_of_unnamed_call(route, operation, &grant);
             let key = idempotency_key(&parts.headers)?.map(|key| key.scoped(|name| grant.scoped(name)));
             let (permit, body) = (self.requests.take(&grant.principal)?, self.read(body).await?);
             let key = match key {

@@ -1,23 +1,38 @@
-//! Detects JSON integers that parsing would round.
+//! Finds the JSON integers that a parser would round, or take for fractions.
 
 /// The first integer in a JSON text that does not fit 64 bits, and that a parser would round.
 pub fn beyond_64_bits(json: &str) -> Option<&str> {
+    let is_beyond =
+        |it: &&str| !it.contains(['.', 'e', 'E']) && it.parse::<i64>().is_err() && it.parse::<u64>().is_err();
+    numbers(json).map(|(_, number)| number).find(is_beyond)
+}
+
+/// The JSON text with `7` in place of each `7.0`, which is an integer to JSON Schema.
+pub fn without_zero_fractions(json: &str) -> String {
+    let (mut plain, mut copied) = (String::new(), 0);
+    for (at, number) in numbers(json) {
+        if let Some(whole) = number.trim_end_matches('0').strip_suffix('.').filter(|_| number.ends_with('0')) {
+            plain.extend(json.get(copied..at + whole.len()));
+            copied = at + number.len();
+        }
+    }
+    plain + json.get(copied..).unwrap_or_default()
+}
+
+/// The numbers in a JSON text, with their positions.
+fn numbers(json: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut rest = json;
-    while let Some(at) = rest.find(['"', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9']) {
-        rest = rest.get(at..)?;
-        if let Some(text) = rest.strip_prefix('"') {
+    std::iter::from_fn(move || {
+        loop {
+            rest = rest.get(rest.find(['"', '-', '0', '1', '2', '3', '4', '5', '6', '7', '8', '9'])?..)?;
+            let Some(text) = rest.strip_prefix('"') else { break };
             rest = after_text(text)?;
-            continue;
         }
         let end = rest.find(|c: char| !c.is_ascii_digit() && !"+-.eE".contains(c)).unwrap_or(rest.len());
-        let (number, after) = rest.split_at_checked(end)?;
-        let is_whole = !number.contains(['.', 'e', 'E']);
-        if is_whole && number.parse::<i64>().is_err() && number.parse::<u64>().is_err() {
-            return Some(number);
-        }
+        let (at, (number, after)) = (json.len() - rest.len(), rest.split_at_checked(end)?);
         rest = after;
-    }
-    None
+        Some((at, number))
+    })
 }
 
 /// Skips the rest of a JSON string. `text` starts just after the opening quote.

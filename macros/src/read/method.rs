@@ -62,7 +62,6 @@ pub(crate) struct Argument {
     pub(crate) checked: Ident,
     /// The parameter's `#[serde(…)]`.
     pub(crate) attributes: Vec<Attribute>,
-    pub(crate) is_option: bool,
 }
 
 pub(crate) struct Method {
@@ -76,6 +75,10 @@ pub(crate) struct Method {
     pub(crate) is_untagged: bool,
     /// The method's `#[cfg(…)]`.
     pub(crate) conditions: Vec<Attribute>,
+    /// The attributes that concern callers: `deprecated`, `must_use`, and `doc(hidden)`.
+    pub(crate) for_callers: Vec<Attribute>,
+    /// The method's `#[allow(…)]`.
+    pub(crate) allowed: Vec<Attribute>,
     pub(crate) description: String,
     pub(crate) is_async: bool,
     pub(crate) arguments: Vec<Argument>,
@@ -123,6 +126,13 @@ impl Method {
                 (options.role.unwrap_or(*role), options)
             }
         };
+        for cfg in parameters(&function.sig).flat_map(|it| &it.attrs).filter(|it| it.path().is_ident("cfg")) {
+            let text = "a message has the same arguments in each build: put this `cfg` on the method";
+            let (condition, error) =
+                (cfg.parse_args::<TokenStream>().ok(), Error::new_spanned(cfg, text).to_compile_error());
+            let outer = function.attrs.iter().filter(|it| it.path().is_ident("cfg"));
+            mistakes.0.push(quote!(#(#outer)* #[cfg(not(#condition))] #error));
+        }
         let mut method = Self::new(kind, role, options, function);
         if let Err(error) = method.read_signature(kind, &function.sig, attributes) {
             method.spoil(&mut function.sig, &error);
@@ -145,6 +155,7 @@ impl Method {
             Expr::Lit(ExprLit { lit: Lit::Str(line), .. }) => Some(line.value().trim().to_owned()),
             _ => None,
         });
+        let hidden = attributes("doc").filter(|it| it.parse_args::<Ident>().is_ok_and(|word| word == "hidden"));
         let output = match &function.sig.output {
             ReturnType::Type(_, ty) => ty.span(),
             ReturnType::Default => ident.span(),
@@ -158,6 +169,8 @@ impl Method {
             options,
             ident,
             conditions: attributes("cfg").cloned().collect(),
+            for_callers: attributes("deprecated").chain(attributes("must_use")).chain(hidden).cloned().collect(),
+            allowed: attributes("allow").cloned().collect(),
             description: lines.collect::<Vec<_>>().join("\n"),
             is_async: function.sig.asyncness.is_some(),
             arguments: Vec::new(),
@@ -205,9 +218,8 @@ impl Method {
         for (parameter, attributes) in parameters {
             self.check_argument(parameter, &attributes, form)?;
             let (name, ty) = (self.argument_name(parameter), kind.outside(&parameter.ty));
-            let is_option = types::content(&parameter.ty, "Option").is_some();
             let checked = format_ident!("{}__{}", self.checked, self.arguments.len());
-            self.arguments.push(Argument { name, ty, checked, attributes, is_option });
+            self.arguments.push(Argument { name, ty, checked, attributes });
         }
         Ok(())
     }
@@ -290,7 +302,7 @@ impl Method {
                 FnArg::Typed(parameter) if context_name(parameter).is_some() => *parameter.ty = parse_quote!(#checked),
                 FnArg::Typed(parameter) => {
                     let (name, ty, checked) = (self.argument_name(parameter), quote!(#checked), checked.clone());
-                    self.arguments.push(Argument { name, ty, checked, attributes: Vec::new(), is_option: false });
+                    self.arguments.push(Argument { name, ty, checked, attributes: Vec::new() });
                 }
                 FnArg::Receiver(_) => {}
             }

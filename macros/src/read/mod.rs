@@ -1,5 +1,6 @@
 //! Reads the user's `impl` block into a [`Kind`], and finds the mistakes that need no knowledge of types.
 
+mod attributes;
 mod clashes;
 mod method;
 mod options;
@@ -12,6 +13,7 @@ use quote::{ToTokens, format_ident, quote};
 use syn::ext::IdentExt;
 use syn::{Attribute, Error, ImplItem, Item, ItemImpl};
 
+pub(crate) use self::attributes::SerdeOptions;
 pub(crate) use self::method::{Argument, Form, Method, Role};
 use self::options::KindOptions;
 

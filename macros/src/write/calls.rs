@@ -74,7 +74,11 @@ pub(super) fn extension<'a>(
         let parameters = arguments.iter().map(|Argument { name, ty, .. }| quote!(#name: #ty));
         let signature = quote!(#(#conditions)* fn #ident(#receiver, #key #(#parameters),*) -> #output);
         let documentation = format!("Runs `{kind}::{own}` on the child{manner}.");
-        (quote!(#[doc = #documentation] #signature;), quote!(#[inline] #[track_caller] #signature { #body }))
+        let for_callers = &method.for_callers;
+        (
+            quote!(#[doc = #documentation] #(#for_callers)* #signature;),
+            quote!(#[inline] #[track_caller] #signature { #body }),
+        )
     };
     let (declarations, definitions): (Vec<_>, Vec<_>) = methods.map(item).unzip();
     let documentation = format!("The methods of the kind `{kind}`, on its handle.");

@@ -1,4 +1,4 @@
-//! Aliases that turn a wrong type into one error.
+//! Warnings about attributes, and aliases that turn a wrong type into one error.
 //!
 //! A type that lacks serde's traits would fail at each use, a dozen times. So the generated code names that type through
 //! an alias, which is the same type, but contains a constant that checks the traits. If the constant fails, the compiler
@@ -8,7 +8,7 @@ use proc_macro2::{Ident, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
 use syn::spanned::Spanned;
 
-use crate::read::{Kind, Role, Sort};
+use crate::read::{Argument, Kind, Role, SerdeOptions, Sort};
 
 fn state(kind: &Kind) -> Ident {
     format_ident!("__{}", kind.named("State"))
@@ -42,6 +42,28 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
         }
         let conditions = &method.conditions;
         all.extend(own.iter().map(|alias| quote!(#(#conditions)* #alias)));
+    }
+    all
+}
+
+/// Each of these attributes also has correct uses, so none is an error. A macro can warn only through `deprecated`.
+pub(super) fn warnings(kind: &Kind) -> TokenStream {
+    let mut all = TokenStream::new();
+    for method in &kind.methods {
+        for (at, Argument { name, attributes, .. }) in method.arguments.iter().enumerate() {
+            let options = SerdeOptions::of(attributes);
+            let ignored = ["default", "with", "deserialize_with"].into_iter().find(|option| options.has(option));
+            let ignored = ignored.filter(|_| at > 0 && super::gateway::has_bare_body(method));
+            let ignored =
+                ignored.map(|it| format!("`{it}` does not apply to the route's body: add the option `fields`"));
+            let Some(text) = options.asymmetry(name).or(ignored) else { continue };
+            let (conditions, allowed) = (&method.conditions, &method.allowed);
+            let item = Ident::new("SERDE_ATTRIBUTE", name.span());
+            all.extend(quote! {
+                #(#conditions)* #(#allowed)*
+                const _: () = { #[deprecated = #text] const #item: () = (); #item };
+            });
+        }
     }
     all
 }

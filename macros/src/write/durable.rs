@@ -17,6 +17,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             const ROWS: bool = true;
         )
     });
+    let alarm_names = kind.overridden("alarm").is_none().then(|| alarm_names(kind));
+    let is_ambiguous = enums.messages.is_ambiguous() || enums.queries.is_ambiguous();
     let callbacks = [
         Some(handle(kind, enums)),
         Some(results(enums)),
@@ -32,6 +34,8 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
             type Message = #message;
             type Query = #query;
             type Reply = #reply;
+            const HAS_UNTAGGED_METHOD: bool = #is_ambiguous;
+            #alarm_names
             #rows
             #(#allow #callbacks)*
             #(#overrides)*
@@ -173,6 +177,14 @@ fn query_rows(enums: &Enums<'_>) -> TokenStream {
             }
         }
     }
+}
+
+fn alarm_names(kind: &Kind) -> TokenStream {
+    let names = kind.with_role(Role::Alarm).flat_map(|Method { conditions, name, aliases, arguments, .. }| {
+        let own = if arguments.is_empty() { name } else { "*" };
+        aliases.iter().map(String::as_str).chain([own]).map(move |name| quote!(#(#conditions)* #name))
+    });
+    quote!(const ALARM_NAMES: &'static [&'static str] = &[#(#names),*];)
 }
 
 fn alarm(kind: &Kind) -> TokenStream {

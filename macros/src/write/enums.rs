@@ -20,6 +20,11 @@ impl Requests<'_> {
         (only.is_untagged && only.form_of(only.arguments.len()) == Form::Tuple).then_some(only)
     }
 
+    /// Whether an untagged method shares the enum with another method.
+    pub(super) fn is_ambiguous(&self) -> bool {
+        self.methods.len() > 1 && self.methods.iter().any(|method| method.is_untagged)
+    }
+
     pub(super) fn ty(&self) -> TokenStream {
         let name = &self.name;
         self.bare().map_or(quote!(#name), |only| tuple(only.arguments.iter().map(|it| &it.checked)))

@@ -3,13 +3,11 @@
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote};
 use syn::ext::IdentExt;
-use syn::punctuated::Punctuated;
-use syn::{Expr, Meta, Token};
 
 use super::calls::{self, Typed};
 use super::checks;
 use super::enums::{self, Enums};
-use crate::read::{Argument, Form, Kind, Method, Role, Sort};
+use crate::read::{Argument, Form, Kind, Method, Role, SerdeOptions, Sort};
 
 /// The body of a request to a public method.
 struct Body<'a> {
@@ -37,6 +35,11 @@ impl<'a> Body<'a> {
 
 fn public(kind: &Kind) -> impl Iterator<Item = &Method> {
     kind.methods.iter().filter(|method| method.options.is_public)
+}
+
+/// Whether the method has a route whose body lacks the names of the arguments.
+pub(super) fn has_bare_body(method: &Method) -> bool {
+    method.options.is_public && Body::of(method).form == Form::Tuple
 }
 
 fn route(method: &Method) -> String {
@@ -88,7 +91,11 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
     };
     let description = Some(&method.description).filter(|text| !text.is_empty()).map(|text| quote!(.description(#text)));
     let existing = method.options.needs_existing.then(|| quote!(.existing()));
-    let body = if form == Form::Fields { arguments.iter().map(field).collect() } else { quote!(.body_schema()) };
+    let body = match (form, TokenStream::from_iter(arguments.iter().filter_map(field))) {
+        (Form::Tuple, _) => quote!(.body_schema()),
+        (_, fields) if fields.is_empty() => quote!(.field(::process_hub::gateway::Field::<()>::flattened())),
+        (_, fields) => fields,
+    };
     let (conditions, reply) = (&method.conditions, enums.checked_reply_of(method));
     quote! {
         #(#conditions)*
@@ -99,16 +106,19 @@ fn endpoint(kind: &Kind, enums: &Enums<'_>, method: &Method) -> TokenStream {
     }
 }
 
-fn field(argument: &Argument) -> TokenStream {
-    let lists =
-        argument.attributes.iter().map(|it| it.parse_args_with(Punctuated::<Meta, Token![,]>::parse_terminated));
-    let options = Vec::from_iter(lists.flatten().flatten());
-    let option = |name| options.iter().find(|option| option.path().is_ident(name));
-    let renamed: Option<&Expr> = option("rename").and_then(|it| Some(&it.require_name_value().ok()?.value));
-    let own = argument.name.unraw().to_string();
-    let (name, ty) = (renamed.map_or(quote!(#own), |name| quote!(#name)), &argument.ty);
-    let presence = if argument.is_option || option("default").is_some() { quote!(optional) } else { quote!(required) };
-    quote!(.field(::process_hub::gateway::Field::<#ty>::#presence(#name).schema()))
+/// Follows each of serde's options that affects the reading of a field.
+fn field(Argument { name, checked, attributes, .. }: &Argument) -> Option<TokenStream> {
+    let options = Some(SerdeOptions::of(attributes)).filter(|it| !it.has("skip") && !it.has("skip_deserializing"))?;
+    // A custom function may read any JSON, and serde then demands the field even for an `Option`.
+    let (name, is_custom) = (options.name(name, "deserialize"), options.has("with") || options.has("deserialize_with"));
+    let field = match (options.has("flatten"), options.has("default"), is_custom) {
+        (true, ..) => quote!(flattened()),
+        (_, true, _) => quote!(optional(#name)),
+        (.., true) => quote!(required(#name)),
+        _ => quote!(by_type(#name)),
+    };
+    let schema = (!is_custom).then(|| quote!(.schema()));
+    Some(quote!(.field(::process_hub::gateway::Field::<#checked>::#field #schema)))
 }
 
 /// The trait for the client's handle, with its implementation.

@@ -17,7 +17,7 @@ use crate::read::{Kind, Method, Role, Sort, conditions_of};
 
 pub(crate) fn all(kind: &Kind) -> TokenStream {
     let (enums, block, ty) = (Enums::of(kind), &kind.block, kind.ty());
-    let (aliases, definitions) = (checks::aliases(kind), enums.definitions());
+    let (aliases, warnings, definitions) = (checks::aliases(kind), checks::warnings(kind), enums.definitions());
     let publisher = kind.events.iter().map(|event| {
         let conditions = conditions_of(event);
         quote!(#(#conditions)* impl ::process_hub::Publisher for #ty { #event })
@@ -31,6 +31,7 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
     quote! {
         #block
         #aliases
+        #warnings
         #definitions
         #implementation
         #(#publisher)*
@@ -45,7 +46,7 @@ fn allow() -> TokenStream {
     quote! {
         #[allow(dead_code, missing_debug_implementations, non_camel_case_types, private_bounds, private_interfaces)]
         #[allow(unreachable_code, unreachable_patterns, unreachable_pub, unused_imports, unused_variables)]
-        #[allow(clippy::all, clippy::pedantic, clippy::expect_used)]
+        #[allow(clippy::all, clippy::pedantic, clippy::expect_used, deprecated)]
     }
 }
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use super::start;
 
-const TOKEN: &str = "a-token-that-is-long-enough-for-a-test";
+pub(super) const TOKEN: &str = "a-token-that-is-long-enough-for-a-test";
 
 #[derive(Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 struct Full;
@@ -38,6 +38,12 @@ impl Room {
     }
 }
 
+pub(super) async fn document(url: &str) -> Value {
+    let http = reqwest::Client::builder().no_proxy().build().unwrap();
+    let answer = http.get(format!("{url}/openapi.json")).bearer_auth(TOKEN).send().await.unwrap();
+    serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap()
+}
+
 #[tokio::test]
 async fn the_gateway_and_its_client_have_the_public_methods_and_no_others() {
     let ((_node, hub), tokens) = (start(|hub| hub.durable::<Room>()).await, Tokens::default());
@@ -56,9 +62,7 @@ async fn the_gateway_and_its_client_have_the_public_methods_and_no_others() {
     assert!(room.untyped().call::<()>("clear", &()).await.is_err());
     assert_eq!(room.mine().await.unwrap(), ["haha", "ho"]);
 
-    let http = reqwest::Client::builder().no_proxy().build().unwrap();
-    let answer = http.get(format!("{url}/openapi.json")).bearer_auth(TOKEN).send().await.unwrap();
-    let document: Value = serde_json::from_slice(&answer.bytes().await.unwrap()).unwrap();
+    let document = document(&url).await;
     let paths = document["paths"].as_object().unwrap().keys().filter(|path| path.starts_with("/v1/"));
     assert_eq!(Vec::from_iter(paths), ["/v1/room/{id}/call/post", "/v1/room/{id}/query/mine"]);
     let post = &document["paths"]["/v1/room/{id}/call/post"]["post"];

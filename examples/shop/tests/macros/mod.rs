@@ -1,5 +1,7 @@
 //! The behaviour of the code that the macros write. `macros/tests` has their compile errors.
 
+mod alarms;
+mod attributes;
 mod durable;
 mod gateway;
 mod ordinary;
@@ -14,10 +16,14 @@ use process_hub::{HubBuilder, NodeHandle};
 const TIMEOUT: Duration = Duration::from_secs(600);
 
 async fn start(kinds: fn(HubBuilder) -> HubBuilder) -> (NodeHandle, Hub) {
+    start_on(Memory::default(), kinds).await
+}
+
+async fn start_on(store: Memory, kinds: fn(HubBuilder) -> HubBuilder) -> (NodeHandle, Hub) {
     let node = Node::builder("n1").listen("127.0.0.1:0").start().await.unwrap();
     let mut config = HubConfig::new("test".parse().unwrap());
     config.first_start = true;
-    let hub = kinds(node.hub(config)).state_store(Memory::default()).start().await.unwrap();
+    let hub = kinds(node.hub(config)).state_store(store).start().await.unwrap();
     (node, hub)
 }
 
