@@ -258,6 +258,7 @@ impl File {
         }
         let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
+        #[allow(unused_mut, reason = "only the later versions of rusqlite need it")]
         let mut connection = Connection::open_with_flags(&self.path, flags)?;
         connection.set_prepared_statement_cache_capacity(48);
         connection.busy_handler(Some(keeps_waiting))?;
