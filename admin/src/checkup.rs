@@ -102,6 +102,7 @@ fn hub_row(hub: &Hub, checkup: HubCheckup) -> HubCheckupRow {
     let (layer, store_failure) = (Layer::of(hub), durables.store_failure());
     let mut symptoms = layer.vitals().symptoms(layer.now());
     symptoms.extend(store_failure.iter().map(|error| error.symptom("store_down")));
+    symptoms.extend(durables.store_risks());
     symptoms.extend(durables.store_bloat().map(|bloat| bloat.symptom("store_bloated")));
     HubCheckupRow {
         not_ready,

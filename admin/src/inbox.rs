@@ -10,16 +10,22 @@ use serde::Deserialize;
 use crate::backup::HubPath;
 use crate::body::Sent;
 use crate::durable::{Answer, KindPath, durables, failed};
-use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, NumbersBody};
+use crate::shared::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 
 pub(crate) fn routes() -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/inbox", get(backlog).post(retry).delete(remove))
+        .route("/v1/hubs/{hub}/inbox-schema", get(schema))
         .route("/v1/hubs/{hub}/inbox/{kind}", get(messages))
 }
 
 async fn backlog(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxRow> {
     Ok(Json(InboxRow { kinds: durables(&node, &path?.0)?.inbox_backlog().await.map_err(failed)? }))
+}
+
+async fn schema(State(node): State<NodeHandle>, path: HubPath) -> Answer<InboxSchemaRow> {
+    let (flaw, sql) = durables(&node, &path?.0)?.inbox_repair().await.map_err(failed)?.unzip();
+    Ok(Json(InboxSchemaRow { flaw: flaw.map(str::to_owned), sql }))
 }
 
 #[derive(Deserialize)]

@@ -86,6 +86,13 @@ pub trait Durable: Default + Serialize + DeserializeOwned + Send + 'static {
         let _ = on;
     }
 
+    /// Whether only [`Durable::results`] may make this message. The inbox parks such a message, so that no sender can
+    /// pass off a request as done. The macro `durable` implements this for the methods with `#[result]`. Default: never.
+    fn is_result(message: &Self::Message) -> bool {
+        let _ = message;
+        false
+    }
+
     /// Answers a query. Nothing is written.
     fn query(&self, query: Self::Query) -> Self::Reply;
 

@@ -89,6 +89,10 @@ impl Durable for Clerk {
         on.ask::<Self>(|_, result| text(result.map(|reply| reply.unwrap_or_else(|it| vec![it.to_string()]).concat())));
     }
 
+    fn is_result(step: &Step) -> bool {
+        matches!(step, Step::Result(_))
+    }
+
     fn rolls_back(reply: &Self::Reply) -> bool {
         reply.is_err()
     }
@@ -159,6 +163,21 @@ impl Office {
         }
         until("both run", async || self.attempts().len() == 2).await;
     }
+}
+
+#[cfg(feature = "json")]
+#[tokio::test]
+async fn the_inbox_parks_a_result() {
+    let (dir, node) = (tempfile::tempdir().unwrap(), node("n1", None).await);
+    let hub = shop(&node, file(&dir)).durable::<Clerk>().start().await.unwrap();
+    hub.ready().await.unwrap();
+    let forged = process_hub_durable::Outgoing::new::<Clerk>("shop", "c", &Step::Result("paid".into())).unwrap();
+    forged.send_sqlite(&rusqlite::Connection::open(dir.path().join("store.db")).unwrap()).unwrap();
+    until("the result is parked", async || {
+        let parked = hub.durables().inbox_messages("clerk", true, 0).await.unwrap();
+        parked.iter().flat_map(|it| &it.error).any(|error| error.contains("takes no result"))
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -23,6 +23,9 @@ pub(crate) struct DurableInbox {
     /// Remove the chosen messages, so that they never take effect
     #[arg(long, requires = "choice", conflicts_with = "retry")]
     pub(crate) drop: bool,
+    /// Print the SQL with which an administrator mends the inbox, if it needs that
+    #[arg(long, conflicts_with = "kind")]
+    pub(crate) sql: bool,
     #[command(flatten)]
     pub(crate) at: HubArgs,
 }

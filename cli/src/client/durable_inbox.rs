@@ -7,10 +7,10 @@ use process_hub_durable::InboxMessage;
 use super::durable::WAIT;
 use super::http::segment;
 use super::{At, at, print_json, table};
-use crate::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, NumbersBody};
+use crate::api::inbox::{InboxChangedRow, InboxPageRow, InboxRow, InboxSchemaRow, NumbersBody};
 use crate::args::DurableInbox;
 use crate::failure::{Failure, Outcome};
-use crate::output::{is_closed, line};
+use crate::output::{is_closed, line, warn};
 
 fn age(since_ms: u64) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -19,6 +19,14 @@ fn age(since_ms: u64) -> String {
 
 pub(super) fn inbox(args: &DurableInbox) -> Outcome {
     let (hub, is_json) = (at(&args.at)?, args.at.client.json);
+    if args.sql {
+        let schema: InboxSchemaRow = hub.get("/inbox-schema")?;
+        if is_json {
+            return print_json(&schema);
+        }
+        line(schema.sql.as_deref().unwrap_or("-- The inbox needs no repair."));
+        return Ok(());
+    }
     let Some(kind) = &args.kind else { return backlog(&hub, is_json) };
     let (mut after, mut found, mut changed) = (args.number.unwrap_or(0).saturating_sub(1), 0, 0);
     while !is_closed() {
@@ -47,6 +55,9 @@ pub(super) fn inbox(args: &DurableInbox) -> Outcome {
 }
 
 fn backlog(hub: &At, is_json: bool) -> Outcome {
+    // An older node lacks this route.
+    let flaw = hub.get::<InboxSchemaRow>("/inbox-schema").ok().and_then(|schema| schema.flaw);
+    flaw.iter().for_each(|flaw| warn(format_args!("{flaw}: `process-hub durable inbox --sql` prints the remedy")));
     let (all, mut rows) = (hub.get::<InboxRow>("/inbox")?, table::plain(["KIND", "WAITING", "OLDEST", "PARKED"]));
     if is_json {
         return print_json(&all);
@@ -55,7 +66,7 @@ fn backlog(hub: &At, is_json: bool) -> Outcome {
         let oldest = it.oldest_ms.map_or("-".to_owned(), age);
         rows.add_row([it.kind.clone(), it.waiting.to_string(), oldest, it.parked.to_string()]);
     }
-    if all.kinds.is_empty() {
+    if all.kinds.is_empty() && flaw.is_none() {
         line("the inbox is empty")
     } else {
         table::print(&rows)

@@ -95,6 +95,12 @@ impl Durables {
         self.0.as_ref()?.state.store.lost_writes()
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_risks(&self) -> Vec<driver::layer::Symptom> {
+        self.0.as_ref().map(|node| node.state.store.risks()).unwrap_or_default()
+    }
+
     /// See [`StateStore::bloat`].
     #[must_use]
     pub fn store_bloat(&self) -> Option<StoreError> {

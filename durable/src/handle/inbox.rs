@@ -16,6 +16,13 @@ impl Durables {
         Ok(node.ask_store(node.inbox()?.backlog(node.layer.hub().id().as_str())).await?)
     }
 
+    /// The first flaw of the inbox's schema, and the SQL that mends all flaws.
+    #[doc(hidden)]
+    pub async fn inbox_repair(&self) -> Result<Option<(&'static str, String)>, DurableError> {
+        let found = self.inbox_node()?.inspect_inbox().await?;
+        Ok(found.flaw.map(|flaw| (flaw, found.sql)))
+    }
+
     /// A page of the inbox's messages for a kind, with numbers above `after`. Begin with 0. The last page is empty.
     ///
     /// # Errors

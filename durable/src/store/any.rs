@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use driver::ChildId;
+use driver::layer::Symptom;
 use futures_util::future::BoxFuture;
 
 use super::{
@@ -34,6 +35,7 @@ trait Erased: Send + Sync {
     fn rows(&self) -> Option<Arc<dyn RowStore>>;
     fn lost_writes(&self) -> Option<StoreError>;
     fn bloat(&self) -> Option<StoreError>;
+    fn risks(&self) -> Vec<Symptom>;
 }
 
 impl<S: StateStore> Erased for S {
@@ -73,6 +75,9 @@ impl<S: StateStore> Erased for S {
     fn bloat(&self) -> Option<StoreError> {
         StateStore::bloat(self)
     }
+    fn risks(&self) -> Vec<Symptom> {
+        StateStore::risks(self)
+    }
 }
 
 impl StateStore for AnyStore {
@@ -111,6 +116,9 @@ impl StateStore for AnyStore {
     }
     fn bloat(&self) -> Option<StoreError> {
         Erased::bloat(&*self.0)
+    }
+    fn risks(&self) -> Vec<Symptom> {
+        Erased::risks(&*self.0)
     }
 }
 

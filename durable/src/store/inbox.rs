@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use driver::layer::Symptom;
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 
@@ -28,11 +29,28 @@ pub trait InboxStore: Send + Sync {
     #[doc(hidden)]
     fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize>;
 
+    /// Compares the schema with that of this release, and changes nothing.
+    #[doc(hidden)]
+    fn inspect<'a>(&'a self, _hub: &'a str) -> Answer<'a, Inspection> {
+        Box::pin(async { Ok(Inspection::default()) })
+    }
+
     /// Ends if the store suspects new messages since this call.
     #[doc(hidden)]
     fn hinted(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::pending())
     }
+}
+
+/// The state of the inbox's schema.
+#[derive(Clone, Debug, Default)]
+pub struct Inspection {
+    /// The first flaw.
+    pub(crate) flaw: Option<&'static str>,
+    /// The statements that mend all flaws, in one line.
+    pub(crate) sql: String,
+    /// The roles that can send, perhaps by accident.
+    pub(crate) senders: Option<Symptom>,
 }
 
 /// A message in the inbox. It has not taken effect.
@@ -98,7 +116,7 @@ pub enum InboxRead {
 #[derive(Clone, Debug)]
 #[allow(missing_docs, reason = "only the unstable module `simulation` exports it")]
 pub enum InboxChange {
-    /// Creates the inbox, and lets applications send to the hub. Until then the list and the backlog are empty.
+    /// Creates or mends the inbox, and lets applications send to the hub. Until then the list and the backlog are empty.
     Open,
     /// Adds or replaces messages. Later messages get higher numbers than these.
     Put(Vec<InboxMessage>),

@@ -143,6 +143,12 @@ pub trait StateStore: Send + Sync + 'static {
     fn bloat(&self) -> Option<StoreError> {
         None
     }
+
+    /// The settings that can lose acknowledged writes, and the store's own checks that could not run.
+    #[doc(hidden)]
+    fn risks(&self) -> Vec<Symptom> {
+        Vec::new()
+    }
 }
 
 /// How a hub uses a store. Begin with the default, and change fields as needed.
@@ -344,6 +350,17 @@ impl StoreError {
     #[must_use]
     pub fn trouble(&self) -> StoreTrouble {
         self.trouble
+    }
+
+    /// The failure of a periodic check, unless the store has missed only this one check.
+    pub(crate) fn lasting(failure: Option<Self>, has_failed: &mut bool) -> Option<Self> {
+        let is_repeated = std::mem::replace(has_failed, failure.is_some());
+        failure.filter(|error| is_repeated || error.trouble != StoreTrouble::Unreachable)
+    }
+
+    pub(crate) fn unchecked(&self, subject: &str) -> Symptom {
+        let problem = format!("the store's {subject} could not be checked ({})", self.detail);
+        Symptom::new("store_unchecked", subject, &problem, self.words.1)
     }
 
     /// The error as the admin API reports it.

@@ -8,6 +8,7 @@ use driver::layer::Symptom;
 use driver::{ChildId, Runtime};
 use tokio::sync::oneshot;
 
+use super::inbox_health::Surveyed;
 use super::{AnyKind, DurableLayer, STORE_TIMEOUT, Waiter, lock};
 use crate::machine::relay::{Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
 use crate::machine::{CallId, Input, Mark};
@@ -28,6 +29,8 @@ const SURVEY_EVERY: Duration = Duration::from_secs(15);
 const REPORT_LASTS: Duration = Duration::from_secs(30);
 /// A message that has waited for this long is reported.
 const OVERDUE_MS: u64 = 120_000;
+#[cfg_attr(not(feature = "json"), allow(dead_code))]
+const IS_RESULT: &str = "the inbox takes no result of an activity or an ask: send a call instead";
 
 #[derive(Clone)]
 struct Relaying {
@@ -39,7 +42,8 @@ struct Relaying {
 
 #[cfg(feature = "json")]
 fn decode(kind: &dyn AnyKind, text: &str) -> Result<Bytes, String> {
-    kind.encode_json(&serde_json::from_str(text).map_err(|error| error.to_string())?, false)
+    let message = kind.encode_json(&serde_json::from_str(text).map_err(|error| error.to_string())?, false)?;
+    if kind.is_result(&message) { Err(IS_RESULT.to_owned()) } else { Ok(message) }
 }
 
 #[cfg(not(feature = "json"))]
@@ -57,11 +61,16 @@ impl DurableLayer {
         self.ask_store(self.inbox()?.change_inbox(self.layer.hub().id().as_str(), change)).await
     }
 
-    /// Returns whether the relay has started. Rule 107: applications can send only under the mark of protocol 6, because
-    /// an older node would neither take their messages nor copy them.
-    pub(super) async fn start_relay(&self) -> bool {
+    /// Rule 107: applications can send only under the mark of protocol 6, because an older node would neither take their
+    /// messages nor copy them.
+    pub(super) fn may_have_inbox(&self) -> bool {
         let (mark, has_rows) = (self.terms().mark, self.terms().has_rows);
-        if !cfg!(feature = "json") || mark < Mark::Six || !has_rows || self.inbox().is_err() {
+        cfg!(feature = "json") && mark >= Mark::Six && has_rows && self.inbox().is_ok()
+    }
+
+    /// Returns whether the relay has started.
+    pub(super) async fn start_relay(&self) -> bool {
+        if !self.may_have_inbox() {
             return false;
         }
         let opened = self.change_inbox(&InboxChange::Open).await.map(drop);
@@ -74,13 +83,11 @@ impl DurableLayer {
 
     /// One node reports for all kinds, also for those that no node has.
     async fn survey_inbox(self) {
-        let (hub, Ok(inbox)) = (self.layer.hub(), self.inbox()) else { return };
+        let (hub, mut last) = (self.layer.hub(), Surveyed::default());
+        self.check_inbox(&mut last, false).await;
         while hub.is_alive() {
             self.sleep(SURVEY_EVERY).await;
-            if !self.state.host.is_hosted(0, 0) {
-                continue;
-            }
-            let kinds = self.ask_store(inbox.backlog(hub.id().as_str())).await.unwrap_or_default();
+            let kinds = self.check_inbox(&mut last, self.state.host.is_hosted(0, 0)).await;
             // Senders choose the kinds, so the kinds must not add symptoms without a bound.
             for InboxBacklog { kind, waiting, parked, oldest_ms } in kinds.into_iter().take(100) {
                 let waited_ms = oldest_ms.map_or(0, |at_ms| self.layer.wall_clock_ms().saturating_sub(at_ms));
@@ -109,9 +116,9 @@ impl Relaying {
         let Ok(inbox) = node.inbox() else { return };
         while node.layer.hub().is_alive() {
             if let Err(error) = &last {
-                let (hub, is_refusal) = (node.layer.hub().id(), error.trouble() != StoreTrouble::Unreachable);
-                if is_refusal && !std::mem::replace(&mut is_logged, true) {
-                    tracing::warn!(target: LOG, %hub, error = error.to_string(), "this node takes no messages from the inbox");
+                let is_refusal = error.trouble() != StoreTrouble::Unreachable;
+                if is_refusal {
+                    node.report_refused_relay(error, std::mem::replace(&mut is_logged, true));
                 }
                 node.sleep(if is_refusal { REFUSED_PAUSE } else { LONGEST_PAUSE }).await;
                 last = node.change_inbox(&InboxChange::Open).await.map(drop);

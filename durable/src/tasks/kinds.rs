@@ -45,6 +45,9 @@ pub(crate) trait AnyKind: Send + Sync {
     fn can_handle(&self, pending: &Pending) -> bool;
     /// Whether this node's release decodes the bytes.
     fn can_read(&self, payload: Payload, bytes: &[u8]) -> bool;
+    /// See [`Durable::is_result`]. It runs the user's code, which may panic.
+    #[cfg(feature = "json")]
+    fn is_result(&self, message: &[u8]) -> bool;
     /// Checks the kind's constants.
     fn check(&self) -> Result<(), String>;
     fn spec(&self, range: Range) -> Result<ChildSpec, SpecError>;
@@ -111,6 +114,11 @@ impl<D: Durable> AnyKind for Typed<D> {
             Payload::Query => layer::decode::<D::Query>(bytes).is_ok(),
             Payload::Reply => layer::decode::<D::Reply>(bytes).is_ok(),
         }
+    }
+
+    #[cfg(feature = "json")]
+    fn is_result(&self, message: &[u8]) -> bool {
+        layer::decode(message).is_ok_and(|message| D::is_result(&message))
     }
 
     fn reindexes(&self) -> bool {

@@ -6,6 +6,7 @@ mod activities;
 mod checks;
 mod control;
 mod inbox;
+mod inbox_health;
 mod keeper;
 mod kinds;
 mod leaving;

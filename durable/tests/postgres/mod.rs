@@ -5,6 +5,8 @@ mod hosted;
 #[cfg(feature = "json")]
 mod inbox;
 mod pooler;
+#[cfg(feature = "json")]
+mod schema;
 mod server;
 mod standby;
 mod strings;

@@ -84,6 +84,38 @@ async fn a_missing_standby_is_named_and_leaves_no_commit_waiting() {
     assert_eq!(waiting(), "0");
 }
 
+async fn risks(url: &str) -> String {
+    let store = Postgres::new(url).unwrap();
+    store.open("shop", StoreId(1)).await.unwrap();
+    Vec::from_iter(store.risks().into_iter().map(|risk| risk.check)).join(" ")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn settings_that_can_lose_writes_are_reported_or_overridden() {
+    let Some(primary) = Server::primary() else { return };
+    let standby = primary.synchronous_standby().await;
+    sql(&primary.url(), "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; CREATE SCHEMA AUTHORIZATION node");
+    let one = primary.url().replacen("test:", "node:", 1);
+    let both = one.replace('@', &format!("@127.0.0.1:{},", standby.port));
+    assert_eq!(risks(&both).await, "");
+    primary.set("synchronous_standby_names", "");
+    until("a listed standby is unsafe", async || risks(&both).await == "store_unsafe").await;
+    until("another standby is noted", async || risks(&one).await == "standby_asynchronous").await;
+    primary.set("synchronous_standby_names", "ANY 1 (\"db 2\", WalReceiver)");
+    until("a named standby is safe", async || risks(&both).await.is_empty()).await;
+    primary.set("fsync", "off");
+    until("fsync is reported", async || risks(&both).await == "store_unsafe").await;
+    sql(
+        &primary.url(),
+        "REVOKE ALL ON pg_stat_replication FROM PUBLIC; ALTER ROLE node SET synchronous_commit = local",
+    );
+    until("the failed check is reported", async || risks(&both).await == "store_unchecked").await;
+
+    standby.ctl("stop --mode immediate");
+    let error = Postgres::new(&one).unwrap().open("shop", StoreId(1)).await.unwrap_err();
+    assert!(error.to_string().contains("no synchronous standby has confirmed"), "{error}");
+}
+
 async fn failovers(rounds: usize) {
     let Some(mut primary) = Server::primary() else { return };
     let mut standby = primary.synchronous_standby().await;

@@ -20,6 +20,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
     let callbacks = [
         Some(handle(kind, enums)),
         Some(results(enums)),
+        is_result(enums),
         Some(self::query(enums)),
         enums.queries.methods.iter().any(|method| needs_query_rows(method)).then(|| query_rows(enums)),
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
@@ -126,6 +127,21 @@ fn results(enums: &Enums<'_>) -> TokenStream {
             #(#declarations)*
         }
     }
+}
+
+fn is_result(enums: &Enums<'_>) -> Option<TokenStream> {
+    let methods = enums.messages.methods.iter().filter(|it| it.role.is_result() && it.mistake.is_none());
+    let arms = Vec::from_iter(methods.map(|method| {
+        let (conditions, pattern) = (&method.conditions, enums.messages.value(method));
+        quote!(#(#conditions)* #pattern => true,)
+    }));
+    (!arms.is_empty()).then(|| {
+        quote! {
+            fn is_result(__message: &<Self as ::process_hub::durable::Durable>::Message) -> bool {
+                match __message { #(#arms)* _ => false }
+            }
+        }
+    })
 }
 
 fn needs_query_rows(method: &Method) -> bool {

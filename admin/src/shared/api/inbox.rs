@@ -9,6 +9,12 @@ pub struct InboxRow {
 }
 
 #[derive(Debug, Deserialize, Serialize)]
+pub struct InboxSchemaRow {
+    pub flaw: Option<String>,
+    pub sql: Option<String>,
+}
+
+#[derive(Debug, Deserialize, Serialize)]
 pub struct InboxPageRow {
     pub messages: Vec<InboxMessage>,
 }

@@ -4,6 +4,7 @@
 mod postgres;
 
 use crate::backup::{alone, fails, reaches};
+use crate::metrics::Metrics;
 use crate::support::process::{Node, client, eventually_says, says};
 use crate::support::{until, when};
 
@@ -43,6 +44,34 @@ fn a_restore_brings_messages_back_and_keeps_later_ones() {
     says(&node, &["durable", "inbox", "tally"], "attempt 5 has failed: on purpose");
     says(&node, &["durable", "inbox", "unknown"], "\"later\"");
     says(&node, &["durable", "backup", &copy], "3 children are in");
+}
+
+#[test]
+fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::copy(STORE, dir.path().join("store.db")).unwrap();
+    let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
+    let send = |id_and_key: &str| {
+        let values = format!(r#"'demo', 'tally', {id_and_key}, '{{"add":1}}'"#);
+        database.execute_batch(&format!("INSERT INTO process_hub_send VALUES ({values})"))
+    };
+    send("x'ff41fe', NULL").unwrap();
+    let node = alone(dir.path());
+    eventually_says(&node, &["durable", "inbox", "tally", "--parked"], "its id is not UTF-8");
+    for bad in ["42.0, NULL", "x'ff41fe', NULL", "'a' || char(0) || 'b', NULL", "'a', x'ff'"] {
+        assert!(send(bad).unwrap_err().to_string().contains("bind it as text"), "{bad}");
+    }
+    for good in ["42, NULL", "'42', 7.0", "CAST('42' AS BLOB), 'é'"] {
+        send(good).unwrap();
+    }
+    reaches(&node, "42", 3);
+    until("the metrics count parked messages", || {
+        let parked = Metrics::of(&node).get("process_hub_durable_inbox_parked", &["tally"]);
+        when(parked >= 2.0, parked)
+    });
+    database.execute_batch("DROP VIEW process_hub_send").unwrap();
+    database.execute_batch(&client(&node, &["durable", "inbox", "--sql"]).1).unwrap();
+    says(&node, &["durable", "inbox", "--sql"], "needs no repair");
 }
 
 #[test]

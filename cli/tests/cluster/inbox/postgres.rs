@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::thread;
 use std::time::Duration;
 
-use crate::backup::HUB;
+use crate::backup::{HUB, reaches};
 use crate::support::cluster::cluster_with;
-use crate::support::process::Node;
+use crate::support::process::{Node, client, says};
 use crate::support::{new_database, until, when};
 
 const CLIENTS: usize = 3;
@@ -129,6 +129,36 @@ fn processor_ms(pids: &[String]) -> u64 {
 #[test]
 fn messages_take_effect_once_and_in_order_under_kills() {
     exact_under_kills("inbox_small", 600);
+}
+
+#[test]
+fn a_user_without_an_inbox_gets_findings_and_sql_that_can_be_pasted() {
+    let Some(url) = new_database("inbox_unusable") else { return };
+    let start = |url: &str| {
+        let store = format!("{url}?options=-csearch_path%3Dhub");
+        let node = Node::start("n1", &["--store", &store, "--set", "first_start=true"]);
+        node.ready();
+        node
+    };
+    sql(
+        &url,
+        "CREATE SCHEMA hub; CREATE ROLE modest LOGIN PASSWORD 'only-for-tests'; GRANT USAGE ON SCHEMA hub TO modest",
+    );
+    start(&url).kill();
+    sql(&url, "GRANT ALL ON hub.process_hub_store, hub.process_hub_children, hub.process_hub_rows TO modest");
+    sql(&url, "DROP FUNCTION hub.process_hub_send(text, text, text, text, text)");
+    sql(&url, "ALTER TABLE hub.process_hub_inbox ENABLE ROW LEVEL SECURITY");
+    let node = start(&url.replacen("test:", "modest:", 1));
+    until("`doctor` reports the inbox", || {
+        let (_, said) = client(&node, &["doctor"]);
+        when(["inbox_failing", "store_schema", "store_unchecked"].iter().all(|check| said.contains(check)), said)
+    });
+    assert!(client(&node, &["durable", "inbox"]).1.contains("process_hub_send is missing"));
+    node.logs(&["an administrator must run: ", "CREATE OR REPLACE FUNCTION"]);
+    sql(&url, &client(&node, &["durable", "inbox", "--sql"]).1);
+    says(&node, &["durable", "inbox", "--sql"], "needs no repair");
+    sql(&url, r#"SELECT hub.process_hub_send('demo', 'tally', 'c', NULL, '{"add":3}')"#);
+    reaches(&node, "c", 3);
 }
 
 /// `INBOX_MESSAGES` sets the size.

@@ -1,17 +1,8 @@
 //! Notices dead row versions that pile up, and finds the snapshot for which the server keeps them.
 
-use std::sync::{MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
-
-use tokio::time::timeout;
-
 use super::Postgres;
 use crate::store::{StoreError, StoreTrouble};
 
-/// How often a probe looks.
-const EVERY: Duration = Duration::from_secs(30);
-/// How long a measurement may delay the probe, which fails at the hub's timeout.
-const LONGEST: Duration = Duration::from_secs(2);
 /// This many dead versions slow a busy child down, if an old snapshot keeps them.
 const DEAD: i64 = 10_000;
 /// Dead versions of this many bytes are reported whatever the cause, if they take over half of the tables.
@@ -40,33 +31,8 @@ const MEASURE: &str = "
             coalesce(sum(pg_relation_size(t)::float8 * dead / nullif(dead + live, 0)), 0)::bigint AS wasted FROM tables) sums
     LEFT JOIN (SELECT * FROM holders WHERE age >= 1000 ORDER BY age DESC LIMIT 1) oldest ON true";
 
-/// The time and the result of the last measurement.
-pub(super) type Measured = Option<(Instant, Option<StoreError>)>;
-
 impl Postgres {
-    pub(super) fn measured(&self) -> MutexGuard<'_, Measured> {
-        self.0.bloat.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Measures if that is due. A failure does not fail the probe, since the store works without these statistics.
-    pub(super) async fn watch_bloat(&self) {
-        {
-            let mut measured = self.measured();
-            if measured.as_ref().is_some_and(|(at, _)| at.elapsed() < EVERY) {
-                return;
-            }
-            // Note the attempt first, so that the next probe does not repeat one that was abandoned.
-            let last = measured.take().and_then(|(_, found)| found);
-            *measured = Some((Instant::now(), last));
-        }
-        match timeout(LONGEST, self.measure()).await {
-            Ok(Ok(found)) => *self.measured() = Some((Instant::now(), found)),
-            Ok(Err(error)) => tracing::debug!(error = error.to_string(), "the store's bloat cannot be measured"),
-            Err(_) => tracing::debug!("measuring the store's bloat takes too long"),
-        }
-    }
-
-    async fn measure(&self) -> Result<Option<StoreError>, StoreError> {
+    pub(super) async fn measure(&self) -> Result<Option<StoreError>, StoreError> {
         let row = self.query_one(MEASURE).await?;
         let (dead, wasted, size): (i64, i64, i64) = (self.get(&row, 0)?, self.get(&row, 1)?, self.get(&row, 2)?);
         let holder = self.get::<Option<&str>>(&row, 3)?.zip(self.get::<Option<&str>>(&row, 4)?);

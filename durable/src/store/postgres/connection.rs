@@ -43,11 +43,13 @@ const SETTINGS: [&str; 11] = [
     "enable_sort = off",
 ];
 
+/// `synchronous_commit` is always set, so that no reload of the server's configuration lowers it for an open session.
 fn settings(is_local: bool) -> String {
     let scope = if is_local { "LOCAL" } else { "SESSION" };
     SETTINGS.map(|setting| format!("SET {scope} {setting}; ")).concat()
         + &format!(
-            "SELECT set_config('synchronous_commit', 'on', {is_local}) WHERE current_setting('synchronous_commit') = 'off';"
+            "SELECT set_config('synchronous_commit', CASE current_setting('synchronous_commit') \
+             WHEN 'remote_apply' THEN 'remote_apply' ELSE 'on' END, {is_local});"
         )
 }
 

@@ -4,26 +4,14 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tokio_postgres::Row;
-use tokio_postgres::error::SqlState;
 
 use super::connection::Parameter;
 use super::errors::Failure;
-use super::probe::ONE_AT_A_TIME;
 use super::{Postgres, column, signed};
-use crate::store::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore};
+use crate::store::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, Inspection};
 use crate::store::{StoreError, StoreTrouble};
 
-/// `@` stands for the schema of the store.
-const SCHEMA: &str = include_str!("inbox.sql");
-
-/// Whether the inbox exists, and whether this user may use it. Then the store's schema and the user, both quoted.
-const STATE: &str = "
-    SELECT to_regclass('process_hub_inboxes') IS NOT NULL,
-        (SELECT bool_and(has_table_privilege(to_regclass(name), privilege)) IS TRUE
-         FROM unnest('{process_hub_inbox, process_hub_inboxes}'::text[]) name,
-            unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) privilege),
-        (SELECT relnamespace::regnamespace::text FROM pg_class WHERE oid = 'process_hub_children'::regclass),
-        quote_ident(current_user)";
+const EXISTS: &str = "SELECT to_regclass('process_hub_inboxes') IS NOT NULL";
 const IS_OPEN: &str = "SELECT FROM process_hub_inboxes WHERE hub = $1";
 const OPEN: &str = "INSERT INTO process_hub_inboxes VALUES ($1) ON CONFLICT DO NOTHING";
 
@@ -88,29 +76,18 @@ const SENDERS_WAIT: Duration = Duration::from_secs(5);
 const SENDERS_CHECK: Duration = Duration::from_millis(10);
 
 impl Postgres {
+    pub(super) async fn has_inboxes(&self) -> Result<bool, StoreError> {
+        self.get(&self.query_one(EXISTS).await?, 0)
+    }
+
     /// Asks in two steps, because an error would end a snapshot.
     async fn has_inbox(&self, hub: &str) -> Result<bool, StoreError> {
-        let exists: bool = self.get(&self.query_one(STATE).await?, 0)?;
-        Ok(exists && !self.query("", (IS_OPEN, &[&hub])).await?.is_empty())
+        Ok(self.has_inboxes().await? && !self.query("", (IS_OPEN, &[&hub])).await?.is_empty())
     }
 
     async fn open_inbox(&self, hub: &str) -> Result<Vec<Row>, Failure> {
-        let state = self.query_one(STATE).await?;
-        let (exists, may_use): (bool, bool) = (self.get(&state, 0)?, self.get(&state, 1)?);
-        let (schema, user): (&str, &str) = (self.get(&state, 2)?, self.get(&state, 3)?);
-        let create = if exists { String::new() } else { SCHEMA.replace('@', schema) };
-        let grant = format!(
-            "GRANT ALL ON {schema}.process_hub_inbox, {schema}.process_hub_inboxes, {schema}.process_hub_inbox_number TO {user};"
-        );
-        let refusal = || self.unfit(format!("this user has no inbox; an administrator must run: {create}{grant}"));
-        if exists && !may_use {
-            return Err(refusal().into());
-        }
-        let prelude = if exists { String::new() } else { format!("{ONE_AT_A_TIME} {create}") };
-        match self.query(&prelude, (OPEN, &[&hub])).await {
-            Err(failure) if failure.code == Some(SqlState::INSUFFICIENT_PRIVILEGE) => Err(refusal().into()),
-            opened => opened,
-        }
+        self.mend_inbox().await?;
+        self.query("", (OPEN, &[&hub])).await
     }
 
     /// Rule 106: waits for the transactions that have sent a message before a fence which is now committed.
@@ -245,6 +222,10 @@ impl InboxStore for Postgres {
             };
             Ok(changed.len())
         })
+    }
+
+    fn inspect<'a>(&'a self, _: &'a str) -> Answer<'a, Inspection> {
+        Box::pin(self.inspection())
     }
 
     fn hinted(&self) -> BoxFuture<'_, ()> {

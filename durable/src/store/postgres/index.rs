@@ -10,6 +10,7 @@ use tokio_postgres::error::SqlState;
 
 use super::connection::Parameter;
 use super::probe::ONE_AT_A_TIME;
+use super::schema::BRIEFLY;
 use super::{Postgres, column, signed};
 use crate::index::IndexValue;
 use crate::store::index::tracker;
@@ -25,15 +26,14 @@ const TABLE: &str = "ALTER TABLE process_hub_children ADD COLUMN IF NOT EXISTS i
     WHERE integer_value IS NOT NULL;";
 
 /// Whether the table exists, whether this user may use it, and whether the index `$1` is valid. Then the user's name and
-/// the space `$2`, both quoted.
+/// the space `$2`, both quoted, and the schemas.
 const STATE: &str = "
-    SELECT to_regclass('process_hub_by_integer_value') IS NOT NULL,
+    SELECT to_regclass('process_hub_by_integer_value') IS NOT NULL AND to_regclass('process_hub_by_text_value') IS NOT NULL,
         (SELECT bool_and(has_table_privilege(to_regclass('process_hub_index'), privilege)) IS NOT FALSE
          FROM unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) privilege),
-        (SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass($1)), quote_ident(current_user), quote_literal($2)";
+        (SELECT indisvalid FROM pg_index WHERE indexrelid = to_regclass($1)), quote_ident(current_user), quote_literal($2),
+        (SELECT string_agg(quote_ident(name), ', ') FROM unnest(current_schemas(false)) name)";
 
-/// Other nodes' requests queue behind a change of the schema. So it waits for its lock less long than they do.
-const BRIEFLY: &str = "SET LOCAL lock_timeout = '100ms'; SET LOCAL statement_timeout = '5s';";
 const LOCK_ATTEMPTS: usize = 6;
 const LOCK_PAUSE: Duration = Duration::from_millis(400);
 /// A change that has failed is not tried again for this long, since each attempt holds up the other nodes.
@@ -79,11 +79,12 @@ impl Postgres {
         let state = self.query("", (STATE, &[&name.as_str(), &space])).await?.pop();
         let state = state.ok_or_else(|| self.damaged("it has not answered a query"))?;
         let (user, space): (&str, &str) = (self.get(&state, 3)?, self.get(&state, 4)?);
+        let schemas: &str = self.get(&state, 5)?;
         let heads =
             format!("IF NOT EXISTS {name} ON process_hub_children (indexed) WHERE space = {space} AND NOT deleted;");
         let refusal = |problem: &str| {
             self.unfit(format!(
-                "{problem}; one statement at a time, an administrator must run: {TABLE} \
+                "{problem}; one statement at a time, an administrator must run: SET search_path = {schemas}; {TABLE} \
                  DROP INDEX CONCURRENTLY IF EXISTS {name}; CREATE INDEX CONCURRENTLY {heads} \
                  GRANT SELECT, INSERT, UPDATE, DELETE ON process_hub_index TO {user};"
             ))
@@ -113,6 +114,10 @@ impl Postgres {
 
     /// Returns the reason if the change is left to an administrator.
     async fn change_schema(&self, sql: &str) -> Result<Option<&'static str>, StoreError> {
+        // The first version of `process_hub_send` keeps its lock on the table. The relay reports a failure to replace it.
+        if self.has_inboxes().await? {
+            let _ = self.mend_inbox().await;
+        }
         for _ in 0..LOCK_ATTEMPTS {
             let Err(failure) = self.0.pool.run(&format!("{ONE_AT_A_TIME} {BRIEFLY} {sql}"), &[]).await else {
                 return Ok(None);

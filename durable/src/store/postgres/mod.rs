@@ -13,8 +13,10 @@ mod pool;
 mod probe;
 mod reads;
 mod rows;
+mod schema;
 mod settings;
 mod tls;
+mod watch;
 mod writes;
 
 use std::collections::HashSet;
@@ -24,6 +26,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 use driver::ChildId;
+use driver::layer::Symptom;
 use tokio_postgres::Row;
 use tokio_postgres::types::FromSql;
 
@@ -36,6 +39,7 @@ use super::{
     AnyStore, Due, Key, Listing, Loaded, Profile, Read, RowStore, SPACES, Scan, StateStore, StoreError, StoreId,
     StoreTrouble, Version, Write, Written,
 };
+use crate::tasks::lock;
 
 const DUE: &str = "
     SELECT due, id FROM process_hub_children
@@ -60,7 +64,7 @@ struct Shared {
     locked: Mutex<HashSet<Key>>,
     /// When and why the index could last not be created.
     index_refusal: Mutex<Option<(Instant, &'static str)>>,
-    bloat: Mutex<bloat::Measured>,
+    watch: Mutex<watch::Watch>,
 }
 
 impl Postgres {
@@ -92,7 +96,7 @@ impl Postgres {
             has_standbys: AtomicBool::new(false),
             locked: Mutex::default(),
             index_refusal: Mutex::default(),
-            bloat: Mutex::default(),
+            watch: Mutex::default(),
         }))
     }
 
@@ -198,7 +202,11 @@ impl StateStore for Postgres {
     }
 
     fn bloat(&self) -> Option<StoreError> {
-        self.measured().as_ref().and_then(|(_, found)| found.clone())
+        lock(&self.0.watch).bloat.clone()
+    }
+
+    fn risks(&self) -> Vec<Symptom> {
+        lock(&self.0.watch).risks()
     }
 }
 

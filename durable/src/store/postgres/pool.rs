@@ -100,6 +100,10 @@ impl Pool {
         self.connector.settings().name.clone()
     }
 
+    pub(super) fn hosts(&self) -> usize {
+        self.connector.settings().hosts.len()
+    }
+
     pub(super) fn idle(&self) -> MutexGuard<'_, Vec<(Instant, Connection)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -24,11 +24,13 @@ const TABLES: &str = r#"
 
 const IDENTIFY: &str = "INSERT INTO process_hub_store VALUES (true, $1, $2, $3) ON CONFLICT DO NOTHING";
 
-const SERVER: &str = "SELECT current_setting('server_encoding'), current_setting('fsync') = 'off'";
+const SERVER: &str = "SELECT current_setting('server_encoding')";
 
 /// The statement that grants the privileges which this user lacks, or null.
 const MISSING: &str = "
-    SELECT 'GRANT ' || string_agg(privilege, ', ') || ' ON process_hub_children TO ' || quote_ident(current_user) || ';'
+    SELECT 'GRANT ' || string_agg(privilege, ', ') || ' ON '
+        || (SELECT relnamespace::regnamespace::text FROM pg_class WHERE oid = to_regclass('process_hub_children'))
+        || '.process_hub_children TO ' || quote_ident(current_user) || ';'
     FROM unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) privilege
     WHERE NOT has_table_privilege(to_regclass('process_hub_children'), privilege)";
 
@@ -50,15 +52,12 @@ impl Postgres {
             return Err(self.unfit(format!("this user lacks privileges; an administrator must run: {grant}")));
         }
         self.count().await?;
-        self.watch_bloat().await;
+        self.watch().await;
         Ok(identity)
     }
 
     async fn check_server(&self, is_new: bool) -> Result<(), StoreError> {
         let (row, store) = (self.query_one(SERVER).await?, self.0.pool.name());
-        if self.get(&row, 1)? {
-            tracing::warn!(store, "the server runs with `fsync = off`, so a power loss can undo acknowledged calls");
-        }
         match self.get(&row, 0)? {
             "UTF8" | "SQL_ASCII" => {}
             encoding if is_new => {

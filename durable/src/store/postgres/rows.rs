@@ -16,12 +16,12 @@ const TABLE: &str = "CREATE TABLE IF NOT EXISTS process_hub_rows (space text COL
     key bytea, expires bigint, value bytea NOT NULL, PRIMARY KEY (space, id, key)); \
     CREATE INDEX IF NOT EXISTS process_hub_expiring ON process_hub_rows (space, id, expires) WHERE expires IS NOT NULL;";
 
-/// Whether the table exists, whether this user may use it, and the user's name.
+/// Whether the table exists, whether this user may use it, and the user's name and schemas.
 const STATE: &str = "
     SELECT to_regclass('process_hub_expiring') IS NOT NULL,
         (SELECT bool_and(has_table_privilege(to_regclass('process_hub_rows'), privilege)) IS TRUE
          FROM unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) privilege),
-        quote_ident(current_user)";
+        quote_ident(current_user), (SELECT string_agg(quote_ident(name), ', ') FROM unnest(current_schemas(false)) name)";
 
 /// A query for a batch of pages. `r` is a read: its child, its most `len` rows and `bytes` (null for no values), and
 /// the positions of its keys in `$7`. The subquery numbers the rows of the page as `at`, and sums their sizes as `upto`.
@@ -131,7 +131,10 @@ impl Postgres {
         let state = self.query_one(STATE).await?;
         let grant =
             format!("GRANT SELECT, INSERT, UPDATE, DELETE ON process_hub_rows TO {};", self.get::<&str>(&state, 2)?);
-        let refusal = |problem: &str, sql: &str| self.unfit(format!("{problem}; an administrator must run: {sql}"));
+        let schemas: &str = self.get(&state, 3)?;
+        let refusal = |problem: &str, sql: &str| {
+            self.unfit(format!("{problem}; an administrator must run: SET search_path = {schemas}; {sql}"))
+        };
         match (self.get(&state, 0)?, self.get(&state, 1)?) {
             (true, true) => return Ok(()),
             (true, false) => return Err(refusal("this user may not use the table of rows", &grant)),

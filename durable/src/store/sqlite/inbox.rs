@@ -5,12 +5,22 @@ use rusqlite::{Connection, OptionalExtension, Params, Row, params};
 use super::database::{Database, begin_reads};
 use super::signed;
 use crate::store::RowWrite;
-use crate::store::inbox::{Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, fill};
+use crate::store::inbox::{
+    Answer, First, InboxBacklog, InboxChange, InboxMessage, InboxRead, InboxStore, Inspection, fill,
+};
 
 const SCHEMA: &str = include_str!("inbox.sql");
 /// Numbers begin at the clock in microseconds, so those of a backup from an older store are lower.
 const OPEN: &str = "
     INSERT OR IGNORE INTO process_hub_inboxes VALUES (?, CAST((julianday('now') - 2440587.5) * 86400000000 AS INTEGER))";
+
+/// Whether all objects exist, with this version of the trigger or a later one.
+const IS_COMPLETE: &str = "
+    SELECT count(*) = 5 FROM sqlite_master
+    WHERE name IN ('process_hub_inboxes', 'process_hub_inbox', 'process_hub_inbox_waiting', 'process_hub_send')
+        OR name = 'process_hub_sending' AND CAST(substr(sql, instr(sql, 'Version ') + 8) AS INTEGER) >= 2";
+const IS_BEHIND: &str = "
+    SELECT 1 FROM process_hub_inboxes WHERE hub = ?1 AND number < (SELECT max(number) FROM process_hub_inbox WHERE hub = ?1)";
 
 const FIRST: &str = "
     SELECT id, number, octet_length(message), retry_ms FROM process_hub_inbox INDEXED BY process_hub_inbox_waiting
@@ -36,8 +46,12 @@ const RETRY: &str = "
 const DROP: &str = "DELETE FROM process_hub_inbox WHERE hub = ? AND number = ?";
 
 fn has_inbox(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
-    Ok(connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_sending'")?.exists([])?
+    Ok(connection.prepare_cached("SELECT 1 FROM sqlite_master WHERE name = 'process_hub_inboxes'")?.exists([])?
         && connection.prepare_cached("SELECT 1 FROM process_hub_inboxes WHERE hub = ?")?.exists([hub])?)
+}
+
+fn is_sound(connection: &Connection, hub: &str) -> rusqlite::Result<bool> {
+    Ok(connection.query_row(IS_COMPLETE, [], |row| row.get(0))? && !connection.prepare(IS_BEHIND)?.exists([hub])?)
 }
 
 /// SQLite stores any bytes as text, and one such text must not fail the read of all messages.
@@ -97,7 +111,10 @@ pub(super) fn take(connection: &Connection, write: &RowWrite) -> rusqlite::Resul
 
 fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::Result<usize> {
     match change {
-        InboxChange::Open => connection.execute_batch(SCHEMA).and_then(|()| connection.execute(OPEN, [hub])).map(|_| 0),
+        InboxChange::Open => {
+            connection.execute_batch(if is_sound(connection, hub)? { "" } else { SCHEMA })?;
+            connection.execute(OPEN, [hub]).map(|_| 0)
+        }
         _ if !has_inbox(connection, hub)? => Ok(0),
         InboxChange::Put(messages) => {
             for it in messages {
@@ -119,10 +136,10 @@ fn apply(connection: &Connection, hub: &str, change: &InboxChange) -> rusqlite::
 
 impl InboxStore for Database {
     fn firsts<'a>(&'a self, hub: &'a str, after: &'a [(String, String)], limit: usize) -> Answer<'a, Vec<First>> {
-        let (hub, after) = (hub.to_owned(), after.to_vec());
-        Box::pin(self.read(move |connection| {
+        let (name, hub, after) = (hub, hub.to_owned(), after.to_vec());
+        let read = self.read(move |connection| {
             let _transaction = begin_reads(connection)?;
-            let (mut select, mut firsts) = (connection.prepare_cached(FIRST)?, Vec::new());
+            let (mut select, mut firsts, mut binary) = (connection.prepare_cached(FIRST)?, Vec::new(), Vec::new());
             for (kind, after) in after {
                 let first = |row: &Row<'_>| -> rusqlite::Result<(Vec<u8>, First)> {
                     let (id, number) = (text(row, 0)?.unwrap_or_default(), unsigned(row, 1)?);
@@ -137,12 +154,23 @@ impl InboxStore for Database {
                     let Some((id, next)) = select.query_row(params![hub, kind, after], first).optional()? else {
                         break;
                     };
+                    binary.extend((id != next.id.as_bytes()).then_some(next.number));
                     after = id;
                     firsts.push(next);
                 }
             }
+            Ok((firsts, binary))
+        });
+        Box::pin(async move {
+            let (firsts, binary) = read.await?;
+            // No round can name these children, so their messages would wait for ever.
+            for number in binary {
+                let error = "its id is not UTF-8: drop the message, and send it again with the id as text".to_owned();
+                self.change_inbox(name, &InboxChange::Fail { number, attempts: 1, retry_ms: 0, parked: true, error })
+                    .await?;
+            }
             Ok(firsts)
-        }))
+        })
     }
 
     fn messages<'a>(&'a self, hub: &'a str, read: &'a InboxRead) -> Answer<'a, Vec<InboxMessage>> {
@@ -180,11 +208,23 @@ impl InboxStore for Database {
         }))
     }
 
+    fn inspect<'a>(&'a self, hub: &'a str) -> Answer<'a, Inspection> {
+        let hub = hub.to_owned();
+        Box::pin(self.read(move |connection| {
+            if is_sound(connection, &hub)? {
+                return Ok(Inspection::default());
+            }
+            let sql = format!("BEGIN IMMEDIATE; {} COMMIT;", Vec::from_iter(SCHEMA.lines().map(str::trim)).join(" "));
+            Ok(Inspection { flaw: Some("a part of the inbox is missing or outdated"), sql, senders: None })
+        }))
+    }
+
     fn change_inbox<'a>(&'a self, hub: &'a str, change: &'a InboxChange) -> Answer<'a, usize> {
         Box::pin(async move {
             let (name, hub, change) = (hub.to_owned(), hub.to_owned(), change.clone());
             // Look first, so that a start does not wait for another process's write lock.
-            if matches!(change, InboxChange::Open) && self.read(move |connection| has_inbox(connection, &name)).await? {
+            let is_open = move |it: &mut Connection| Ok(is_sound(it, &name)? && has_inbox(it, &name)?);
+            if matches!(change, InboxChange::Open) && self.read(is_open).await? {
                 return Ok(0);
             }
             self.change(move |connection| apply(connection, &hub, &change)).await

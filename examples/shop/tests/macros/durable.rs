@@ -239,6 +239,12 @@ async fn an_error_from_a_result_is_undone_and_retried() {
 }
 
 #[test]
+fn results_are_told_from_calls() {
+    let posted = serde_json::from_str(r#"{"posted":[null,{"Ok":null}]}"#).unwrap();
+    assert!(Office::is_result(&posted) && !Office::is_result(&OfficeMessage::Pay));
+}
+
+#[test]
 #[should_panic(expected = "has set the alarm `unknown`: add a method")]
 fn an_ask_is_answered_and_an_alarm_without_a_method_fails() {
     let mut office = TestChild::<Office>::new("o");

@@ -1,0 +1,92 @@
+//! The periodic checks of the server: for settings that can lose acknowledged writes, and for bloat.
+
+use std::time::{Duration, Instant};
+
+use driver::layer::Symptom;
+use tokio::time::timeout;
+
+use super::errors::Failure;
+use super::{Postgres, column};
+use crate::store::{StoreError, StoreTrouble};
+use crate::tasks::lock;
+
+/// How often a probe looks.
+const EVERY: Duration = Duration::from_secs(30);
+/// How long a check may delay the probe, which fails at the hub's timeout.
+const LONGEST: Duration = Duration::from_secs(2);
+
+/// The server hides `sync_state` from an ordinary user, but shows the standbys' names. Logical replicas have a database.
+const SETTINGS: &str = "
+    SELECT current_setting('fsync') = 'off', current_setting('synchronous_standby_names'), ARRAY(
+        SELECT r.application_name FROM pg_stat_replication r JOIN pg_stat_activity a USING (pid)
+        WHERE a.datid IS NULL AND r.application_name !~ '^(pg_basebackup|pg_receivewal|barman_)')";
+
+#[derive(Default)]
+pub(super) struct Watch {
+    began: Option<Instant>,
+    pub(super) bloat: Option<StoreError>,
+    settings: Vec<Symptom>,
+    has_failed: bool,
+    unchecked: Option<Symptom>,
+}
+
+impl Watch {
+    pub(super) fn risks(&self) -> Vec<Symptom> {
+        self.settings.iter().chain(&self.unchecked).cloned().collect()
+    }
+}
+
+/// The risk of these standbys under the setting `synchronous_standby_names`, for a connection string with `hosts` hosts.
+fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Symptom> {
+    // Every second piece is a quoted name.
+    let pieces = setting.split('"').enumerate();
+    let names = column(pieces.flat_map(|(at, piece)| piece.split(move |c| at % 2 == 0 && " ,()".contains(c))));
+    let is_named =
+        |it: &&str| names.iter().any(|name| *name == "*" || !name.is_empty() && name.eq_ignore_ascii_case(it));
+    let (safe, lagging): (Vec<&str>, Vec<&str>) = standbys.iter().copied().partition(is_named);
+    let check = match () {
+        () if lagging.is_empty() => return None,
+        () if hosts > safe.len() + 1 => "store_unsafe",
+        // The standby may be a replica for reads, which is never promoted.
+        () if safe.is_empty() => "standby_asynchronous",
+        () => return None,
+    };
+    let problem = format!("a failover to these standbys would lose acknowledged calls: {}", lagging.join(", "));
+    let remedy = "name each standby that may be promoted in `synchronous_standby_names`, and list no other as a host";
+    Some(Symptom::new(check, "an asynchronous standby", &problem, remedy))
+}
+
+impl Postgres {
+    /// Checks if that is due. A failure does not fail the probe, since the store works without these checks.
+    pub(super) async fn watch(&self) {
+        {
+            let mut watch = lock(&self.0.watch);
+            if watch.began.is_some_and(|at| at.elapsed() < EVERY) {
+                return;
+            }
+            // Note the attempt first, so that the next probe does not repeat one that was abandoned.
+            watch.began = Some(Instant::now());
+        }
+        let store = self.0.pool.name();
+        let late = |_| Failure::new(StoreTrouble::Unreachable, &store, "a query of its statistics timed out").error;
+        let settings = timeout(LONGEST, self.unsafe_settings()).await.map_err(late).flatten();
+        let bloat = timeout(LONGEST, self.measure()).await.map_err(late).flatten();
+        let mut watch = lock(&self.0.watch);
+        let known = watch.risks();
+        let failure = settings.map(|found| watch.settings = found).and(bloat.map(|found| watch.bloat = found)).err();
+        watch.unchecked =
+            StoreError::lasting(failure, &mut watch.has_failed).map(|it| it.unchecked("settings and bloat"));
+        for risk in watch.risks().iter().filter(|risk| !known.iter().any(|it| it.message == risk.message)) {
+            tracing::warn!(store, problem = risk.message, remedy = risk.remedy, "the store may be unsafe");
+        }
+    }
+
+    async fn unsafe_settings(&self) -> Result<Vec<Symptom>, StoreError> {
+        let row = self.query_one(SETTINGS).await?;
+        let problem = "the server runs with `fsync = off`, so a power loss can undo acknowledged calls";
+        let fsync =
+            self.get::<bool>(&row, 0)?.then(|| Symptom::new("store_unsafe", "fsync", problem, "turn `fsync` on"));
+        let standby = standby_risk(self.get(&row, 1)?, &self.get::<Vec<&str>>(&row, 2)?, self.0.pool.hosts());
+        Ok(fsync.into_iter().chain(standby).collect())
+    }
+}
