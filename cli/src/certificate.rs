@@ -15,6 +15,7 @@ use crate::authority::{self, Authority};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::{line, warn};
+use crate::overwrite::{self, Sort};
 
 /// The paths of the TLS files that this command writes in `dir`. The names differ from those that cert-manager uses, so
 /// its files are never overwritten.
@@ -53,6 +54,8 @@ pub(crate) fn run(args: &CertificateArgs) -> Outcome {
         line(format_args!("{list}: the node also trusts {signer}"));
         return Ok(());
     }
+    overwrite::check(&files.key, Sort::Key)?;
+    overwrite::check(&files.certificate, Sort::Certificate)?;
     let (certificate, key) = authority.sign(&identity, args.days)?;
     if adds {
         warn(format!(

@@ -22,6 +22,7 @@ mod manifest;
 mod metrics;
 mod node;
 mod output;
+mod overwrite;
 mod programs;
 mod ready;
 mod replay;

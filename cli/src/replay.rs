@@ -15,6 +15,7 @@ use crate::args::ReplayArgs;
 use crate::failure::{Failure, Outcome};
 use crate::file_type::{self, Type};
 use crate::output::line;
+use crate::overwrite::{self, Sort};
 
 /// The result of a replay.
 struct Done {
@@ -42,10 +43,10 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
         let history = recorder.finish(done.end);
         let unable = |error| Failure::failed(error);
         if let Some(path) = &args.html {
-            write(path, &history.page().map_err(unable)?)?;
+            write(path, Sort::ReplayPage, &history.page().map_err(unable)?)?;
         }
         if let Some(path) = &args.history {
-            write(path, &history.json().map_err(unable)?)?;
+            write(path, Sort::History, &history.json().map_err(unable)?)?;
         }
     }
     match (done.diverged, done.cut) {
@@ -59,7 +60,8 @@ pub(crate) fn run(args: &ReplayArgs) -> Outcome {
 
 /// Writes a file that only its owner can read. Like the flight record, it contains the children's messages and
 /// arguments.
-fn write(path: &Path, text: &str) -> Outcome {
+fn write(path: &Path, sort: Sort, text: &str) -> Outcome {
+    overwrite::check(path, sort)?;
     let mut options = OpenOptions::new();
     options.write(true).create(true).truncate(true);
     #[cfg(unix)]

@@ -256,6 +256,7 @@ impl File {
         if !self.known.is_opened() {
             create_private(&self.path);
         }
+        super::header::check(&self.path)?;
         let create = if self.known.is_opened() { OpenFlags::empty() } else { OpenFlags::SQLITE_OPEN_CREATE };
         let flags = OpenFlags::SQLITE_OPEN_READ_WRITE | OpenFlags::SQLITE_OPEN_NO_MUTEX | create;
         let mut connection = Connection::open_with_flags(&self.path, flags)?;

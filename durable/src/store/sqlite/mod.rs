@@ -1,6 +1,7 @@
 //! Records in an SQLite file, which the nodes of one machine share.
 
 mod database;
+mod header;
 mod inbox;
 mod index;
 mod rows;
