@@ -25,6 +25,20 @@ fn a_pool_that_cannot_work_is_refused() {
 }
 
 #[tokio::test]
+async fn a_snapshot_outlasts_the_timeouts_of_the_server() {
+    let Some(url) = database("timeouts") else { return };
+    Postgres::new(&url).unwrap().open("shop", StoreId(1)).await.unwrap();
+    let settings = "SELECT format('ALTER DATABASE %I SET %s = 2000;', current_database(), name) FROM pg_settings \
+                    WHERE name IN ('transaction_timeout', 'idle_in_transaction_session_timeout')";
+    sql(&url, &sql(&url, settings));
+    let store = Postgres::new(&url).unwrap();
+    store.open("shop", StoreId(1)).await.unwrap();
+    let snapshot = store.snapshot().await.unwrap().unwrap();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    assert_eq!(snapshot.spaces("").await, Ok(Some(Vec::new())));
+}
+
+#[tokio::test]
 async fn the_smallest_pool_conforms() {
     let Some(url) = database("smallest_pool") else { return };
     conformance::run(|| Postgres::new(&format!("{url}?pool_max_conns=2")).unwrap()).await.unwrap();

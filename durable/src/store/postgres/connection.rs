@@ -54,7 +54,9 @@ fn settings(is_local: bool) -> String {
 static LOCAL_SETTINGS: LazyLock<String> = LazyLock::new(|| settings(true));
 
 /// A snapshot waits for its reader between two pages. The server ends the snapshot of a node that hangs.
-const SNAPSHOT_IDLE: &str = "SET LOCAL idle_in_transaction_session_timeout = '120s';";
+/// `transaction_timeout` exists from PostgreSQL 17.
+const SNAPSHOT_IDLE: &str = "SET LOCAL idle_in_transaction_session_timeout = '120s';
+    SELECT set_config('transaction_timeout', '0', true) WHERE current_setting('transaction_timeout', true) <> '0';";
 
 const GREETING: &str = "
     SELECT pg_backend_pid(), pg_is_in_recovery(), current_setting('transaction_read_only') = 'on'";
