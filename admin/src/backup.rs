@@ -9,7 +9,7 @@ use axum::routing::{get, post};
 use axum::{Extension, Json, Router};
 use data_encoding::BASE64URL_NOPAD;
 use driver::NodeHandle;
-use process_hub_durable::backup::{self, Archive, Maintenance, RecordPage};
+use process_hub_durable::backup::{self, Archive, Maintenance, OperatorSettings, RecordPage};
 use process_hub_durable::{DurableError, ErrorKind};
 use serde::Deserialize;
 use serde_json::Value;
@@ -36,7 +36,7 @@ pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
         .route("/v1/hubs/{hub}/maintenance/hold", post(hold))
         .route("/v1/hubs/{hub}/snapshot", get(crate::snapshot::snapshot).layer(Extension(streams)))
         .route("/v1/hubs/{hub}/retire/{kind}", post(retire))
-        .route("/v1/hubs/{hub}/archive", get(kinds))
+        .route("/v1/hubs/{hub}/archive", get(kinds).post(add_settings))
         .route("/v1/hubs/{hub}/archive/{kind}", get(export).delete(erase))
         .route("/v1/hubs/{hub}/archive/{kind}/versions", get(versions))
         .route("/v1/hubs/{hub}/archive/{kind}/check", post(check))
@@ -56,6 +56,7 @@ impl From<Reason> for Maintenance {
             Reason::Backup => Self::Backup,
             Reason::Restore => Self::Restore,
             Reason::Moved => Self::Moved,
+            Reason::Held => Self::Held,
         }
     }
 }
@@ -65,6 +66,7 @@ impl From<Maintenance> for Reason {
         match maintenance {
             Maintenance::Backup => Self::Backup,
             Maintenance::Moved => Self::Moved,
+            Maintenance::Held => Self::Held,
             _ => Self::Restore,
         }
     }
@@ -76,7 +78,13 @@ async fn maintenance(State(node): State<NodeHandle>, path: HubPath) -> Answer<Ma
 
 async fn begin(State(node): State<NodeHandle>, path: HubPath, body: Sent<BeginBody>) -> Answer<PauseRow> {
     let pause = durables(&node, &path?.0)?.begin_maintenance(body.0.purpose.into()).await.map_err(failed)?;
-    Ok(Json(PauseRow { token: pause.token, kinds: pause.kinds, retired: pause.retired, origin: pause.origin.into() }))
+    Ok(Json(PauseRow {
+        token: pause.token,
+        kinds: pause.kinds,
+        retired: pause.retired,
+        origin: pause.origin.into(),
+        events: true,
+    }))
 }
 
 async fn hold(State(node): State<NodeHandle>, path: HubPath, body: Sent<HoldBody>) -> Answer<Value> {
@@ -91,6 +99,8 @@ async fn end(State(node): State<NodeHandle>, path: HubPath, body: Sent<EndBody>)
 #[serde(deny_unknown_fields)]
 struct Page {
     after: Option<String>,
+    #[serde(default)]
+    events: bool,
 }
 
 async fn export(
@@ -101,7 +111,8 @@ async fn export(
     let (Path((name, kind)), Query(page)) = (path?, page?);
     let malformed = |_| ApiError::bad("malformed_request", "`after` is no place in an export", "give a page's `next`");
     let after = page.after.map(|after| BASE64URL_NOPAD.decode(after.as_bytes())).transpose().map_err(malformed)?;
-    archive(&node, &name)?.export(&kind, after.as_deref()).await.map(|page| Json(export_row(&page))).map_err(failed)
+    let archive = archive(&node, &name).map(|it| if page.events { it.with_events() } else { it })?;
+    archive.export(&kind, after.as_deref()).await.map(|page| Json(export_row(&page))).map_err(failed)
 }
 
 pub(crate) fn export_row(page: &RecordPage) -> ExportRow {
@@ -115,8 +126,12 @@ pub(crate) fn export_row(page: &RecordPage) -> ExportRow {
 
 async fn kinds(State(node): State<NodeHandle>, path: HubPath) -> Answer<ArchiveRow> {
     let archive = archive(&node, &path?.0)?;
-    let kinds = archive.kinds().await.map_err(failed)?;
-    Ok(Json(ArchiveRow { kinds, store: archive.identity().map(|identity| identity.to_string()) }))
+    let (kinds, settings) = (archive.kinds().await.map_err(failed)?, archive.settings().await.map_err(failed)?);
+    Ok(Json(ArchiveRow { kinds, store: archive.identity().map(|identity| identity.to_string()), settings }))
+}
+
+async fn add_settings(State(node): State<NodeHandle>, path: HubPath, body: Sent<OperatorSettings>) -> Answer<Value> {
+    archive(&node, &path?.0)?.add_settings(&body.0).await.map(ok).map_err(failed)
 }
 
 async fn versions(

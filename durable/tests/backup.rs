@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use driver::{ChildId, Hub, HubConfig, HubId, NodeHandle};
-use process_hub_durable::backup::{Archive, Maintenance, retire};
+use process_hub_durable::backup::{Archive, Maintenance, Pause, retire};
 use process_hub_durable::prelude::*;
 use process_hub_durable::store::{Due, Listing, Loaded, Read, Scan, Sqlite, StoreError, StoreId, Write, Written};
 use process_hub_durable::{ErrorKind, Log, Map, Rows, StateStore};
@@ -101,6 +101,17 @@ async fn export(archive: &Archive, kind: &str) -> (Vec<(ChildId, Bytes)>, u64) {
     (page.records, page.digest)
 }
 
+/// Moves the children of a paused hub to the store in `dir`.
+pub(crate) async fn move_to(dir: &TempDir, hub: &Hub, pause: &Pause) {
+    let source = hub.durables().archive().unwrap().with_events();
+    let target = Archive::open(file(dir), &pause.origin, &pause.kinds).await.unwrap().with_events();
+    hub.durables().hold_maintenance(pause.token, Maintenance::Moved).await.unwrap();
+    for kind in &pause.kinds {
+        target.import(kind, &export(&source, kind).await.0, true).await.unwrap();
+    }
+    target.finish_move().await.unwrap();
+}
+
 fn stored_rows(dir: &TempDir) -> i64 {
     let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
     database.query_row("SELECT count(*) FROM process_hub_rows", [], |row| row.get(0)).unwrap()
@@ -139,6 +150,19 @@ async fn rows_are_imported_whole_or_the_child_refuses_calls() {
     assert_error(archive.import("book", &records[1..], true).await, ErrorKind::Invalid, "earlier records are missing");
     until("the half-imported rows are gone", async || stored_rows(&dir) == 0).await;
     assert_eq!(book.call(Change::Write(1, 1)).await.unwrap(), "1..2");
+}
+
+#[tokio::test]
+async fn children_of_all_sizes_keep_their_rows_in_shared_reads() {
+    let (dir, other) = (tempdir().unwrap(), tempdir().unwrap());
+    let (_node, hub, _) = library(&dir).await;
+    for (at, (lines, bytes)) in [(0, 0), (1, 1), (256, 1), (700, 1), (3, 40_000), (2, 1)].into_iter().enumerate() {
+        for id in [format!("a{at}"), format!("c{at}")] {
+            hub.durable_ref::<Book>(&id).unwrap().call(Change::Write(lines, bytes)).await.unwrap();
+        }
+    }
+    move_to(&other, &hub, &hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap()).await;
+    assert_eq!(stored_rows(&other), 1_823 + 2 * 962);
 }
 
 #[tokio::test]

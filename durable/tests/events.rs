@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use driver::{EventId, NodeHandle, Publisher, Subscription, Update};
+use process_hub_durable::backup::Maintenance;
 use process_hub_durable::prelude::*;
 use serde::{Deserialize, Serialize};
 use tempfile::{TempDir, tempdir};
@@ -50,6 +51,25 @@ async fn next(updates: &mut Subscription<u64>, count: usize) -> Vec<u64> {
         });
     }
     values
+}
+
+#[tokio::test]
+async fn a_subscriber_resumes_after_a_move() {
+    let (old, new, node) = (tempdir().unwrap(), tempdir().unwrap(), node("n1", None).await);
+    let hub = shop(&node, file(&old)).durable::<Ticker<3_600>>().start().await.unwrap();
+    let first = hub.durable_ref::<Ticker<3_600>>("t").unwrap().with_timeout(Duration::from_secs(120));
+    let mut updates = first.subscribe().await.unwrap();
+    for _ in 0..3 {
+        first.call(100).await.unwrap();
+    }
+    assert_eq!(next(&mut updates, 2).await, [1, 2]);
+    let last = updates.last_event_id().unwrap();
+    crate::backup::move_to(&new, &hub, &hub.durables().begin_maintenance(Maintenance::Moved).await.unwrap()).await;
+    node.shutdown().await;
+
+    let (_node, ticker) = ticker::<3_600>(&new).await;
+    ticker.call(1).await.unwrap();
+    assert_eq!(next(&mut ticker.subscribe_after(last).await.unwrap(), 299).await, Vec::from_iter(3..=301));
 }
 
 #[tokio::test]

@@ -1,6 +1,7 @@
 //! Activities, asks and rollbacks on a real node. The simulation of a long life tests them under faults.
 
 mod leaving;
+mod moving;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

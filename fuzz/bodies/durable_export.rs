@@ -1,7 +1,7 @@
 //! Reads arbitrary bytes as an export of durable children. A rejection names a line. An accepted export survives being
 //! written again, and is rejected once it lacks any line. The target `durable_record` covers the records themselves.
 
-use super::format::{self, FORMAT, Line};
+use super::format::{self, Ending, FORMAT, Line};
 
 /// The kind, id and record of each child, or the number of the rejected line.
 fn read(bytes: &[u8]) -> Result<Vec<[String; 3]>, u64> {
@@ -24,7 +24,7 @@ pub(crate) fn run(bytes: &[u8]) -> bool {
     }
     let mut again = vec![Line::Begin { durable_export: FORMAT }];
     again.extend(children.iter().cloned().map(|[kind, id, record]| Line::Record { kind, id, record }));
-    again.push(Line::End { records: children.len() as u64, backup_of: None, store: None });
+    again.push(Line::End(Ending { records: children.len() as u64, ..Ending::default() }));
     let text: String = again.iter().map(|line| serde_json::to_string(line).expect("a line is JSON") + "\n").collect();
     assert_eq!(read(text.as_bytes()), Ok(children));
     true

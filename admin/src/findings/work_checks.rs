@@ -132,7 +132,12 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
         let (level, cause, remedy) = match reason {
             Reason::Backup => (Note, "a command reads them", "wait: this ends by itself"),
             Reason::Restore => (Error, "a restore has not finished", "wait for it, or repeat it if it has failed"),
-            Reason::Moved => (Error, "they have moved to another store", "restart the node on that store"),
+            Reason::Moved => (
+                Error,
+                "they have moved to another store",
+                "restart the node on that store, or repeat the move if it has failed",
+            ),
+            Reason::Held => (Warning, "a restore holds them", "release them: process-hub durable maintenance --end"),
         };
         about.add(level, "maintenance", format!("durable children take no calls, because {cause}"), remedy);
     }

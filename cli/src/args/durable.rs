@@ -117,27 +117,16 @@ pub(crate) enum DurableCommand {
     },
     /// Write a snapshot of all durable children to a file. On SQLite and PostgreSQL, calls go on meanwhile
     Backup {
-        /// The file, which is replaced once the backup is complete, or - for standard output
+        /// The file to write, or - for standard output. Only an earlier backup is replaced, once the new one is complete
         file: PathBuf,
-        /// Replace a backup that has children even by an empty one, or by one of another store
+        /// Replace a backup that has children even by an empty one, or by one of another store or hub
         #[arg(long)]
         force: bool,
         #[command(flatten)]
         at: HubArgs,
     },
     /// Make the store equal to a backup. Calls wait meanwhile
-    Restore {
-        /// The backup, or - for standard input
-        file: PathBuf,
-        /// Restore although the hub has durable children. That undoes all calls since the backup
-        #[arg(long)]
-        replace: bool,
-        /// Also restore or erase the kinds that no node has
-        #[arg(long)]
-        any_kind: bool,
-        #[command(flatten)]
-        at: HubArgs,
-    },
+    Restore(DurableRestore),
     /// Copy all durable children to another store. Calls wait until the nodes are restarted on it
     Move {
         #[command(flatten)]
@@ -181,7 +170,33 @@ pub(crate) enum DurableCommand {
         at: HubArgs,
     },
     /// Make the hub use the store that all nodes now have, in place of a former one
-    AdoptStore(HubArgs),
+    AdoptStore {
+        /// Adopt the store although it has no children
+        #[arg(long)]
+        force: bool,
+        #[command(flatten)]
+        at: HubArgs,
+    },
+}
+
+#[derive(Debug, Args)]
+pub(crate) struct DurableRestore {
+    /// The backup, or - for standard input
+    pub(crate) file: PathBuf,
+    /// Restore although the hub has durable children. That undoes all calls since the backup
+    #[arg(long)]
+    pub(crate) replace: bool,
+    /// Also restore or erase the kinds that no node has
+    #[arg(long)]
+    pub(crate) any_kind: bool,
+    /// Let no alarm, activity, message or call run until `durable maintenance --end`
+    #[arg(long)]
+    pub(crate) hold: bool,
+    /// Take an incomplete backup, an empty one of another store, or a store from which the children have moved
+    #[arg(long)]
+    pub(crate) force: bool,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
 }
 
 #[derive(Debug, Args)]

@@ -28,8 +28,8 @@ pub(crate) use client::{
     SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{
-    DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableSearch, MessageChoice, NewStore,
-    RequestChoice,
+    DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableRestore, DurableSearch, MessageChoice,
+    NewStore, RequestChoice,
 };
 pub(crate) use durable_data::{DurableEach, DurableErase};
 pub(crate) use inbox::DurableInbox;

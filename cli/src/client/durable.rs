@@ -64,15 +64,16 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
             Ok(())
         }
         DurableCommand::Backup { file, force, at: args } => durable_export::backup(args, file, *force),
-        DurableCommand::Restore { file, replace, any_kind, at: args } => {
-            durable_export::restore(args, file, *replace, *any_kind)
-        }
+        DurableCommand::Restore(args) => durable_export::restore(args),
         DurableCommand::Retire { kind, erase, at: args } => durable_export::retire(args, kind, *erase),
         DurableCommand::Move { to, at: args } => durable_export::move_store(args, to),
         DurableCommand::Maintenance { end, at: args } => durable_export::maintenance(args, *end),
         DurableCommand::Export { kind, at: args } => durable_export::export(&at(args)?, kind.as_deref()),
         DurableCommand::Import { file, replace, at: args } => durable_export::import(args, file, *replace),
-        DurableCommand::AdoptStore(args) => {
+        DurableCommand::AdoptStore { force, at: args } => {
+            if !force {
+                durable_export::refuse_empty_store(&at(args)?)?;
+            }
             let adopted: AdoptedRow = at(args)?.post("/adopt-store", &json!({}), WAIT)?;
             match adopted.shards {
                 _ if args.client.json => print_json(&adopted)?,

@@ -155,7 +155,10 @@ fn a_damaged_record_does_not_keep_the_others_from_a_backup() {
         fails(&node, command, 1, "1 children cannot be read: tally `s`");
     }
     assert!(!Path::new(&file).exists());
-    says(&node, &["durable", "restore", &format!("{file}.incomplete"), "--replace"], "2 restored, 1 erased");
+    says(&node, &["durable", "maintenance"], "no maintenance");
+    std::fs::rename(format!("{file}.incomplete"), &file).unwrap();
+    fails(&node, &["restore", &file, "--replace"], 1, "the backup is incomplete");
+    says(&node, &["durable", "restore", &file, "--replace", "--force"], "2 restored, 1 erased");
     reaches(&node, "a", 3);
 }
 

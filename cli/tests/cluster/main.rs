@@ -52,6 +52,7 @@ mod rolling;
 mod rolling_load;
 mod searching;
 mod settings;
+mod slips;
 mod snapshots;
 mod steering;
 mod strategies;

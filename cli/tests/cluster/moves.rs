@@ -13,8 +13,7 @@ use crate::support::{until, when};
 
 const CALLERS: usize = 2;
 
-/// Returns whether the cut-off node wrote during the first copy, so that only the comparison saved its calls.
-fn move_once(old: &str, new: &str, flags: &[&str]) -> bool {
+fn move_once(old: &str, new: &str, flags: &[&str]) {
     let mut doors = Doors::new(&["n1", "n2"]);
     let [n1, n2] = [0, 1].map(|at| doors.start(at, &[&["--store", old], flags].concat()));
     meet(&[&n1, &n2]);
@@ -52,13 +51,13 @@ fn move_once(old: &str, new: &str, flags: &[&str]) -> bool {
         let (_, stored) = node.get(&format!("{HUB}/durable/tally/t{id}"));
         assert!(stored["state"]["value"].as_i64() >= Some(last), "call {last} was acknowledged, but t{id} is {stored}");
     }
-    printed.contains("copied again")
+    assert!(!printed.contains("copied again"), "{printed}");
 }
 
 fn move_repeatedly(store: impl Fn(&str) -> Option<String>) {
     for number in 0..std::env::var("MOVES").map_or(1, |count| count.parse().unwrap()) {
         let Some((old, new)) = store(&format!("old_{number}")).zip(store(&format!("new_{number}"))) else { return };
-        println!("move {number} lost no call; copied again: {}", move_once(&old, &new, &[]));
+        move_once(&old, &new, &[]);
     }
 }
 
@@ -78,5 +77,5 @@ fn a_move_from_postgres_loses_no_call_of_a_cut_off_node() {
 #[ignore = "long"]
 fn a_move_without_a_fence_waits_for_a_cut_off_node() {
     let dir = tempfile::tempdir().unwrap();
-    assert!(!move_once(&url(dir.path(), "old"), &url(dir.path(), "new"), &["--max-protocol", "5"]));
+    move_once(&url(dir.path(), "old"), &url(dir.path(), "new"), &["--max-protocol", "5"]);
 }

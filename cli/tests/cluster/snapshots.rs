@@ -86,6 +86,7 @@ fn a_kind_that_no_node_has_is_backed_up_restored_moved_and_erased() {
     says(&node, &["durable", "restore", OLD, "--replace"], "children of kind `cart` are kept");
     fails(&node, &["backup", &file], 1, "the new backup is of another store");
     says(&node, &["durable", "backup", &file, "--force"], "3 children are in");
+    says(&node, &["durable", "retire", "crat", "--erase"], "has no such children");
     says(&node, &["durable", "retire", "cart", "--erase"], "are erased");
     says(&node, &["durable", "backup", &file], "2 children are in");
 }

@@ -10,7 +10,7 @@ use crate::error::{DurableError, ErrorKind};
 use crate::handle::{BATCH, ExportPage, read_head, require_own_store};
 use crate::record::export::{Collector, End, Mark, Part, seal};
 use crate::record::{Record, decode_value, encode_value};
-use crate::store::{ListPage, StateStore, Version};
+use crate::store::{ListPage, RowRead, StateStore, Version};
 use crate::tasks::one_each;
 
 /// A page ends once it has this many bytes, or has read this many ids.
@@ -18,6 +18,11 @@ const PAGE_BYTES: usize = 4 << 20;
 const PAGE_IDS: usize = 1_024;
 /// How many records a page loads before it knows their sizes.
 const FIRST_BATCH: usize = 4;
+/// The children of a batch share this many reads. Each read takes this many rows of a child, until the child has this many
+/// bytes. A larger child is read alone.
+const SHARED_READS: usize = 4;
+const SHARED_ROWS: usize = 256;
+const SHARED_BYTES: usize = PAGE_BYTES / BATCH;
 /// How often the rows of a child are read, if it changes each time.
 const ATTEMPTS: usize = 32;
 
@@ -26,8 +31,8 @@ const ATTEMPTS: usize = 32;
 #[non_exhaustive]
 pub struct RecordPage {
     /// The records for [`Archive::import`]. A child with many rows has several, which may continue on the next page.
-    /// Deleted children are included, and stored events are not. Once all nodes speak protocol 6, a record can be
-    /// imported only under its own kind and id.
+    /// Deleted children are included, and stored events only [in a move](Archive::with_events). Once all nodes speak
+    /// protocol 6, a record can be imported only under its own kind and id.
     pub records: Vec<(ChildId, Bytes)>,
     /// The children that are left out, because their records are damaged or half imported.
     pub unreadable: Vec<ChildId>,
@@ -93,9 +98,15 @@ impl Archive {
         while !unread.is_empty() {
             let (ids, later) = unread.split_at(batch_len(bytes, largest).min(unread.len()));
             unread = later;
-            for (id, found) in ids.iter().zip(self.load(kind, ids).await?) {
+            let loaded = self.load(kind, ids).await?;
+            let small = if mark.is_none() { self.small_records(kind, ids, &loaded).await? } else { vec![None] };
+            for ((id, found), small) in ids.iter().zip(loaded).zip(small) {
                 let unbegun = found.as_ref().filter(|_| mark.is_none()).map(|(version, _)| *version);
-                let read = self.next_record(kind, id, found, mark.take()).await;
+                let is_alone = small.is_none();
+                let read = match unbegun.zip(small) {
+                    Some((version, record)) => Ok(Some((version, record, None))),
+                    None => self.next_record(kind, id, found, mark.take()).await,
+                };
                 if let (Some(version), Err(ErrorKind::Unreadable)) =
                     (unbegun, read.as_ref().map_err(DurableError::kind))
                 {
@@ -109,7 +120,7 @@ impl Archive {
                 (bytes, largest) = (bytes + record.len(), record.len().max(largest));
                 page.records.push((id.clone(), if seals { seal(kind, id.as_str(), &record) } else { record }));
                 page.digest = page.digest.wrapping_add(if rest.is_none() { digest(id, version) } else { 0 });
-                if rest.is_some() || bytes >= PAGE_BYTES || is_late() {
+                if rest.is_some() || bytes >= PAGE_BYTES || (is_alone || ids.last() == Some(id)) && is_late() {
                     return Ok(RecordPage { next: cursor(id, rest), ..page });
                 }
             }
@@ -156,6 +167,50 @@ impl Archive {
             }
         }
         Ok(ExportPage { next, ..page })
+    }
+
+    /// The record of each child with few rows, from reads that the children share. `None` for a child that is larger,
+    /// cannot be read, or has changed.
+    async fn small_records(
+        &self,
+        kind: &str,
+        ids: &[ChildId],
+        loaded: &[Found],
+    ) -> Result<Vec<Option<Bytes>>, DurableError> {
+        let (terms, mut records, mut open) = (self.terms(), vec![None; ids.len()], Vec::new());
+        let heads: Vec<_> = loaded.iter().map(|found| read_head(&found.as_ref()?.1).ok()).collect();
+        for (at, (found, head)) in loaded.iter().zip(&heads).enumerate() {
+            let (Some((version, body)), Some(head)) = (found, head) else { continue };
+            if head.is_whole() {
+                records[at] = Some(body.clone());
+            } else {
+                open.extend(Collector::new(terms, (*version, head), Mark::first(*version)).map(|it| (at, it)));
+            }
+        }
+        let Some(store) = self.store.rows() else { return Ok(records) };
+        for round in 0..=SHARED_READS {
+            let (mut reading, mut reads) = (Vec::new(), Vec::new());
+            for (at, mut collector) in open.drain(..) {
+                match collector.read(&self.key(kind, &ids[at])) {
+                    Some(_) if round == SHARED_READS || collector.bytes() >= SHARED_BYTES => {}
+                    Some(read) => {
+                        reads.push(RowRead { limit: SHARED_ROWS, value_bytes: Some(SHARED_BYTES), ..read });
+                        reading.push((at, collector));
+                    }
+                    None => {
+                        records[at] = Some(collector.finish()).filter(|it| it.head().is_some()).map(|it| it.encode())
+                    }
+                }
+            }
+            if reads.is_empty() {
+                break;
+            }
+            let pages = one_each(self.ask(store.read(&reads)).await?, reads.len())?;
+            for (((at, collector), read), page) in reading.into_iter().zip(&reads).zip(pages) {
+                open.extend(collector.with(read, page).map(|it| (at, it)));
+            }
+        }
+        Ok(records)
     }
 
     /// The child's version, its record at `mark`, and the mark of the record after that.

@@ -43,7 +43,12 @@ impl Maintenance {
             Self::Restore => {
                 "the hub is in maintenance until a restore has finished: try again later, or repeat a restore that has failed"
             }
-            Self::Moved => "the hub's durable children have moved to another store: restart this node on that store",
+            Self::Moved => {
+                "the hub's durable children have moved to another store: restart this node on that store once the move has finished"
+            }
+            Self::Held => {
+                "a restore holds the hub's durable children: release them with `process-hub durable maintenance --end`"
+            }
         })
     }
 }
@@ -71,10 +76,11 @@ impl Durables {
     /// [`ErrorKind::Maintenance`] at their deadline. Alarms and messages stay pending.
     ///
     /// Whatever the `purpose`, it begins as [`Maintenance::Backup`], unless the hub is in a lasting maintenance already.
-    /// An earlier holder loses its token.
+    /// An earlier holder loses its token. For [`Maintenance::Moved`], the running attempts of activities finish first.
     ///
     /// # Errors
     /// When the store fails, a node is too old or keeps hosting, or a restore is unfinished and `purpose` is not another.
+    /// [`ErrorKind::Overloaded`] if attempts still run after 15 s: repeat the call at once.
     pub async fn begin_maintenance(&self, purpose: Maintenance) -> Result<Pause, DurableError> {
         let node = self.open_node()?;
         if purpose != Maintenance::Restore {
@@ -82,11 +88,15 @@ impl Durables {
         }
         node.keep_control_if_joined().await;
         require_upgraded(node).await?;
+        let may_have_attempts = || node.has_activities() || declared_kinds(node).len() > node.state.names.len();
+        if purpose == Maintenance::Moved && may_have_attempts() {
+            node.finish_attempts_for_move().await?;
+        }
         // JSON keeps 53 bits exact.
         let token = node.layer.random_u64() >> 11;
         let control = node.change_control(|control| control.begin_maintenance(token, purpose)).await?;
         if !control.is_held_by(token) {
-            return Err(Maintenance::Restore.error());
+            return Err(control.reason().unwrap_or(Maintenance::Restore).error());
         }
         let (began, mut renewed) = (node.layer.now(), node.layer.now());
         loop {
@@ -132,7 +142,7 @@ impl Durables {
     }
 
     /// Lets the nodes host durable children again. With a token, it does nothing unless that token holds the
-    /// maintenance, and never ends [`Maintenance::Moved`]. Without one, it ends any maintenance.
+    /// maintenance, and never ends [`Maintenance::Moved`] or [`Maintenance::Held`]. Without one, it ends any maintenance.
     ///
     /// # Errors
     /// When the store fails.

@@ -6,7 +6,7 @@
 //! | back up | [`Snapshot::export`] each kind of an [`Archive::snapshot`] |
 //! | back up a store without snapshots | pause, [`Archive::export`] each kind, then check that [`Archive::versions`] gives the same digest |
 //! | restore | pause, hold [`Maintenance::Restore`], [`Archive::import`] all records, then [`Archive::erase`] the other children |
-//! | move | pause, copy into [`Archive::open`], hold [`Maintenance::Moved`], copy again unless the digest is the same, then [`Archive::finish_move`] |
+//! | move | pause, [`Archive::open`] the new store, hold [`Maintenance::Moved`], copy [with events](Archive::with_events), compare the digests, then [`Archive::finish_move`] |
 //! | retire a kind | [`retire`], and [`Archive::purge`] to erase its children too |
 //!
 //! [`Durables::begin_maintenance`](crate::Durables::begin_maintenance) pauses the hub.
@@ -17,6 +17,7 @@ mod inbox;
 mod kinds;
 mod maintenance;
 mod moving;
+mod restoring;
 pub(crate) mod simulated;
 mod snapshot;
 
@@ -32,6 +33,8 @@ pub use self::export::{RecordPage, VersionPage};
 pub use self::inbox::INBOX;
 pub use self::kinds::retire;
 pub use self::maintenance::Pause;
+#[doc(hidden)]
+pub use self::restoring::{OperatorSettings, PendingWork};
 pub use self::snapshot::Snapshot;
 use crate::error::{DurableError, ErrorKind};
 pub use crate::machine::Maintenance;
@@ -49,6 +52,7 @@ pub struct Archive {
     hub: String,
     via: Via,
     takes_any_kind: bool,
+    keeps_events: bool,
 }
 
 #[derive(Clone)]
@@ -64,7 +68,7 @@ type Found = Option<(Version, Bytes)>;
 impl Archive {
     pub(crate) fn of(node: &DurableLayer) -> Self {
         let (store, hub) = (node.state.store.clone(), node.layer.hub().id().to_string());
-        Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false }
+        Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false, keeps_events: false }
     }
 
     /// The identity of a node's store, which a backup can name. `None` until all nodes speak protocol 6, because earlier
@@ -80,10 +84,11 @@ impl Archive {
     }
 
     fn terms(&self) -> Terms {
-        match &self.via {
+        let terms = match &self.via {
             Via::Node(node) => node.terms(),
             Via::Alone(terms, _) => *terms,
-        }
+        };
+        Terms { keeps_events: self.keeps_events, ..terms }
     }
 
     fn random(&self) -> u128 {

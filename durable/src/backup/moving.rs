@@ -63,9 +63,10 @@ impl Archive {
             None => false,
         };
         let (wall_ms, expiry_ms, mark) = (wall_ms.max(control.clock_ms), control.clock_ms, control.mark());
-        let terms = Terms { wall_ms, expiry_ms, mark, has_rows, sizes: Sizes::REAL, broken_rule: 0 };
+        let terms =
+            Terms { wall_ms, expiry_ms, mark, has_rows, keeps_events: false, sizes: Sizes::REAL, broken_rule: 0 };
         let via = Via::Alone(terms, Arc::new(Mutex::new(random)));
-        let archive = Self { store: AnyStore::new(store), hub, via, takes_any_kind: true };
+        let archive = Self { store: AnyStore::new(store), hub, via, takes_any_kind: true, keeps_events: false };
         let (expected, present) = archive.control().await?;
         let kinds = [kinds, &archive.kinds_with(&present).await?].concat();
         control.add_kinds(&Vec::from_iter(kinds.iter().filter(|kind| *kind != INBOX)));
@@ -81,6 +82,14 @@ impl Archive {
             }
         }
         archive.write_control(expected, &control.for_move(former)).await.map(|()| archive)
+    }
+
+    /// Makes exports include stored events, and imports keep their ids, so that subscribers get no gap. Use this on both
+    /// archives of a move, if the new store has [rows](StateStore::rows). A restore must not use it, since the children
+    /// would publish other events under ids that subscribers have seen.
+    #[must_use]
+    pub fn with_events(self) -> Self {
+        Self { keeps_events: true, ..self }
     }
 
     /// Ends the maintenance of a store from [`Archive::open`]. Nodes that start on it then take the shards over from the

@@ -147,6 +147,8 @@ pub(crate) struct Settings {
     pub(crate) keep_keys: Vec<Option<Duration>>,
     /// The limits that an operator has set, by activity.
     pub(crate) limits: BTreeMap<String, Limits>,
+    /// Whether no attempt may begin, because the children are about to move to another store.
+    pub(crate) holds_attempts: bool,
 }
 
 impl Settings {

@@ -35,12 +35,14 @@ pub(crate) const CONTROL: (&str, &str) = ("$hub", "control");
 #[non_exhaustive]
 pub enum Maintenance {
     /// The children are being read. This is a lease, which ends 30 s after its last renewal.
-    Backup,
+    Backup = 0,
     /// The children have moved to another store. It lasts until an operator ends it.
-    Moved,
+    Moved = 1,
+    /// A restore has finished, and its alarms, activities and messages wait until an operator ends the maintenance.
+    Held = 3,
     /// The children are being replaced. It lasts until a restore has finished, or an operator ends it.
     #[serde(other)]
-    Restore,
+    Restore = 2,
 }
 
 /// The records that every node reads. A node of an older protocol refuses what a later mark allows.
@@ -106,6 +108,9 @@ pub(crate) struct Control {
     #[serde(skip_serializing_if = "IndexVersions::is_empty")]
     pub(crate) indexes: IndexVersions,
     maintenance: Option<Held>,
+    /// Set while a move waits for the running attempts, so that no attempt begins. It is a lease, which another number renews.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) finishing: Option<u64>,
     /// The store from which the children have moved here, until the hub's shards belong to this store.
     pub(crate) moved_from: Option<u64>,
     /// The kinds that may have children, since not every store can list them. Empty below [`Mark::Six`].
@@ -144,6 +149,10 @@ impl Control {
         self.reindexes.retain(|proposed, version| proposed != kind || *version == own);
     }
 
+    pub(crate) fn limits(&self) -> &BTreeMap<String, Limits> {
+        &self.limits.activities
+    }
+
     pub(crate) fn change_limits(&mut self, activity: &str, change: impl FnOnce(&mut Limits)) {
         let mut limits = self.limits.activities.remove(activity).unwrap_or_default();
         change(&mut limits);
@@ -159,9 +168,15 @@ impl Control {
         self.maintenance.is_some_and(|held| held.token == token)
     }
 
-    /// Only another restore takes over from an unfinished one: any other command would copy half of it.
+    /// Only another restore takes over from an unfinished one: any other command would copy half of it. A move
+    /// would release the children that a restore holds.
     pub(crate) fn begin_maintenance(&mut self, token: u64, purpose: Maintenance) {
-        if self.reason() != Some(Maintenance::Restore) || purpose == Maintenance::Restore {
+        let may_begin = match self.reason() {
+            Some(Maintenance::Restore) => purpose == Maintenance::Restore,
+            Some(Maintenance::Held) => purpose != Maintenance::Moved,
+            _ => true,
+        };
+        if may_begin {
             self.maintenance = Some(Held { reason: self.reason().unwrap_or(Maintenance::Backup), token, renewals: 0 });
         }
     }
@@ -178,13 +193,16 @@ impl Control {
     }
 
     pub(crate) fn end_maintenance(&mut self, token: Option<u64>) {
-        self.maintenance.take_if(|held| token.is_none_or(|it| held.token == it && held.reason != Maintenance::Moved));
+        let needs_operator = matches!(self.reason(), Some(Maintenance::Moved | Maintenance::Held));
+        if token.is_none_or(|token| self.is_held_by(token) && !needs_operator) {
+            (self.maintenance, self.finishing) = (None, None);
+        }
     }
 
     /// The record for a store to which the children begin to move from this record's store, `former`.
     pub(crate) fn for_move(self, former: u64) -> Self {
         let maintenance = Some(Held { reason: Maintenance::Restore, token: 0, renewals: 0 });
-        Self { maintenance, moved_from: Some(former), writer: String::new(), ..self }
+        Self { maintenance, finishing: None, moved_from: Some(former), writer: String::new(), ..self }
     }
 
     /// Whether this store's children may be replaced by a move from `former`: they have moved away, or are an unfinished
@@ -221,6 +239,8 @@ pub(crate) struct Controller {
     stranger: (String, u32, bool),
     /// The maintenance in the record, and since when it has been unchanged.
     held: Option<(Held, Time)>,
+    /// The same for [`Control::finishing`].
+    finishing: Option<(u64, Time)>,
     /// Whether `seen` has limits that the stored record has lost.
     has_lost_limits: bool,
 }
@@ -228,7 +248,15 @@ pub(crate) struct Controller {
 impl Controller {
     pub(crate) fn new(hub: &str, me: String) -> Result<Self, driver::IdError> {
         let key = Key { space: space(hub, CONTROL.0), id: ChildId::new(CONTROL.1)? };
-        Ok(Self { key, me, seen: None, stranger: (String::new(), 0, true), held: None, has_lost_limits: false })
+        Ok(Self {
+            key,
+            me,
+            seen: None,
+            stranger: (String::new(), 0, true),
+            held: None,
+            finishing: None,
+            has_lost_limits: false,
+        })
     }
 
     pub(crate) fn control(&self) -> Option<&Control> {
@@ -265,7 +293,14 @@ impl Controller {
     fn see(&mut self, now: Now, version: Option<Version>, control: Control) {
         let unchanged = self.held.filter(|(held, _)| Some(*held) == control.maintenance);
         self.held = unchanged.or(control.maintenance.map(|held| (held, now.time)));
+        let unchanged = self.finishing.filter(|(number, _)| Some(*number) == control.finishing);
+        self.finishing = unchanged.or(control.finishing.map(|number| (number, now.time)));
         self.seen = Some((version, control, now.time));
+    }
+
+    /// Whether attempts are still held back for a move that has gone away.
+    fn is_move_abandoned(&self, now: Now) -> bool {
+        self.maintenance(now).is_none() && self.finishing.is_some_and(|(_, since)| now.time.since(since) >= LEASE)
     }
 
     /// The maintenance in the record, unless its lease has ended.
@@ -280,7 +315,7 @@ impl Controller {
     pub(crate) fn is_due(&self, now: Now) -> bool {
         self.seen.as_ref().is_some_and(|(version, control, at)| {
             let is_ahead = control.clock_ms > now.wall_ms.saturating_add(millis(SLACK));
-            let has_lapsed = control.reason() != self.maintenance(now);
+            let has_lapsed = control.reason() != self.maintenance(now) || self.is_move_abandoned(now);
             let is_lost = version.is_none() || self.has_lost_limits;
             is_lost || has_lapsed || now.time.since(*at) >= BEAT_EVERY || is_ahead || !self.stranger.2
         })
@@ -311,6 +346,7 @@ impl Controller {
         );
         let mut control = Control { clock_ms, doubted_ms, writer: self.me.clone(), ..before.clone() };
         control.maintenance.take_if(|_| self.maintenance(now).is_none());
+        control.finishing.take_if(|_| self.is_move_abandoned(now));
         change(&mut control);
         Some((Write { key: self.key.clone(), expected: *expected, version, row: Some(control.row()) }, control))
     }
@@ -326,8 +362,8 @@ impl Controller {
         let keep_keys =
             config.kinds.iter().map(|kind| control.keep_keys.get(kind.name).copied().map(Duration::from_millis));
         let clock = Some((control.clock_ms.saturating_add(millis(SLACK)), *at));
-        let limits = control.limits.activities.clone();
-        Some(Settings { mark: control.mark(), has_rows, clock, keep_keys: keep_keys.collect(), limits })
+        let (limits, holds_attempts) = (control.limits().clone(), control.finishing.is_some());
+        Some(Settings { mark: control.mark(), has_rows, clock, keep_keys: keep_keys.collect(), limits, holds_attempts })
     }
 
     pub(crate) fn warning(&self, now: Now) -> Option<Warning> {

@@ -139,6 +139,7 @@ impl Permits {
     pub(super) fn apply_settings(&mut self, settings: &Settings, config: &Config) {
         for (name, pool) in self.activities.iter_mut().filter(|_| !sabotaged!(config, IgnoreLimits)) {
             pool.limits = settings.overrides(name).or(pool.own);
+            pool.limits.is_paused |= settings.holds_attempts;
             pool.share_rate();
         }
     }

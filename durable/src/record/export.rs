@@ -20,7 +20,7 @@ const FORMAT: u8 = 1;
 const SEALED: &[u8; 4] = b"PHP\x02";
 /// The longest name that a store takes.
 const LONGEST_NAME: usize = (2 << 10) - PREFIX;
-/// The names of stored events lie from the first to below the second. An export omits them.
+/// The names of stored events lie from the first to below the second. Only a move copies them.
 const EVENTS: [&[u8]; 2] = [b"e", b"f"];
 /// The system area follows the data, and begins with this name.
 const SYSTEM: &[u8] = b"c";
@@ -187,6 +187,16 @@ impl<'a> Collector<'a> {
         2 * self.terms.sizes.record
     }
 
+    /// The size of the rows so far.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    fn after(&self, from: &[u8], last: Option<&[u8]>) -> Option<Bytes> {
+        let name = last.and_then(|key| key.get(PREFIX..)).filter(|_| self.terms.keeps_events);
+        name.map(successor).or_else(|| after(from, last))
+    }
+
     /// The next read of the child `key`, unless the part is complete.
     pub(crate) fn read(&mut self, key: &Key) -> Option<RowRead> {
         loop {
@@ -205,13 +215,13 @@ impl<'a> Collector<'a> {
             return None;
         }
         let (from, last) = (self.next.take()?, page.entries.last().filter(|_| read.is_full(&page.entries)));
-        self.next = after(&from, last.map(|entry| &*entry.key));
-        for entry in page.entries.into_iter().filter(is_counted) {
+        self.next = self.after(&from, last.map(|entry| &*entry.key));
+        for entry in page.entries.into_iter().filter(|entry| self.terms.keeps_events || is_counted(entry)) {
             let key = entry.key.clone();
             self.bytes += ENTRY / 4 + key.len() + entry.value.len();
-            self.rows.extend(self.head.exported(entry));
+            self.rows.extend(self.head.readable_event(&entry).or_else(|| self.head.exported(entry)));
             if self.bytes >= self.room() {
-                self.next = after(&from, Some(&key));
+                self.next = self.after(&from, Some(&key));
                 break;
             }
         }
@@ -250,6 +260,13 @@ impl Record {
         (!is_trimmed && !name.starts_with(EVENTS[0])).then_some((name, value, expires_ms))
     }
 
+    /// The row as a move exports it, if it is an event that no deletion has ended.
+    fn readable_event(&self, entry: &Entry) -> Option<Exported> {
+        let Name::Event(at) = Name::of(entry.key.get(PREFIX..)?)? else { return None };
+        let is_readable = at.number >= self.rows.first_event(at.epoch);
+        is_readable.then(|| (entry.key.slice(PREFIX..), entry.value.clone(), entry.expires_ms))
+    }
+
     /// Takes the child's keys, queues and parked messages back from these rows. Returns false if a row is none of these,
     /// or the record would exceed `room` bytes.
     pub(crate) fn fold(&mut self, rows: &[Exported], expiry_ms: u64, room: usize) -> bool {
@@ -279,11 +296,15 @@ pub(crate) fn area_of(from: &[u8]) -> Area {
     if from.is_empty() { Area::Data } else { Area::of(from) }
 }
 
+fn successor(name: &[u8]) -> Bytes {
+    [name, b"\0"].concat().into()
+}
+
 /// Where an export continues after the stored key `last`, or else after the area of `from`. `None` at the end.
 pub(crate) fn after(from: &[u8], last: Option<&[u8]>) -> Option<Bytes> {
     match last.and_then(|key| key.get(PREFIX..)) {
         Some(name) if name.starts_with(EVENTS[0]) => Some(EVENTS[1].into()),
-        Some(name) => Some([name, b"\0"].concat().into()),
+        Some(name) => Some(successor(name)),
         None => (area_of(from) == Area::Data).then(|| SYSTEM.into()),
     }
 }

@@ -9,7 +9,7 @@ use super::export::{End, Exported, Part};
 use super::keys::Caller;
 use super::rows::{Area, Name, RowIndex};
 use super::spill::{Item, is_queued};
-use super::{Outbox, Pending, Published, Record, Sent, decode_value, encode_value};
+use super::{Outbox, Pending, Published, Record, Sent, Stage, decode_value, encode_value};
 use crate::index::Index;
 use crate::machine::Mark;
 use crate::sabotage::Sabotage;
@@ -28,6 +28,8 @@ pub(crate) struct Terms {
     pub(crate) expiry_ms: u64,
     pub(crate) mark: Mark,
     pub(crate) has_rows: bool,
+    /// Whether stored events and their epoch are copied, as in a move.
+    pub(crate) keeps_events: bool,
     pub(crate) sizes: Sizes,
     pub(crate) broken_rule: u8,
 }
@@ -181,7 +183,8 @@ impl Terms {
     }
 
     /// The exported head, with the rows of `emptied`. Rule 41: it gets a new epoch, and numbers above all that the child
-    /// can have used. The sender's id stays, so that receivers recognise its unsent messages.
+    /// can have used. The sender's id stays, so that receivers recognise its unsent messages. After a move, the child
+    /// has used no later number, so the epoch stays too.
     fn renewed(&self, mut head: Record, emptied: Record, random: u128) -> Record {
         let exported = std::mem::replace(&mut head.rows, emptied.rows);
         if head.rows.exists() {
@@ -203,6 +206,13 @@ impl Terms {
         if head.outbox.next > 0 {
             let by_clock = self.wall_ms.saturating_mul(NUMBERS_PER_MS);
             head.outbox.next = head.outbox.next.max(emptied.outbox.next).max(by_clock);
+        }
+        if self.keeps_events {
+            // The move has held these activities back, and the restarted nodes have empty queues.
+            for pending in head.pending.values_mut().filter(|it| it.stage == Stage::Queued && head.spilled.is_none()) {
+                pending.retry.at_ms = pending.retry.at_ms.min(self.wall_ms);
+            }
+            return head;
         }
         let further = head.published.into_iter().chain(emptied.published).max_by_key(|published| published.count);
         head.published = further.map(|published| Published { epoch: (random as u64).max(1), ..published });
@@ -255,8 +265,15 @@ mod tests {
     use super::*;
     use crate::record::Order;
 
-    const TERMS: Terms =
-        Terms { wall_ms: 5, expiry_ms: 5, mark: Mark::Six, has_rows: true, sizes: Sizes::REAL, broken_rule: 0 };
+    const TERMS: Terms = Terms {
+        wall_ms: 5,
+        expiry_ms: 5,
+        mark: Mark::Six,
+        has_rows: true,
+        keeps_events: false,
+        sizes: Sizes::REAL,
+        broken_rule: 0,
+    };
 
     /// A child that has sent and published this many times.
     fn child(times: u64) -> Record {

@@ -139,6 +139,7 @@ impl DurableLayer {
             expiry_ms: settings.expiry_ms(now),
             mark: settings.mark,
             has_rows: settings.has_rows,
+            keeps_events: false,
             sizes: config.sizes,
             broken_rule: config.broken_rule,
         }

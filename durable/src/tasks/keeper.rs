@@ -118,6 +118,7 @@ impl DurableLayer {
             lock(&self.state.health).probed(self.layer.now(), opened);
             if is_open {
                 self.keep_control_if_joined().await;
+                self.announce_idle().await;
             }
             self.offer(&mut self.state.probing.lock().await.is_offered).await;
         }

@@ -24,7 +24,7 @@ use crate::record::RunnerId;
 const LOG: &str = "process_hub_durable::driver::leaving";
 
 /// The label of a node that is about to leave. No node cedes its shards to such a node.
-const LEAVING: &str = "store-leaving";
+pub(super) const LEAVING: &str = "store-leaving";
 /// The longest and the shortest time between two reviews.
 const REVIEW_EVERY: Duration = Duration::from_secs(1);
 const REVIEW_PAUSE: Duration = Duration::from_millis(20);
@@ -60,7 +60,7 @@ impl DurableLayer {
         self.state.config.kinds.iter().enumerate().filter(|(_, kind)| !kind.activities.is_empty()).map(|(at, _)| at)
     }
 
-    pub(super) fn has_activities(&self) -> bool {
+    pub(crate) fn has_activities(&self) -> bool {
         self.kinds_with_activities().next().is_some()
     }
 
@@ -172,7 +172,7 @@ impl DurableLayer {
     }
 
     /// How many attempts run here, or have results that are not stored yet.
-    fn running_attempts(&self) -> usize {
+    pub(super) fn running_attempts(&self) -> usize {
         self.state.host.permits().map(|(_, taken, _)| taken).sum()
     }
 

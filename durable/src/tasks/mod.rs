@@ -9,6 +9,7 @@ mod inbox;
 mod keeper;
 mod kinds;
 mod leaving;
+mod moving;
 mod rare;
 mod reader;
 mod reindexing;

@@ -130,16 +130,16 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
     Ok(backup)
 }
 
-/// Returns the tables of the new store. Rule 81: each comparison follows the mark.
+/// Returns the tables of the new store. Rule 81: the copy follows the mark.
 async fn move_children(node: &Running, seed: u64) -> Result<Tables, ChildError> {
     let durables = node.hub.durables();
-    let (pause, source) = (durables.begin_maintenance(Maintenance::Moved).await?, durables.archive()?);
+    let (pause, source) = (durables.begin_maintenance(Maintenance::Moved).await?, durables.archive()?.with_events());
+    durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
     for _ in 0..COPIES {
         let store = Memory::default();
-        let target = open_archive(store.clone(), &pause, seed, node.process.wall_clock_ms()).await?;
-        let copied = copy(&source, &target).await?;
-        durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
-        if copied == digest(&source).await? {
+        let target = open_archive(store.clone(), &pause, seed, node.process.wall_clock_ms()).await?.with_events();
+        if copy(&source, &target).await? == digest(&source).await? {
+            durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
             target.finish_move().await?;
             return Ok(Tables::of(&store));
         }

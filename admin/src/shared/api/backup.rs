@@ -1,6 +1,6 @@
 //! The JSON of the routes for backups and maintenance. Digests are text, because some JSON parsers would round them.
 
-use process_hub_durable::backup::VersionPage;
+use process_hub_durable::backup::{OperatorSettings, VersionPage};
 use serde::{Deserialize, Serialize};
 
 use super::ErrorRow;
@@ -12,6 +12,7 @@ pub enum Reason {
     Backup,
     Restore,
     Moved,
+    Held,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -33,6 +34,9 @@ pub struct PauseRow {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retired: Vec<String>,
     pub origin: Vec<u8>,
+    /// Whether the node can export stored events.
+    #[serde(default)]
+    pub events: bool,
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -85,6 +89,9 @@ pub struct ArchiveRow {
     /// The store's identity, once all nodes speak protocol 6.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub store: Option<String>,
+    /// Present once all members speak protocol 7.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub settings: Option<OperatorSettings>,
 }
 
 /// An event of a snapshot's stream. Only a stream that ends with `End` is complete.

@@ -4,24 +4,26 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
+use process_hub_durable::backup::OperatorSettings;
 use serde_json::json;
 use tempfile::NamedTempFile;
 
-use super::format::{FORMAT, Line};
+use super::format::{Ending, FORMAT, Line};
 use super::maintenance::during;
-use super::{Progress, Pulled, kinds, note, pull, report, spool};
+use super::{Progress, Pulled, Source, kinds, note, pull, report, spool};
 use crate::api::backup::{ArchiveRow, Reason, SnapshotEvent};
 use crate::api::durable::RecordRow;
 use crate::args::HubArgs;
 use crate::client::{At, at, if_served};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line, warn};
+use crate::overwrite::{self, Sort};
 
 /// Takes a record of a kind.
 type Take<'a> = &'a mut dyn FnMut(&str, RecordRow) -> Outcome;
 
 /// The last line of a backup is shorter than this.
-const TAIL: u64 = 4 << 10;
+const TAIL: u64 = 1 << 20;
 
 pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     if path == Path::new("-") {
@@ -31,6 +33,7 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
         return Err(Failure::usage(format!("{} is no regular file", path.display()))
             .hint("name the file to write, or - for standard output"));
     }
+    overwrite::check(path, Sort::Backup)?;
     let unwritable = |error: io::Error| Failure::failed(format!("cannot write {}: {error}", path.display()));
     // An earlier backup stays until the new one is complete.
     let real = path.canonicalize().or_else(|_| std::path::absolute(path)).map_err(unwritable)?;
@@ -41,6 +44,7 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     file.as_file().sync_all().map_err(unwritable)?;
     if let Err(failure) = pulled.require_all() {
         let beside = real.with_added_extension("incomplete");
+        overwrite::check(&beside, Sort::Backup).map_err(|refusal| refusal.after(failure.message()))?;
         file.persist(&beside).map_err(|error| unwritable(error.error))?;
         return Err(
             failure.after(format_args!("an incomplete backup of {children} children is in {}", beside.display()))
@@ -48,7 +52,7 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
     }
     if let Some(loss) = loss(&real, file.path()).filter(|_| !force) {
         return Err(Failure::failed(format!("{} is kept: it has children, and {loss}", path.display()))
-            .hint("check the node's store; if that is the right one, add --force or name another file"));
+            .hint("check the hub and the node's store; if they are right, add --force or name another file"));
     }
     file.persist(&real).map_err(|error| unwritable(error.error))?;
     // Makes the new name durable. Some systems cannot sync a directory.
@@ -60,21 +64,22 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
 /// Why the backup `new` must not replace the file `earlier`. A lone node cannot know that its store was mistyped.
 pub(super) fn loss(earlier: &Path, new: &Path) -> Option<&'static str> {
     match (ending(earlier)?, ending(new)?) {
-        ((0, _), _) => None,
-        (_, (0, _)) => Some("the new backup has none"),
-        ((_, earlier), (_, new)) => {
-            (earlier.is_some() && earlier != new).then_some("the new backup is of another store")
+        (Ending { records: 0, .. }, _) => None,
+        (_, Ending { records: 0, .. }) => Some("the new backup has none"),
+        (earlier, new) if earlier.store.is_some() && earlier.store != new.store => {
+            Some("the new backup is of another store")
         }
+        (earlier, new) => (earlier.backup_of? != new.backup_of?).then_some("the new backup is of another hub"),
     }
 }
 
-/// The number of records and the store in a file's last line. `None` unless the file ends like an export.
-fn ending(path: &Path) -> Option<(u64, Option<String>)> {
+/// A file's last line. `None` unless the file ends like an export.
+fn ending(path: &Path) -> Option<Ending> {
     let (mut file, mut tail) = (File::open(path).ok()?, Vec::new());
     let start = file.metadata().ok()?.len().saturating_sub(TAIL);
     file.seek(SeekFrom::Start(start)).and_then(|_| file.read_to_end(&mut tail)).ok()?;
     match serde_json::from_slice(tail.trim_ascii_end().rsplit(|byte| *byte == b'\n').next()?).ok()? {
-        Line::End { records, store, .. } => Some((records, store)),
+        Line::End(ending) => Some(ending),
         _ => None,
     }
 }
@@ -104,15 +109,16 @@ fn print(args: &HubArgs) -> Outcome {
 /// Writes a backup to `file`, and returns the number of its children.
 fn copy(hub: &At, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Outcome<(usize, Pulled)> {
     let unwritten = |failure: Failure| failure.after("no backup was written");
-    let store = if_served::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?.and_then(|row| row.store);
-    let store = store.as_deref();
+    let store = if_served::<ArchiveRow>(hub.get("/archive")).map_err(unwritten)?;
+    let store = store.as_ref();
     let copied = match hub.client.stream(&format!("{}/snapshot", hub.path)) {
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
         // Listing the kinds warns of a node that overlooks some.
         Err(failure) if ["no_snapshot", "unknown_route"].contains(&failure.code()) => kinds(hub).and_then(|_| {
             during(hub, Reason::Backup, |held| {
                 held.until_unchanged(|kinds| {
-                    let (children, pulled) = write(hub, store, file, unwritable, |take| pull(hub, kinds, false, take))?;
+                    let (children, pulled) =
+                        write(hub, store, file, unwritable, |take| pull(hub, kinds, Source::Rows, take))?;
                     let digest = pulled.digest;
                     Ok(((children, pulled), digest))
                 })
@@ -129,7 +135,7 @@ fn copy(hub: &At, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Out
 /// Replaces the content of `file` by the records that `source` gives.
 fn write(
     hub: &At,
-    store: Option<&str>,
+    store: Option<&ArchiveRow>,
     mut file: &File,
     unwritable: &dyn Fn(io::Error) -> Failure,
     source: impl FnOnce(Take<'_>) -> Outcome<Pulled>,
@@ -148,7 +154,15 @@ fn write(
         records += 1;
         write(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })
     })?;
-    write(Line::End { records, backup_of: Some(hub.name.clone()), store: store.map(str::to_owned) })?;
+    // Programs of protocol 6 refuse the last two fields. While one is a member, the node gives no settings.
+    let settings = store.and_then(|row| row.settings.as_ref());
+    write(Line::End(Ending {
+        records,
+        backup_of: Some(hub.name.clone()),
+        store: store.and_then(|row| row.store.clone()),
+        omitted: settings.map(|_| pulled.unreadable).filter(|count| *count > 0),
+        settings: settings.filter(|it| **it != OperatorSettings::default()).map(|it| json!(it)),
+    }))?;
     file.flush().map_err(unwritable)?;
     Ok((progress.children, pulled))
 }

@@ -2,7 +2,8 @@
 //!
 //! An export is JSON lines: `{"durable_export":2}`, then `{"kind":…,"id":…,"record":…}` for each child, and last
 //! `{"records":COUNT}`. The last line shows that the export is whole. That of a backup also has `"backup_of":HUB`, and
-//! `"store":IDENTITY` once all nodes speak protocol 6.
+//! `"store":IDENTITY` once all nodes speak protocol 6. From protocol 7 it has `"omitted":COUNT` if children could not be
+//! read, and `"settings"` if an operator has made any.
 //!
 //! In format 2 a child with rows has one line or more. Format 1 has no such children.
 
@@ -21,30 +22,32 @@ const GZIP: &[u8] = b"\x1f\x8b";
 #[derive(Deserialize, Serialize)]
 #[serde(untagged, deny_unknown_fields)]
 pub(super) enum Line {
-    Begin {
-        durable_export: u64,
-    },
-    Record {
-        kind: String,
-        id: String,
-        record: String,
-    },
-    End {
-        records: u64,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        backup_of: Option<String>,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        store: Option<String>,
-    },
+    Begin { durable_export: u64 },
+    Record { kind: String, id: String, record: String },
+    End(Ending),
+}
+
+#[derive(Debug, Default, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Ending {
+    pub(super) records: u64,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) backup_of: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) store: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) omitted: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) settings: Option<serde_json::Value>,
 }
 
 /// Passes the kind, id and record of each child to `take`. `error` gets a line's number, its problem and a hint. Returns
-/// the hub's name if the source is exactly one backup.
+/// the last line if the source is exactly one export or backup.
 pub(super) fn read<E>(
     source: impl Read,
     mut take: impl FnMut(String, String, String) -> Result<(), E>,
     error: impl Fn(u64, String, &str) -> E,
-) -> Result<Option<String>, E> {
+) -> Result<Option<Ending>, E> {
     let (mut source, mut bytes) = (BufReader::new(source), Vec::new());
     // `open` counts the records of the current export, and is `None` between exports. One file may hold several
     // exports.
@@ -84,11 +87,11 @@ pub(super) fn read<E>(
             }
             (Line::Record { kind, .. }, _) if kind.is_empty() => return Err(bad("its kind is empty".to_owned())),
             (Line::Record { kind, id, record }, Some(count)) => take(kind, id, record).map(|()| Some(count + 1))?,
-            (Line::End { records, backup_of, .. }, Some(count)) if records == count => {
-                ends.push(backup_of);
+            (Line::End(ending), Some(count)) if ending.records == count => {
+                ends.push(ending);
                 None
             }
-            (Line::End { records, .. }, Some(count)) => {
+            (Line::End(Ending { records, .. }), Some(count)) => {
                 let problem = format!("the export had {records} records, and has {count}");
                 return Err(error(number, problem, "if you removed some, correct that number"));
             }
@@ -96,5 +99,5 @@ pub(super) fn read<E>(
             (_, None) => return Err(bad("the export lacks its first line".to_owned())),
         };
     }
-    Ok(ends.pop().filter(|_| ends.is_empty()).flatten())
+    Ok(ends.pop().filter(|_| ends.is_empty()))
 }

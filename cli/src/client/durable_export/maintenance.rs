@@ -41,7 +41,8 @@ impl Held<'_> {
     /// Repeats `copy` of the hub's kinds until the digest that it returns is still the store's. No child has then
     /// changed since it was read.
     pub(super) fn until_unchanged<T>(&self, mut copy: impl FnMut(&[String]) -> Outcome<(T, u64)>) -> Outcome<T> {
-        let mut kinds = self.pause.kinds.clone();
+        // The inbox may have got its first message since the pause began.
+        let mut kinds = stored_kinds(self.hub)?.unwrap_or_else(|| self.pause.kinds.clone());
         for _ in 0..ATTEMPTS {
             match copy(&kinds) {
                 Ok((copied, digest)) => {
@@ -74,7 +75,7 @@ impl Held<'_> {
 }
 
 /// Whether a copy has failed because a child changed while its rows were read.
-pub(super) fn is_change(failure: &Failure) -> bool {
+fn is_change(failure: &Failure) -> bool {
     failure.code() == "overloaded"
 }
 
@@ -82,15 +83,27 @@ pub(super) fn reason(hub: &At) -> Outcome<Option<Reason>> {
     Ok(hub.get::<MaintenanceRow>("/maintenance")?.reason)
 }
 
-fn end(hub: &At, token: Option<u64>) -> Outcome {
+/// A move waits for the running attempts of activities, which their timeouts bound.
+fn begin(hub: &At, purpose: Reason) -> Outcome<PauseRow> {
+    loop {
+        match hub.post("/maintenance", &BeginBody { purpose }, 2 * BATCH_TIME) {
+            Err(failure) if purpose == Reason::Moved && failure.code() == "overloaded" => {
+                note(format_args!("waiting, while calls go on: {}", failure.message()));
+            }
+            outcome => return outcome,
+        }
+        thread::sleep(Duration::from_secs(1));
+    }
+}
+
+pub(super) fn end(hub: &At, token: Option<u64>) -> Outcome {
     hub.delete::<Value>("/maintenance", &EndBody { token }, BATCH_TIME).map(drop)
 }
 
 /// Runs `work` while no node hosts durable children. A failure ends the maintenance only if it is still a lease.
 pub(super) fn during<T>(hub: &At, purpose: Reason, work: impl FnOnce(&Held<'_>) -> Outcome<T>) -> Outcome<T> {
     note("pausing the durable children on all nodes");
-    let held =
-        Held { hub, pause: hub.post("/maintenance", &BeginBody { purpose }, BATCH_TIME)?, lost: OnceLock::new() };
+    let held = Held { hub, pause: begin(hub, purpose)?, lost: OnceLock::new() };
     let outcome = thread::scope(|scope| {
         let ((_working, ended), held) = (mpsc::channel::<()>(), &held);
         scope.spawn(move || {
@@ -134,7 +147,10 @@ pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
         None => "no maintenance: the nodes host durable children",
         Some(Reason::Backup) => "in maintenance while a command reads the children; it ends by itself",
         Some(Reason::Restore) => "in maintenance until a restore has finished; repeat it if it has failed",
-        Some(Reason::Moved) => "in maintenance, because the children have moved; restart the nodes on the new store",
+        Some(Reason::Moved) => {
+            "in maintenance, because the children have moved; restart the nodes on the new store, or repeat a move that has failed"
+        }
+        Some(Reason::Held) => "in maintenance, because a restore holds the children; --end releases them",
     });
     Ok(())
 }

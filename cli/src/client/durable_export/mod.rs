@@ -5,6 +5,7 @@ mod backup;
 mod format;
 mod maintenance;
 mod moving;
+mod preview;
 mod restore;
 mod target;
 #[cfg(test)]
@@ -18,9 +19,9 @@ use std::time::{Duration, Instant};
 use serde_json::{Value, json};
 
 pub(super) use self::backup::backup;
-use self::format::{FORMAT, Line};
+use self::format::{Ending, FORMAT, Line};
 pub(super) use self::maintenance::maintenance;
-pub(super) use self::moving::move_store;
+pub(super) use self::moving::{move_store, refuse_empty_store};
 pub(super) use self::restore::restore;
 use self::target::{BATCH_TIME, Importer, Mode, Target};
 use super::http::segment;
@@ -51,6 +52,7 @@ fn kinds(hub: &At) -> Outcome<Vec<String>> {
 
 pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
     let (hub, mut shards, mut after) = (at(args)?, 0, None);
+    let is_unknown = erase && stored_kinds(&hub)?.is_some_and(|kinds| kinds.iter().all(|it| it != kind));
     loop {
         let body = RetireBody { erase, after };
         let row: RetiredRow = hub.post(&format!("/retire/{}", segment(kind)), &body, BATCH_TIME)?;
@@ -60,10 +62,14 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
         }
         note(format_args!("erasing the children of {kind}"));
     }
-    if shards == 0 && !erase {
+    if shards == 0 && (!erase || is_unknown) {
         warn(format_args!("the hub has no shards of `{kind}`: that kind is retired already, or its name is misspelt"));
     }
-    let children = if erase { "its children are erased" } else { "any children stay in the store" };
+    let children = match erase {
+        true if is_unknown => "the store has no such children",
+        true => "its children are erased",
+        false => "any children stay in the store",
+    };
     report(
         args,
         &json!({"shards": shards, "erased": erase}),
@@ -88,14 +94,14 @@ pub(super) fn export(hub: &At, kind: Option<&str>) -> Outcome {
     let is_earlier = maintenance::reason(hub).is_err_and(|failure| failure.code() == "unknown_route");
     print(Line::Begin { durable_export: if is_earlier { 1 } else { FORMAT } })?;
     let (mut records, mut progress) = (0, Progress::new("exported"));
-    let copied = pull(hub, &kinds, is_earlier, |kind, row| {
+    let copied = pull(hub, &kinds, if is_earlier { Source::Plain } else { Source::Rows }, |kind, row| {
         progress.add(kind, &row);
         records += 1;
         print(Line::Record { kind: kind.to_owned(), id: row.id, record: row.record })?;
         if is_closed() { Err(Failure::failed("the output is closed")) } else { Ok(()) }
     });
     let whole =
-        copied.and_then(|pulled| print(Line::End { records, backup_of: None, store: None }).and(pulled.require_all()));
+        copied.and_then(|pulled| print(Line::End(Ending { records, ..Ending::default() })).and(pulled.require_all()));
     whole.or_else(|failure| if is_closed() { Ok(()) } else { Err(failure.after("the export is incomplete")) })
 }
 
@@ -133,14 +139,26 @@ impl Pulled {
     }
 }
 
+/// The content of exported records.
+#[derive(Clone, Copy)]
+enum Source {
+    Plain,
+    Rows,
+    RowsAndEvents,
+}
+
 /// Passes each readable record of these kinds to `take`.
 fn pull(
     hub: &At,
     kinds: &[String],
-    is_earlier: bool,
+    source: Source,
     mut take: impl FnMut(&str, RecordRow) -> Outcome,
 ) -> Outcome<Pulled> {
-    let (route, option) = if is_earlier { ("durable", "records=true&") } else { ("archive", "") };
+    let (route, option) = match source {
+        Source::Plain => ("durable", "records=true&"),
+        Source::Rows => ("archive", ""),
+        Source::RowsAndEvents => ("archive", "events=true&"),
+    };
     let mut pulled = Pulled::default();
     for kind in kinds {
         let mut query = Some(String::new());
@@ -203,8 +221,8 @@ fn spool() -> Outcome<File> {
     })
 }
 
-/// Passes each record of the export from `path` to `take`, with its kind. Returns the hub's name if it is a backup.
-fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<String>> {
+/// Passes each record of the export from `path` to `take`, with its kind. Returns the last line of a single export.
+fn read(source: impl Read, path: &Path, mut take: impl FnMut(&str, RecordRow) -> Outcome) -> Outcome<Option<Ending>> {
     let (name, mut source) = (input::name(path), BufReader::new(source));
     let head = source.fill_buf().map_err(|error| Failure::usage(format!("cannot read {name}: {error}")))?;
     let other = file_type::instead_of(Type::Backup, head);

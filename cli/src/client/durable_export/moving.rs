@@ -1,18 +1,20 @@
-//! `process-hub durable move`: copies the children, marks the old store as moved, and compares the copy.
+//! `process-hub durable move`: marks the old store as moved, copies the children, and compares the copy. Also the guard of
+//! `adopt-store`.
 
 use std::thread;
 use std::time::Duration;
 
 use process_hub_durable::backup::Archive;
-use process_hub_durable::store::AnyStore;
-use serde_json::json;
+use process_hub_durable::store::{AnyStore, StateStore};
+use serde_json::{Value, json};
 
-use super::maintenance::{Held, during, is_change};
+use super::maintenance::{Held, during, end, reason};
 use super::target::{Importer, Mode, Target, wait};
-use super::{note, pull, report, stored_kinds};
-use crate::api::backup::Reason;
+use super::{Source, note, pull, report, stored_kinds};
+use crate::api::backup::{Reason, VersionsRow};
 use crate::args::{HubArgs, NewStore};
-use crate::client::at;
+use crate::client::http::segment;
+use crate::client::{At, at, durable, if_served};
 use crate::failure::{Failure, Outcome};
 use crate::output::warn;
 
@@ -43,7 +45,15 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
     let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).after("the new store"))?;
     let (is_earlier, mut is_marked) = (stored_kinds(&hub)?.is_none(), false);
     let moved = during(&hub, Reason::Moved, |held| {
+        let has_rows = store.rows().is_some();
         let archive = wait(&runtime, Archive::open(store, &held.pause.origin, &held.pause.kinds))?;
+        let (archive, source) = if has_rows && held.pause.events {
+            (archive.with_events(), Source::RowsAndEvents)
+        } else {
+            let cause = if has_rows { "this node has an earlier release" } else { "the new store has no rows" };
+            warn(format_args!("the move omits any stored events, because {cause}"));
+            (archive, Source::Rows)
+        };
         if is_earlier {
             warn(
                 "this node has an earlier release: the move waits for cut-off nodes, and skips kinds that no node has",
@@ -52,21 +62,19 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         }
         let copy = |kinds: &[String]| -> Outcome<(usize, u64)> {
             let mut importer = Importer::new(Target::Store(&runtime, &archive), Mode::Replace);
-            let pulled = pull(&hub, kinds, false, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
+            let pulled = pull(&hub, kinds, source, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
             pulled.require_all()?;
             let mut all = [kinds, &wait(&runtime, archive.kinds())?].concat();
             all.sort();
             all.dedup();
             Ok((importer.erase_others(&all, || Ok(()))?.0, pulled.digest))
         };
-        // The mark follows the first copy, so that the hub resumes if that copy fails. Each comparison follows the mark.
-        let children = held.until_unchanged(|kinds| {
-            let copied = copy(kinds);
-            if !is_marked && copied.as_ref().err().is_none_or(is_change) {
-                is_marked = true;
-                mark(held)?;
-            }
-            copied
+        // After an earlier move, another store may be serving, so the mark must stay.
+        let may_resume = reason(&hub)? == Some(Reason::Backup);
+        is_marked = true;
+        // The mark keeps all writers out of a store with a fence, so one copy suffices.
+        let children = mark(held).and_then(|()| held.until_unchanged(copy)).inspect_err(|_| {
+            is_marked = !(may_resume && held.hold(Reason::Backup).and_then(|()| end(&hub, None)).is_ok());
         })?;
         // In this order, the two stores never serve at the same time.
         held.hold(Reason::Moved)?;
@@ -79,4 +87,24 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
     let text = format!("{children} children have moved: restart each node with the new store; calls wait until then");
     report(args, &json!({ "moved": children }), text);
     Ok(())
+}
+
+/// Fails if the hub's shards belong to another store than the node's, and the node's store has no children.
+pub(crate) fn refuse_empty_store(hub: &At) -> Outcome {
+    let (kinds, mut has_children) = (durable::kinds(hub)?, false);
+    let listed = kinds.first().map(|kind| hub.get::<Value>(&format!("/durable/{}?limit=1", segment(kind))));
+    if !matches!(listed, Some(Err(failure)) if failure.code() == "other_store") {
+        return Ok(());
+    }
+    for kind in &kinds {
+        // A node of an earlier release cannot show the store's children.
+        let page = if_served::<VersionsRow>(hub.get(&format!("/archive/{}/versions", segment(kind))))?;
+        has_children |= page.is_none_or(|page| !page.ids.is_empty() || page.next.is_some());
+    }
+    if has_children {
+        return Ok(());
+    }
+    Err(Failure::failed("the store is not adopted: it is empty, so all durable children would begin again").hint(
+        "check the nodes' --store, or fill this store with `process-hub durable restore`; --force adopts it as it is",
+    ))
 }

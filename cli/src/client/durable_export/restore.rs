@@ -4,15 +4,17 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
-use process_hub_durable::backup::INBOX;
+use process_hub_durable::backup::{INBOX, OperatorSettings};
 use serde_json::{Value, json};
 
+use super::format::Ending;
 use super::maintenance::{during, reason};
+use super::preview::Preview;
 use super::target::{BATCH_TIME, Importer, Mode, Target};
 use super::{is_regular, kinds, open, open_file, read, report, spool};
-use crate::api::backup::Reason;
-use crate::args::HubArgs;
-use crate::client::{At, at};
+use crate::api::backup::{ArchiveRow, Reason};
+use crate::args::DurableRestore;
+use crate::client::{At, at, if_served};
 use crate::failure::{Failure, Outcome};
 use crate::input;
 use crate::output::warn;
@@ -28,15 +30,51 @@ impl Read for Tee<'_> {
     }
 }
 
-pub(crate) fn restore(args: &HubArgs, path: &Path, replace: bool, any_kind: bool) -> Outcome {
+/// Refuses a restore that is probably a mistake, unless it is forced.
+fn refuse_mistake(options: &DurableRestore, ending: &Ending, before: Option<Reason>) -> Outcome {
+    let (problem, remedy) = if options.force {
+        return Ok(());
+    } else if ending.omitted.is_some() || options.file.extension().is_some_and(|it| it == "incomplete") {
+        ("the backup is incomplete, and the children that it lacks would be lost", "take a complete backup")
+    } else if before == Some(Reason::Moved) {
+        ("the children have moved from this node's store", "ask a node that has the new store")
+    } else {
+        return Ok(());
+    };
+    Err(Failure::failed(problem).hint(format_args!("{remedy}, or add --force")))
+}
+
+fn settings_in(ending: &Ending) -> Outcome<Option<OperatorSettings>> {
+    let Some(settings) = ending.settings.clone() else { return Ok(None) };
+    let settings: OperatorSettings = serde_json::from_value(settings).map_err(Failure::usage)?;
+    settings.check().map(|()| Some(settings)).map_err(Failure::usage)
+}
+
+pub(crate) fn restore(options: &DurableRestore) -> Outcome {
+    let &DurableRestore { at: ref args, file: ref path, replace, any_kind, hold, .. } = options;
     let (hub, untouched) = (at(args)?, |failure: Failure| failure.after("nothing was restored"));
     let (target, mut has_begun) = (Target::Hub(&hub), false);
-    let file = check_backup(&hub, path, any_kind).map_err(untouched)?;
-    let may_replace = replace || reason(&hub)? == Some(Reason::Restore);
+    let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
+    let (archive, before) = (if_served::<ArchiveRow>(hub.get("/archive"))?, reason(&hub)?);
+    let is_own = archive.as_ref().is_some_and(|row| row.store.is_some() && row.store == ending.store);
+    let is_upgraded = archive.is_some_and(|row| row.settings.is_some());
+    if hold && !is_upgraded {
+        return Err(untouched(Failure::failed("--hold needs protocol 7 on all nodes").hint("upgrade the nodes")));
+    }
+    refuse_mistake(options, &ending, before).map_err(untouched)?;
+    let settings = settings_in(&ending).map_err(|failure| untouched(failure.after("the backup's last line")))?;
+    // A lone node on a mistyped store writes such a backup.
+    let is_suspect = ending.records == 0 && ending.store.is_some() && !is_own && !options.force;
+    let may_replace = !is_suspect && (replace || before == Some(Reason::Restore));
+    let remedy = match is_suspect {
+        true => {
+            "the backup is empty and of another store: check the file, or erase all children with --replace --force"
+        }
+        false => "add --replace to undo all calls since the backup, and to erase the children that it lacks",
+    };
     let require_empty = |kinds: &[String]| {
         let refuse = |kind: &str, id: &String| {
-            Err(Failure::failed(format!("the hub has durable children, such as {kind} `{id}`"))
-                .hint("add --replace to undo all calls since the backup, and to erase the children that it lacks"))
+            Err(Failure::failed(format!("the hub has durable children, such as {kind} `{id}`")).hint(remedy))
         };
         let mut kinds = kinds.iter().filter(|kind| !may_replace && *kind != INBOX);
         kinds.try_for_each(|kind| {
@@ -45,6 +83,11 @@ pub(crate) fn restore(args: &HubArgs, path: &Path, replace: bool, any_kind: bool
     };
     // A refusal now spares the callers a pause.
     require_empty(&kinds(&hub)?).map_err(untouched)?;
+    if is_own {
+        preview.warn_of_revivals();
+    } else if !hold {
+        preview.warn_of_work();
+    }
     let restored = during(&hub, Reason::Restore, |held| {
         require_empty(&held.pause.kinds)?;
         has_begun = true;
@@ -69,34 +112,50 @@ pub(crate) fn restore(args: &HubArgs, path: &Path, replace: bool, any_kind: bool
         let counts = importer.erase_others(&replaced, || held.check())?;
         // The nodes may have been restarted on an empty store, in place of a lost one.
         hub.post::<Value>("/adopt-store", &json!({}), BATCH_TIME)?;
-        held.hold(Reason::Backup).map(|()| counts)
+        // The backup's own store has later settings.
+        match settings.filter(|_| !is_own) {
+            Some(settings) if is_upgraded => drop(hub.post::<Value>("/archive", &settings, BATCH_TIME)?),
+            Some(_) => warn("older nodes cannot restore the backup's settings: repeat `durable limit` and `keep-keys`"),
+            None => {}
+        }
+        held.hold(if hold { Reason::Held } else { Reason::Backup }).map(|()| counts)
     });
     let (written, erased) = restored.map_err(|failure| match has_begun {
         true => failure.after("the restore is unfinished, and the hub stays in maintenance until it is repeated"),
         false => untouched(failure),
     })?;
-    report(args, &json!({ "restored": written, "erased": erased }), format!("{written} restored, {erased} erased"));
+    let mut text = format!("{written} restored, {erased} erased");
+    if hold {
+        text += &format!("; {} wait for `process-hub durable maintenance --end`", preview.work_in_words());
+    }
+    report(args, &json!({ "restored": written, "erased": erased, "pending": preview.work, "held": hold }), text);
     Ok(())
 }
 
 /// Checks that the input is a whole backup, and that the hub can take each of its children. Returns the checked bytes.
-fn check_backup(hub: &At, path: &Path, any_kind: bool) -> Outcome<File> {
+fn check_backup(hub: &At, path: &Path, any_kind: bool) -> Outcome<(File, Ending, Preview)> {
     let pipe = (!is_regular(path)).then(|| open(path)).transpose()?;
     let mut file = if pipe.is_some() { spool()? } else { open_file(path)? };
     let mut checker = Importer::new(Target::Hub(hub), Mode::Check);
     checker.any_kind = any_kind;
+    let mut preview = Preview::default();
+    let take = |kind: &str, row| {
+        preview.add(hub, kind, &row);
+        checker.add(kind, row)
+    };
     let checked = match pipe {
-        Some(pipe) => read(Tee(pipe, &file), path, |kind, row| checker.add(kind, row)),
-        None => read(&file, path, |kind, row| checker.add(kind, row)),
+        Some(pipe) => read(Tee(pipe, &file), path, take),
+        None => read(&file, path, take),
     };
     let explained = |failure: Failure| match failure.code() {
         "unknown_kind" => failure.hint("ask a node that has the kind, or add --any-kind to store its children anyway"),
         _ => failure,
     };
-    let (problem, hint) = match checked.map_err(explained)? {
-        Some(name) if name == hub.name => {
+    let ending = checked.map_err(explained)?.unwrap_or_default();
+    let (problem, hint) = match &ending.backup_of {
+        Some(name) if *name == hub.name => {
             checker.finish().map_err(explained)?;
-            return file.rewind().map(|()| file).map_err(Failure::failed);
+            return file.rewind().map(|()| (file, ending, preview)).map_err(Failure::failed);
         }
         Some(name) => {
             (format!("a backup of hub {name}, not of {}", hub.name), "name that hub with --hub, or `import` the file")

@@ -17,6 +17,26 @@ fn only_the_maintenance_of_a_backup_ends_by_itself() {
     }
 }
 
+#[test]
+fn attempts_resume_after_a_move_has_gone_away() {
+    let at = |seconds| Now { time: Time::default() + Duration::from_secs(seconds), wall_ms: 0 };
+    let mut node = Controller::new("h", String::new()).unwrap();
+    for (seconds, number) in [(0, 1), (15, 2), (40, 2)] {
+        node.written(at(seconds), Version([1; 16]), Control { finishing: Some(number), ..Control::default() });
+    }
+    let next = |now| (node.is_due(now), node.write(now, Version([2; 16]), |_| {}).unwrap().1.finishing);
+    assert_eq!([next(at(44)), next(at(45))], [(false, Some(2)), (true, None)]);
+}
+
+#[test]
+fn only_an_operator_ends_a_stored_hold() {
+    let mut control: Control = decode_value(include_bytes!("../../../tests/data/control-1-held.bin")).unwrap();
+    control.end_maintenance(Some(0));
+    assert_eq!((control.reason(), control.finishing), (Some(Maintenance::Held), Some(9)));
+    control.end_maintenance(None);
+    assert_eq!((control.reason(), control.finishing), (None, None));
+}
+
 const HOUR_MS: u64 = 3_600_000;
 
 /// A node that has read, at its start, a record with the clock at 100 hours.

@@ -69,6 +69,7 @@ impl World {
             expiry_ms: settings.expiry_ms(now),
             mark: settings.mark,
             has_rows: settings.has_rows,
+            keeps_events: false,
             sizes: config.sizes,
             broken_rule: config.broken_rule,
         }

@@ -1,0 +1,64 @@
+//! Lets the running attempts of all nodes finish before the children move, since the old store takes no result afterwards.
+
+use std::time::Duration;
+
+use driver::{NodeId, Runtime};
+
+use super::leaving::LEAVING;
+use super::{DurableLayer, is_store_label};
+use crate::error::{DurableError, ErrorKind};
+
+/// The label of a node that begins no attempt because of a move, and has stored all its results.
+const IDLE: &str = "store-idle";
+/// The first protocol version with that label.
+const SINCE: u16 = 7;
+/// How long one request waits. The lease outlasts that, so a repeated request finds the attempts still held back.
+const WAIT: Duration = Duration::from_secs(15);
+const CHECK_EVERY: Duration = Duration::from_millis(200);
+
+impl DurableLayer {
+    fn is_idle_for_move(&self) -> bool {
+        self.state.host.settings().holds_attempts && self.running_attempts() == 0
+    }
+
+    pub(super) async fn announce_idle(&self) {
+        let (hub, is_idle) = (self.layer.hub(), self.is_idle_for_move());
+        let steering = hub.operator().steering();
+        if steering.nodes.get(&hub.member().node).is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle) {
+            // After a failure, the next probe tries again.
+            let _ = self.layer.offer_labels([IDLE].into_iter().collect(), is_idle).await;
+        }
+    }
+
+    /// The members that may run attempts.
+    fn busy_nodes(&self) -> Vec<NodeId> {
+        let (own, steering) = (&self.layer.hub().member().node, self.layer.hub().operator().steering());
+        let busy = steering.nodes.iter().filter(|(node, it)| {
+            let is_idle = if *node == own { self.is_idle_for_move() } else { it.labels.iter().any(|it| it == IDLE) };
+            !is_idle && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
+        });
+        busy.map(|(node, _)| node.clone()).collect()
+    }
+
+    /// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
+    pub(crate) async fn finish_attempts_for_move(&self) -> Result<(), DurableError> {
+        let (hub, number, deadline) = (self.layer.hub(), self.layer.random_u64(), self.layer.now() + WAIT);
+        self.change_control(|control| control.finishing = Some(number)).await?;
+        loop {
+            let (busy, protocols) = (self.busy_nodes(), hub.operator().protocols());
+            let is_older =
+                |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < SINCE);
+            let Some(node) = busy.iter().find(|node| !is_older(node)) else {
+                for node in &busy {
+                    tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
+                }
+                return Ok(());
+            };
+            if self.layer.now() >= deadline {
+                let text = format!("node {node} still runs activities, whose results a move would lose: try again");
+                return Err(DurableError::new(ErrorKind::Overloaded, text));
+            }
+            self.sleep(CHECK_EVERY).await;
+        }
+    }
+}
