@@ -35,7 +35,7 @@ async fn a_snapshot_outlasts_the_timeouts_of_the_server() {
     store.open("shop", StoreId(1)).await.unwrap();
     let snapshot = store.snapshot().await.unwrap().unwrap();
     tokio::time::sleep(Duration::from_secs(3)).await;
-    assert_eq!(snapshot.spaces("").await, Ok(Some(Vec::new())));
+    assert_eq!(snapshot.spaces("").await, Ok(Some(vec!["$store".to_owned()])));
 }
 
 #[tokio::test]
