@@ -10,6 +10,7 @@ mod inbox_health;
 mod keeper;
 mod kinds;
 mod leaving;
+mod moving;
 mod rare;
 mod reader;
 mod reindexing;
