@@ -28,6 +28,9 @@ pub(super) fn limit(args: &DurableLimit) -> Outcome {
             return Err(failure.hint("`process-hub durable limit` lists its activities"));
         }
     }
+    if args.concurrency == Some(1) {
+        warn("a concurrency of 1 is no lock: each node runs one attempt");
+    }
     if args.at.client.json {
         return print_json(&all);
     }

@@ -119,6 +119,9 @@ impl Setup {
                 ));
             }
         }
+        for policy in activities.iter().map(|it| it.policy).filter(|it| it.limits.concurrency == Some(1)) {
+            tracing::warn!(hub = %config.id, activity = policy.name, "a `CONCURRENCY` of 1 is no lock: each node runs one attempt");
+        }
         let has_index = store.rows().is_some_and(|rows| rows.index().is_some());
         if let Some(kind) = self.kinds.iter().find(|kind| kind.config(&config.id).index_version > 0 && !has_index) {
             return Err(format!(

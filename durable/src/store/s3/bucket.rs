@@ -38,12 +38,14 @@ pub(super) struct Bucket {
     prefix: String,
     /// Whether the permissions must be tested: at the start, and after a deletion was refused.
     pub(super) is_untested: AtomicBool,
+    /// Whether a write has shown that the bucket keeps old versions.
+    is_versioned: AtomicBool,
 }
 
 impl Bucket {
     pub(super) fn new(url: &str) -> Result<Self, StoreError> {
         let (client, name, prefix) = settings::parse(url)?;
-        Ok(Self { name, client, prefix, is_untested: AtomicBool::new(true) })
+        Ok(Self { name, client, prefix, is_untested: AtomicBool::new(true), is_versioned: AtomicBool::new(false) })
     }
 
     fn path(&self, name: &str) -> Result<Path, StoreError> {
@@ -87,7 +89,16 @@ impl Bucket {
             expected.map_or(PutMode::Create, |tag| PutMode::Update(UpdateVersion { e_tag: Some(tag), version: None }));
         let path = self.path(name)?;
         match resend(|| self.client.put_opts(&path, bytes.clone().into(), mode.clone().into())).await {
-            Ok(written) => written.e_tag.map(Some).ok_or_else(|| self.unfit("it gives no ETag")),
+            Ok(written) => {
+                // A bucket whose versioning is suspended calls each version "null".
+                if written.version.is_some_and(|id| id != "null") && !self.is_versioned.swap(true, Ordering::Relaxed) {
+                    tracing::warn!(
+                        store = self.name,
+                        "the bucket keeps and bills an old version for each call: turn versioning off, or let old versions expire"
+                    );
+                }
+                written.e_tag.map(Some).ok_or_else(|| self.unfit("it gives no ETag"))
+            }
             Err(Error::AlreadyExists { .. } | Error::Precondition { .. }) => Ok(None),
             Err(error) => Err(self.error(&error)),
         }
