@@ -98,6 +98,8 @@ pub use store::inbox::{InboxBacklog, InboxMessage};
 #[doc(hidden)]
 pub use tasks::Workload;
 pub use tasks::is_shard;
+#[doc(hidden)]
+pub use tasks::leaving::Stopping;
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.

@@ -199,7 +199,7 @@ impl Faults {
         self
     }
 
-    /// How long a node may take to leave before it restarts. Default 15 s, as for a real node.
+    /// How long a node may take to leave before it restarts. Default 15 s. Running activities get two thirds of it.
     pub fn leave_timeout(mut self, timeout: Duration) -> Self {
         self.leave_timeout = timeout;
         self

@@ -21,7 +21,7 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// it keeps serving, for up to two thirds of the timeout. After that time, or at a second signal, it leaves anyway, and
 /// its children run their `stop` callback. A signal that arrives while children are moving ends the node at once.
 ///
-/// The running activities of durable children finish first, also within two thirds of the timeout. A second
+/// The running activities of durable children finish first, each within its `TIMEOUT`. A second
 /// signal interrupts them, and forces the leave.
 ///
 /// ```no_run
@@ -53,6 +53,8 @@ pub struct LeaveOnSignal {
 struct Options {
     node: NodeHandle,
     timeout: Duration,
+    /// Whether the program has set the timeout, which then includes the wait for running attempts.
+    is_limited: bool,
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
@@ -96,6 +98,7 @@ impl Signals {
         let options = Options {
             node: node.clone(),
             timeout: Duration::from_secs(15),
+            is_limited: false,
             timeout_name: "the leave's timeout",
             delay: Duration::from_secs(2),
             probes: None,
@@ -107,9 +110,9 @@ impl Signals {
 
 impl LeaveOnSignal {
     /// Sets how long the leave may take. The service manager must wait longer than this timeout plus `delay` before it
-    /// kills the process. Default: 15 s.
+    /// kills the process. Running activities get two thirds of it. Default: 15 s after the running activities have ended.
     pub fn timeout(mut self, timeout: Duration) -> Self {
-        self.options.timeout = timeout;
+        (self.options.timeout, self.options.is_limited) = (timeout, true);
         self
     }
 

@@ -6,7 +6,9 @@ use std::time::{Duration, Instant};
 
 use driver::layer::Layer;
 use driver::{Hub, HubId, LeaveError, NodeHandle, NotReady};
+use futures_util::future::join_all;
 use process_hub_core::{LastCopies, NotTaking};
+use process_hub_durable::Stopping;
 
 use super::{LeaveOnSignal, Options, SignalLeaveError, names};
 
@@ -24,23 +26,40 @@ struct Leave<'a> {
     node: &'a NodeHandle,
     options: &'a Options,
     /// The instant from which the timeout is counted: the time of the request to leave. The delay for load balancers is
-    /// added once it has elapsed, so it does not count against the timeout.
+    /// added once it has elapsed, so it does not count against the timeout. Nor does the default wait for attempts.
     began: Instant,
     is_announced: bool,
     has_delayed: bool,
+    stopping: Vec<Stopping>,
+    /// Since when the node has waited for attempts. A second signal can end that wait.
+    paused_at: Option<Instant>,
 }
 
 /// Runs the node until it has been asked to leave and has left.
 pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
     let LeaveOnSignal { options, mut signals, mut forced } = leave;
     let node = &options.node;
+    for (activity, needed) in node.hubs().iter().filter_map(Stopping::needed_deadline) {
+        if options.is_limited && options.timeout < needed {
+            let name = options.timeout_name;
+            tracing::warn!(activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
+        }
+    }
     let (why, is_forced) = tokio::select! {
         why = signals.next() => (why, false),
         why = &mut forced => (why, true),
         () = node.closed() => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
     };
     tracing::info!(why, "leaving: children move to other nodes, or end");
-    let mut leave = Leave { node, options: &options, began: Instant::now(), is_announced: false, has_delayed: false };
+    let mut leave = Leave {
+        node,
+        options: &options,
+        began: Instant::now(),
+        is_announced: false,
+        has_delayed: false,
+        stopping: Vec::new(),
+        paused_at: None,
+    };
     // The hubs whose quorums the forced leave ends.
     let mut broken = Vec::new();
     if is_forced {
@@ -70,6 +89,7 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
             why = &mut forced => why,
         };
         tracing::warn!(why, "the leave is forced");
+        leave.resume_timeout();
         leave.report_leaving();
     }
     // Waiting for activities and then for a quorum can use up part of the reserve.
@@ -99,6 +119,7 @@ impl Leave<'_> {
             // Keep reporting the node as ready while it runs children that no other node could take over.
             if self.node.last_copies().await?.is_empty() {
                 self.announce().await;
+                self.finish_attempts().await;
             }
             let last = match self.node.try_leave(self.remaining()).await {
                 Err(LeaveError::LastCopies(last)) => last,
@@ -112,12 +133,27 @@ impl Leave<'_> {
             if wait.is_zero() {
                 return Err(LeaveError::LastCopies(last));
             }
+            self.stopping.clear();
             if std::mem::take(&mut self.is_announced) {
                 self.options.probes.iter().for_each(|probes| probes.stay());
                 (self.options.on_change)(false);
             }
             tokio::time::sleep(wait).await;
         }
+    }
+
+    /// Gives the running attempts their declared time, unless the program has limited the leave.
+    async fn finish_attempts(&mut self) {
+        if !self.options.is_limited {
+            self.stopping = self.node.hubs().iter().filter_map(Stopping::begin).collect();
+            self.paused_at = Some(Instant::now());
+            join_all(self.stopping.iter().map(Stopping::attempts_end)).await;
+            self.resume_timeout();
+        }
+    }
+
+    fn resume_timeout(&mut self) {
+        self.began += self.paused_at.take().map_or(Duration::ZERO, |at| at.elapsed());
     }
 
     /// Reports the node as leaving. Returns whether a load balancer polls its readiness.

@@ -34,6 +34,11 @@ impl Permit {
     pub(crate) fn name(&self) -> &'static str {
         self.name
     }
+
+    /// A permit for a referral, or from the end of a leave, allows no attempt.
+    pub(super) fn allows(&self, name: &str) -> bool {
+        self.name == name && self.has_token
+    }
 }
 
 /// The nodes that run attempts, as this node sees them.
@@ -45,6 +50,8 @@ pub(crate) struct Runners {
     pub(crate) alive: BTreeSet<RunnerId>,
     /// The kinds for which this node begins no attempt, because it leaves or drains.
     pub(crate) stopping: BTreeSet<usize>,
+    /// Whether a leave has finished waiting for attempts and moves, so that the queues are about to be lost.
+    pub(crate) is_ending: bool,
 }
 
 #[derive(Debug, Default)]
@@ -191,9 +198,9 @@ impl Permits {
     }
 
     /// Whether a waiting child can get a permit. One that has moved only needs a referral, which no limit of the cluster
-    /// holds up.
+    /// holds up. Nor does a limit hold up the write that replaces a child's place in the queue of an ending node.
     fn serves(&self, pool: &Pool, child: &Address) -> bool {
-        if self.hosted.contains(&(child.kind, child.shard)) {
+        if self.hosted.contains(&(child.kind, child.shard)) && !self.runners.is_ending {
             return pool.admits(0);
         }
         let referrals = if self.runners.stopping.contains(&child.kind) { REFERRALS } else { 0 };
@@ -216,7 +223,7 @@ impl Permits {
         let Waiter { child, .. } = pool.queues.get_mut(&kind)?.pop_front()?;
         pool.queues.retain(|_, queue| !queue.is_empty());
         pool.queued.remove(&child);
-        let permit = pool.take(name, self.hosted.contains(&(kind, child.shard)));
+        let permit = pool.take(name, self.hosted.contains(&(kind, child.shard)) && !self.runners.is_ending);
         Some((child, permit))
     }
 

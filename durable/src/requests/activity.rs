@@ -30,7 +30,7 @@ pub trait Activity: Serialize + DeserializeOwned + Send + 'static {
     /// The result of a successful attempt: at most 256 KiB.
     type Output: Serialize + DeserializeOwned;
 
-    /// How long one attempt may take. A node that leaves waits for it, within two thirds of its leave timeout.
+    /// How long one attempt may take. A node that leaves waits for it, unless the leave has a shorter limit.
     const TIMEOUT: Duration = Duration::from_secs(30);
     /// For how long after the turn an attempt may begin. `Duration::MAX` never gives up.
     const RETRY_FOR: Duration = Duration::from_secs(24 * 3_600);

@@ -5,20 +5,22 @@
 //! staying node can host: it drops the kind's store label, so that the shards move and their attempts begin there.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
 use std::pin::pin;
 use std::sync::Mutex;
 use std::time::Duration;
 
-use driver::Runtime;
 use driver::core::hashing::stable_hash;
 use driver::core::spec::Labels;
 use driver::core::{MemberInfo, MemberState, Time};
+use driver::layer::Layer;
+use driver::{Hub, Runtime};
 use futures_util::future::{Either, select};
 use tokio::sync::Notify;
 
 use super::keeper::label;
 use super::{DurableLayer, lock};
-use crate::machine::{Input, Runners, Vacating};
+use crate::machine::{Input, Policy, Runners, Vacating};
 use crate::record::RunnerId;
 
 const LOG: &str = "process_hub_durable::driver::leaving";
@@ -49,6 +51,53 @@ struct State {
     cuts: u64,
     /// Whether leaves interrupt the running attempts at once.
     is_hurried: bool,
+    /// See [`Runners::is_ending`].
+    is_ending: bool,
+}
+
+/// The start of a leave: until this value is dropped, its node begins no attempt, and cedes its shards.
+pub struct Stopping(DurableLayer);
+
+impl Stopping {
+    /// `None` if the hub has no activities on this node.
+    #[must_use]
+    pub fn begin(hub: &Hub) -> Option<Self> {
+        let node = DurableLayer::of(Layer::of(hub)).filter(DurableLayer::has_activities)?;
+        node.begin_leave();
+        Some(Self(node))
+    }
+
+    /// Waits for the running attempts, each for at most its activity's `TIMEOUT`.
+    pub async fn attempts_end(&self) {
+        let (node, began) = (&self.0, self.0.layer.now());
+        let longest = || {
+            let running: Vec<_> = node.state.host.permits().filter(|(_, taken, _)| *taken > 0).collect();
+            node.policies().filter(|it| running.iter().any(|(name, ..)| *name == it.name)).map(|it| it.timeout).max()
+        };
+        node.log_wait(longest().unwrap_or_default());
+        while node.layer.hub().is_alive() && Some(node.layer.now().since(began)) < longest() {
+            node.sleep(REVIEW_PAUSE).await;
+        }
+    }
+
+    /// The activity with the longest `TIMEOUT`, and the shortest deadline of a leave that interrupts none of its attempts.
+    #[must_use]
+    pub fn needed_deadline(hub: &Hub) -> Option<(&'static str, Duration)> {
+        let longest = *DurableLayer::of(Layer::of(hub))?.policies().max_by_key(|it| it.timeout)?;
+        Some((longest.name, (longest.timeout + SETTLE) * 3 / 2))
+    }
+}
+
+impl Drop for Stopping {
+    fn drop(&mut self) {
+        self.0.stay();
+    }
+}
+
+impl fmt::Debug for Stopping {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Stopping").field(self.0.layer.hub().id()).finish()
+    }
 }
 
 fn runner(MemberInfo { member, .. }: &MemberInfo) -> RunnerId {
@@ -58,6 +107,10 @@ fn runner(MemberInfo { member, .. }: &MemberInfo) -> RunnerId {
 impl DurableLayer {
     fn kinds_with_activities(&self) -> impl Iterator<Item = usize> {
         self.state.config.kinds.iter().enumerate().filter(|(_, kind)| !kind.activities.is_empty()).map(|(at, _)| at)
+    }
+
+    fn policies(&self) -> impl Iterator<Item = &Policy> {
+        self.state.config.kinds.iter().flat_map(|kind| &kind.activities)
     }
 
     pub(super) fn has_activities(&self) -> bool {
@@ -127,7 +180,8 @@ impl DurableLayer {
             let moving = state.movable.iter().filter(|(_, it)| !it.has_stalled(now));
             (moving.map(|(kind, _)| *kind).collect(), BTreeSet::new())
         };
-        let runners = Runners { me, alive: alive.map(runner).chain(me).collect(), stopping };
+        let runners =
+            Runners { me, alive: alive.map(runner).chain(me).collect(), stopping, is_ending: state.is_ending };
         state.ceded = ceded;
         if !self.state.host.has_runners(&runners) {
             self.input(Input::Runners(runners));
@@ -202,21 +256,29 @@ impl DurableLayer {
         margin.is_some_and(|margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0)
     }
 
-    /// Rule 77: a leave waits for the running attempts, and interrupts those that would outlast `until`.
-    pub(super) async fn finish_attempts(self, until: Time) {
+    fn begin_leave(&self) {
         lock(&self.state.leaving.state).leaves += 1;
         self.review_runners();
-        let (hub, now, attempts) = (self.layer.hub().id(), self.layer.now(), self.running_attempts());
-        let wait = until.since(now) - SETTLE.min(until.since(now) / 5);
-        if attempts > 0 {
-            tracing::info!(target: LOG, %hub, attempts, at_most = ?wait, "this node waits for its running activities before it leaves");
+    }
+
+    fn log_wait(&self, at_most: Duration) {
+        if let (hub, attempts @ 1..) = (self.layer.hub().id(), self.running_attempts()) {
+            tracing::info!(target: LOG, %hub, attempts, ?at_most, "this node waits for its running activities before it leaves");
         }
+    }
+
+    /// Rule 77: a leave waits for the running attempts, and interrupts those that would outlast `until`.
+    pub(super) async fn finish_attempts(self, until: Time) {
+        self.begin_leave();
+        let (hub, now) = (self.layer.hub().id(), self.layer.now());
+        let wait = until.since(now) - SETTLE.min(until.since(now) / 5);
+        self.log_wait(wait);
         let is_hurried = || lock(&self.state.leaving.state).is_hurried;
         let ended = pin!(self.attempts_end(now + wait));
         let hurried = pin!(self.until(is_hurried));
         let has_ended = matches!(select(ended, hurried).await, Either::Left((true, _)));
         if has_ended {
-            return;
+            return self.store_queues(until).await;
         }
         // The leave may yet be refused. Otherwise the attempts end with the node, as in a crash.
         if !is_hurried() && self.is_needed_for_quorum() {
@@ -230,6 +292,26 @@ impl DurableLayer {
         if let attempts @ 1.. = self.running_attempts() {
             tracing::warn!(target: LOG, %hub, attempts, "this node leaves before these results are stored, so their activities run again");
         }
+        self.store_queues(until).await;
+    }
+
+    /// Rule 76: waits until the children that are still queued here have written their records as due.
+    async fn store_queues(&self, until: Time) {
+        lock(&self.state.leaving.state).is_ending = true;
+        let (began, has_queue) = (self.layer.now(), self.state.host.permits().any(|(_, _, queued)| queued > 0));
+        self.review_runners();
+        while has_queue && self.layer.hub().is_alive() {
+            let children: usize = self.state.host.permits().map(|(_, taken, queued)| taken + queued).sum();
+            let until = if lock(&self.state.leaving.state).is_hurried { until.min(began + SETTLE) } else { until };
+            if children == 0 {
+                return;
+            } else if self.layer.now() >= until {
+                let hub = self.layer.hub().id();
+                tracing::warn!(target: LOG, %hub, children, "this node leaves with queued activities, which can wait for ten minutes");
+                return;
+            }
+            self.sleep(REVIEW_PAUSE).await;
+        }
     }
 
     pub(super) fn hurry(&self) {
@@ -238,7 +320,10 @@ impl DurableLayer {
     }
 
     pub(super) fn stay(&self) {
-        lock(&self.state.leaving.state).leaves -= 1;
+        let mut state = lock(&self.state.leaving.state);
+        state.leaves -= 1;
+        state.is_ending &= state.leaves > 0;
+        drop(state);
         self.review_runners();
     }
 

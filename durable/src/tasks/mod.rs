@@ -8,7 +8,7 @@ mod control;
 mod inbox;
 mod keeper;
 mod kinds;
-mod leaving;
+pub(crate) mod leaving;
 mod rare;
 mod reader;
 mod reindexing;

@@ -59,6 +59,32 @@ async fn the_last_node_stores_its_results_and_begins_no_retry() {
 }
 
 #[tokio::test]
+async fn the_last_node_leaves_its_queued_children_due() {
+    let dir = TempDir::new().unwrap();
+    let office = Office::open(&dir).await;
+    office.call("a", Step::NameSender).await;
+    office.hub.durables().change_limits("errand", |limits| limits.is_paused = true).await.unwrap();
+    // One queue spills to rows, and more children wait than there are permits.
+    for _ in 0..20 {
+        office.call("long", Step::Run(format!("fine {}", "x".repeat(20_000)))).await;
+    }
+    let ids = Vec::from_iter((0..40).map(|number| format!("c{number}")));
+    for id in &ids {
+        office.call(id, Step::Run("fine".into())).await;
+    }
+    office.node.leave(LONG).await.unwrap();
+    let soon_ms = std::time::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64 + 1_000;
+    let database = rusqlite::Connection::open(dir.path().join("store.db")).unwrap();
+    let due = "SELECT count(*) FROM process_hub_children WHERE space = 'shop/clerk' AND due <= ?";
+    assert_eq!((database.query_row(due, [soon_ms], |row| row.get(0)), office.attempts()), (Ok(41), vec![]));
+
+    let office = Office::open(&dir).await;
+    office.call("a", Step::NameSender).await;
+    office.hub.durables().change_limits("errand", |limits| limits.is_paused = false).await.unwrap();
+    until("all activities run", async || office.attempts().len() == 60).await;
+}
+
+#[tokio::test]
 async fn an_attempt_that_outlasts_the_leave_is_retried_on_another_node() {
     let dir = TempDir::new().unwrap();
     let first = Office::open(&dir).await;

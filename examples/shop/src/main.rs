@@ -78,8 +78,7 @@ async fn main() -> Result<()> {
     let _admin = Admin::new(node.clone()).token(&token).serve(operators)?;
     tokio::select! {
         served = axum::serve(listener, app) => Ok(served?),
-        // Two thirds of this are for running activities, which must cover their longest `TIMEOUT`.
-        left = leave_on_signal(&node).timeout(Duration::from_secs(48)) => Ok(left?),
+        left = leave_on_signal(&node) => Ok(left?),
     }
 }
 

@@ -20,6 +20,8 @@ const GRACE: Duration = Duration::from_secs(15);
 const LONGEST_BACKOFF: Duration = Duration::from_secs(300);
 /// The bounds of the pause after which a child looks again at an activity that cannot go on.
 const LOOK_AGAIN_MS: (u64, u64) = (5_000, 600_000);
+/// The pause on a node that ends. Without any, the child would keep waking until its shard stops.
+const LAST_LOOK_MS: u64 = 1_000;
 /// How often a child checks that the runner of an attempt is alive. Each check is a write.
 const CHECK_EVERY_MS: u64 = 5_000;
 
@@ -54,12 +56,12 @@ impl Claims {
     }
 
     fn take_permit(&mut self, name: &'static str, ready_ms: u64, step: &mut Step<'_>) -> Option<Permit> {
-        let permit = match self.granted.iter().position(|permit| permit.name() == name) {
+        let permit = match self.granted.iter().position(|permit| permit.allows(name)) {
             _ if step.is_stopping() => None,
             Some(at) => Some(self.granted.swap_remove(at)),
             None => step.permits_mut().take(name),
         };
-        if permit.is_none() {
+        if permit.is_none() && !step.shared.runners.is_ending {
             let most = step.shared.config.budget.children;
             step.permits_mut().queue(name, step.address, step.now.wall_ms, ready_ms, most);
         }
@@ -87,6 +89,11 @@ impl Claim {
 impl Step<'_> {
     pub(super) fn policy(&self, name: &str) -> Option<Policy> {
         self.kind().activities.iter().find(|policy| policy.name == name).copied()
+    }
+
+    /// Rule 76: a node that ends with queued activities makes them due by this time, for the next host's first scan.
+    fn last_look_ms(&self) -> Option<u64> {
+        self.shared.runners.is_ending.then_some(self.now.wall_ms + LAST_LOOK_MS)
     }
 
     /// Rule 76: a node that leaves or drains begins no attempt.
@@ -122,7 +129,9 @@ impl Child {
         if step.is_hosted && !is_unread && !(is_current && self.claims.granted.is_empty()) {
             draft.advance_activities(&mut self.claims, step);
         }
-        if !(step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {
+        // A leave waits for the permits, and so for the write that makes the record due.
+        let is_late = step.last_look_ms().is_some_and(|at_ms| draft.stored.due_ms > Some(at_ms)) && !draft.is_stored();
+        if !(is_late || step.is_hosted && draft.lacks_activities(step.now.wall_ms)) {
             self.claims.granted.drain(..).for_each(|permit| step.permits_mut().release(permit));
         }
     }
@@ -199,6 +208,9 @@ impl Draft {
                 }
                 None => {
                     pending.queue(wall_ms);
+                    if let Some(at_ms) = step.last_look_ms().filter(|at_ms| *at_ms < pending.retry.at_ms) {
+                        (pending.retry.at_ms, has_changed) = (at_ms, true);
+                    }
                     *running = usize::MAX;
                 }
             }

@@ -349,7 +349,8 @@ impl Scheduler {
         // takes only permits that no waiting child needs.
         let offers: Vec<_> = {
             let permits = cx.permits();
-            let is_stopping = |child: &Address| permits.runners.stopping.contains(&child.kind);
+            let ends_here = |child: &Address| permits.runners.is_ending && self.is_hosted(child.kind, child.shard);
+            let is_stopping = |child: &Address| permits.runners.stopping.contains(&child.kind) && !ends_here(child);
             permits
                 .offers()
                 .map(|(since_ms, child, name)| (since_ms, child.clone(), name, is_stopping(child)))

@@ -12,7 +12,8 @@ impl World {
         let cut_off = self.weather.cut_off.filter(|(_, until)| self.now < *until).map(|(node, _)| node);
         let is_seen = |other: &Boot| *other == boot || cut_off.is_none_or(|node| node != boot && node != *other);
         let stopping = (0..self.setting.config.kinds.len()).filter(|_| node.is_stopping).collect();
-        let runners = Runners { me: Some(boot), alive: self.nodes.keys().copied().filter(is_seen).collect(), stopping };
+        let alive = self.nodes.keys().copied().filter(is_seen).collect();
+        let runners = Runners { me: Some(boot), alive, stopping, is_ending: false };
         if !node.host.has_runners(&runners) {
             self.input(boot, Input::Runners(runners));
         }
