@@ -11,7 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use driver::{ChildId, NodeHandle};
-use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind};
+use process_hub_durable::{AlarmInfo, DurableError, DurableHub, Durables, ErrorKind, Selector};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -158,7 +158,8 @@ async fn ids_starting_with(
     after: Option<ChildId>,
     limit: usize,
 ) -> Result<Vec<ChildId>, ApiError> {
-    let prefix_id = (!prefix.is_empty()).then(|| child_id(prefix)).transpose()?;
+    let invalid = |problem| ApiError::worded(StatusCode::BAD_REQUEST, "bad_id", &problem);
+    let prefix_id = Selector::Prefix(prefix).first().map_err(invalid)?;
     let mut ids = Vec::new();
     // Look up the child whose id is exactly `prefix` separately, because `list` returns only the ids after a given id.
     if prefix_id > after {

@@ -11,7 +11,7 @@ use axum::response::sse::Event;
 use axum::routing::get;
 use driver::{EventId, NodeHandle, Subscription, Update};
 use futures_util::{Stream, StreamExt, stream};
-use process_hub_durable::{DurableError, Durables};
+use process_hub_durable::{AnyJson, DurableError, Durables};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -40,7 +40,7 @@ async fn of_child(
     // Check that the child exists, because a mistyped id would otherwise give a stream that stays empty.
     kind_of(&hub, &id, DEFAULT_CALL_TIMEOUT).await?;
     let subscription = hub.child(&id).raw().subscribe().await.map_err(|error| call_failed(&error))?;
-    streams.serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json::<Value>)).await
+    streams.serve(client, stream::iter([Update::Gap]).chain(subscription).map(as_json::<AnyJson>)).await
 }
 
 #[derive(Deserialize)]
@@ -58,7 +58,7 @@ async fn of_durable(
 ) -> Result<Response, ApiError> {
     let (Path((name, kind, id)), Query(resume)) = (path?, resume?);
     let (after, durables) = (resumes_after(&headers, resume.after.as_deref())?, durables(&node, &name)?);
-    streams.serve_events(client, durable_events::<Value>(&durables, &kind, &id, after).await.map_err(failed)?).await
+    streams.serve_events(client, durable_events::<AnyJson>(&durables, &kind, &id, after).await.map_err(failed)?).await
 }
 
 /// The event after which a stream resumes.

@@ -48,6 +48,8 @@
 #[macro_use]
 extern crate process_hub_core;
 
+#[cfg(feature = "json")]
+mod any_json;
 pub mod backup;
 #[cfg(feature = "cron")]
 mod cron;
@@ -69,6 +71,7 @@ pub mod release;
 mod requests;
 mod rows;
 mod sabotage;
+mod selector;
 #[doc(hidden)]
 pub mod simulation;
 mod status;
@@ -78,6 +81,9 @@ pub mod testing;
 mod turn;
 mod wire;
 
+#[cfg(feature = "json")]
+#[doc(hidden)]
+pub use any_json::AnyJson;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
     ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
@@ -92,6 +98,8 @@ pub use outgoing::Outgoing;
 pub use record::{AlarmInfo, PendingInfo, RecordInfo, SentMessage};
 pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, FailureKind, Limits, Rate, Results};
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
+#[doc(hidden)]
+pub use selector::Selector;
 pub use status::HttpStatus;
 pub use store::StateStore;
 pub use store::inbox::{InboxBacklog, InboxMessage};

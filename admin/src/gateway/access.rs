@@ -9,6 +9,7 @@ use axum::BoxError;
 use axum::http::StatusCode;
 use data_encoding::BASE64URL_NOPAD;
 use futures_util::future::BoxFuture;
+use process_hub_durable::Selector;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
 use tokio::sync::watch;
@@ -81,7 +82,7 @@ impl Grant {
     }
 
     /// Allows these verbs on the children of a kind whose id begins with `id_prefix`. End a prefix with a separator
-    /// that no name contains: `ann` also covers `anna:1`, and `ann:` does not.
+    /// that no name contains: `ann` also covers `anna:1`, and `ann:` does not. Any other prefix gets a warning in the log.
     ///
     /// [`Verb::Call`] covers every exposed call of the kind, and [`Verb::Query`] every query. If some of them are not
     /// for this principal, use [`Grant::allow_calls`] and [`Grant::allow_queries`] instead.
@@ -117,10 +118,16 @@ impl Grant {
     }
 
     fn with(mut self, kind: &str, ids: Ids<&str>, verb: Verb, name: Option<&str>) -> Self {
-        let ids = match ids {
-            Ids::Prefix(prefix) => Ids::Prefix(prefix.to_owned()),
-            Ids::One(id) => Ids::One(id.to_owned()),
+        static WARNINGS: Warnings = Warnings::new();
+        let (selector, ids) = match ids {
+            Ids::Prefix(prefix) => (Selector::Prefix(prefix), Ids::Prefix(prefix.to_owned())),
+            Ids::One(id) => (Selector::Id(id), Ids::One(id.to_owned())),
         };
+        // Only a warning, because `order` is a correct prefix for ids such as `order17`.
+        let problem = selector.first().err().or_else(|| selector.slip()).or_else(|| selector.open_end());
+        if let Some(problem) = problem.filter(|_| WARNINGS.is_due()) {
+            tracing::warn!(principal = &*self.principal, kind, problem, "a grant may cover the wrong children");
+        }
         self.allowed.push(Permission { kind: kind.to_owned(), ids, verb, name: name.map(str::to_owned) });
         self
     }

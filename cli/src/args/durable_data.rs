@@ -36,7 +36,10 @@ pub(crate) struct DurableErase {
     /// The children with exactly this id, in place of a prefix
     #[arg(long, value_name = "ID", conflicts_with = "prefix")]
     pub(crate) id: Option<String>,
-    /// Allow a prefix that ends with a letter or digit, although acme also covers acme2
+    /// Only the children of this kind. Repeat it for several kinds
+    #[arg(long, value_name = "KIND")]
+    pub(crate) kind: Vec<String>,
+    /// Take the prefix or id as it is, although acme also covers acme2, and no character is a wildcard
     #[arg(long)]
     pub(crate) force: bool,
     /// Erase the children. Otherwise they are only counted

@@ -2,18 +2,19 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use process_hub_durable::Selector;
 use serde_json::{Value, json};
 
 use super::follow::print_events;
 use super::http::segment;
 use super::{
     At, at, durable_data, durable_export, durable_messages, durable_retries, durable_search, given_json, if_served,
-    print_json,
+    print_json, selectors,
 };
 use crate::api::durable::{AdoptedRow, IdsRow, KeepKeysBody, KindsRow, MessagesRow, PendingRow, StoredRow};
 use crate::args::{DurableCommand, DurableId, DurableList, DurableRequest, RequestChoice};
 use crate::failure::{Failure, Outcome};
-use crate::output::{is_closed, line};
+use crate::output::{is_closed, line, warn};
 
 /// How long the node keeps trying an operation that has no timeout of its own.
 pub(super) const WAIT: Duration = Duration::from_secs(15);
@@ -22,6 +23,7 @@ const PAGE: usize = 1_000;
 const SHOWN: usize = 10;
 
 pub(crate) fn durable(command: &DurableCommand) -> Outcome {
+    selectors::check(command)?;
     match command {
         DurableCommand::Call { request, key } => ask(request, "call", key.as_deref()),
         DurableCommand::Query(request) => ask(request, "query", None),
@@ -31,15 +33,7 @@ pub(crate) fn durable(command: &DurableCommand) -> Outcome {
         DurableCommand::List(args) => list(args),
         DurableCommand::Search(args) => durable_search::search(args),
         DurableCommand::Reindex { kind, at: args } => durable_search::reindex(args, kind),
-        DurableCommand::Delete(child) => {
-            let answer: Value = at(&child.at)?.delete(&path(child), &json!({}), WAIT)?;
-            line(if child.at.client.json {
-                answer.to_string()
-            } else {
-                format!("{} {} is deleted", child.kind, child.id)
-            });
-            Ok(())
-        }
+        DurableCommand::Delete(child) => delete(child),
         DurableCommand::CallEach { each, message } => durable_data::change_each(each, Some(message.as_str())),
         DurableCommand::DeleteEach(each) => durable_data::change_each(each, None),
         DurableCommand::Erase(args) => durable_data::erase(args),
@@ -110,6 +104,26 @@ fn ask(request: &DurableRequest, verb: &str, key: Option<&str>) -> Outcome {
     Ok(())
 }
 
+fn delete(child: &DurableId) -> Outcome {
+    let (hub, DurableId { kind, id, .. }) = (at(&child.at)?, child);
+    let (answer, text) = match hub.get::<StoredRow>(&path(child)) {
+        Err(failure) if failure.code() == "no_record" => {
+            selectors::report_absent(kind, id)?;
+            (json!({"status": "ok"}), "0 deleted".to_owned())
+        }
+        // A record that cannot be read can still be deleted.
+        row => {
+            let answer = hub.delete(&path(child), &json!({}), WAIT)?;
+            if let Ok(count @ 1..) = row.map(|row| row.pending.len() as u64 + row.unlisted_pending.unwrap_or(0)) {
+                warn(format_args!("{kind} {id} had {count} pending activities and asks, which are dropped"));
+            }
+            (answer, format!("{kind} {id} is deleted"))
+        }
+    };
+    line(if child.at.client.json { answer.to_string() } else { text });
+    Ok(())
+}
+
 fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) -> Outcome {
     let (hub, path) = (at(&child.at)?, format!("{}/requests/{}", path(child), segment(request)));
     let (answer, verb): (Value, _) = match fails {
@@ -123,10 +137,13 @@ fn end_request(RequestChoice { child, request }: &RequestChoice, fails: bool) ->
 fn show(child: &DurableId) -> Outcome {
     let hub = at(&child.at)?;
     let row: StoredRow = hub.get(&path(child))?;
+    let is_null = row.state.is_null() && !row.deleted;
+    let outcome = if is_null { durable_data::check_state(&hub, child) } else { Ok(()) };
     if child.at.client.json {
-        return print_json(&row);
+        return print_json(&row).and(outcome);
     }
     match row.state_version {
+        Some(version) if outcome.is_err() => line(format_args!("state     not shown (version {version})")),
         Some(version) => line(format_args!("state     {} (version {version})", row.state)),
         None => line("state     deleted"),
     }
@@ -164,7 +181,7 @@ fn show(child: &DurableId) -> Outcome {
     row.events.iter().for_each(|it| line(format_args!("event     {} {}", it.number, it.event)));
     let StoredRow { bytes, keys, unsent, parked, .. } = row;
     line(format_args!("record    {bytes} bytes; keys: {keys}; unsent messages: {unsent}; parked: {parked}"));
-    Ok(())
+    outcome
 }
 
 /// Prints the ids of a durable kind, or the kinds if none is given, one per line as they arrive. With `--json`, each
@@ -181,6 +198,9 @@ fn list(args: &DurableList) -> Outcome {
     while left > 0 && !is_closed() {
         let from = durable_data::parameter("after", after.as_deref());
         let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{prefix}{from}", segment(kind), left.min(PAGE)))?;
+        if page.ids.is_empty() && after.is_none() {
+            return selectors::refuse_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
+        }
         page.ids.iter().for_each(print);
         left = if page.next.is_some() { left.saturating_sub(page.ids.len()) } else { 0 };
         after = page.next;

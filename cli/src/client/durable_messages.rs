@@ -10,7 +10,7 @@ use super::{At, at, print_json};
 use crate::api::durable::{MessageRow, MessagesRow, SendersRow};
 use crate::args::{HubArgs, MessageChoice};
 use crate::failure::{Failure, Outcome};
-use crate::output::{is_closed, line};
+use crate::output::{is_closed, line, warn};
 
 /// Prints the children of a kind that have unsent or parked messages, one per line as they arrive.
 pub(super) fn senders(args: &HubArgs, kind: &str) -> Outcome {
@@ -69,6 +69,9 @@ pub(super) fn settle(choice: &MessageChoice, redelivers: bool) -> Outcome {
     each(&hub, &path, |row| {
         // The node refuses to redeliver an ask, and gives the reason if the operator has named one.
         if row.ask && redelivers {
+            if choice.all && row.parked {
+                warn(format_args!("message {} is skipped, because a parked ask can only be dropped", row.number));
+            }
             return Ok(());
         }
         numbers.extend((choice.all && row.parked).then_some(row.number));

@@ -1,11 +1,11 @@
 //! `process-hub durable search` and `reindex`.
 
-use process_hub_durable::{IndexValue, Reindexed, SearchPage};
+use process_hub_durable::{IndexValue, Reindexed, SearchPage, Selector};
 use serde_json::json;
 
-use super::at;
 use super::durable::WAIT;
 use super::http::segment;
+use super::{At, at};
 use crate::args::{DurableSearch, HubArgs};
 use crate::failure::{Failure, Outcome};
 use crate::output::{is_closed, line, warn};
@@ -31,6 +31,9 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
         if page.is_partial && after.is_none() {
             warn("some children need a reindex, and may be missing");
         }
+        if page.hits.is_empty() && after.is_none() {
+            return explain_no_hit(&hub, &path, args);
+        }
         for hit in &page.hits {
             match args.at.client.json {
                 true => line(json!(hit)),
@@ -39,6 +42,28 @@ pub(super) fn search(args: &DurableSearch) -> Outcome {
         }
         left = if page.next.is_some() { left.saturating_sub(page.hits.len()) } else { 0 };
         after = page.next;
+    }
+    Ok(())
+}
+
+/// Looks for a slip in the name, the value's type or a prefix. Kinds do not declare their names, so the index is asked.
+fn explain_no_hit(hub: &At, path: &str, args: &DurableSearch) -> Outcome {
+    let DurableSearch { kind, name, .. } = args;
+    let has_values = |of_text: bool| {
+        let any = json!({"name": name, "prefix": of_text.then_some(""), "limit": 1, "partial": true});
+        hub.post::<SearchPage>(path, &any, WAIT).map(|page| !page.hits.is_empty())
+    };
+    let given = value(args.value.as_ref().or(args.from.as_ref()).or(args.to.as_ref()));
+    let is_text = given.is_none_or(|value| value.as_text().is_some());
+    if has_values(is_text)? {
+        let prefixes = args.prefix.iter().chain(&args.id_prefix);
+        prefixes.filter_map(|prefix| Selector::Prefix(prefix).slip()).for_each(warn);
+    } else if has_values(!is_text)? {
+        let (sort, remedy) =
+            if is_text { ("integers", "give a whole number") } else { ("texts", "write digits as '\"17\"'") };
+        return Err(Failure::failed(format!("the index of {kind} has only {sort} under `{name}`")).hint(remedy));
+    } else {
+        warn(format_args!("no {kind} has an indexed value `{name}`: check the name"));
     }
     Ok(())
 }

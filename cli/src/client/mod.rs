@@ -15,6 +15,7 @@ mod hints;
 pub(crate) mod http;
 mod named;
 mod ready;
+mod selectors;
 mod settings;
 mod start;
 mod steer;

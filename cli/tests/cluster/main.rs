@@ -51,6 +51,7 @@ mod releases;
 mod rolling;
 mod rolling_load;
 mod searching;
+mod selectors;
 mod settings;
 mod snapshots;
 mod steering;

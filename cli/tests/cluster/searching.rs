@@ -70,6 +70,15 @@ async fn commands_reindex_and_search_beyond_one_page() {
     assert!(durable("search score n --from -9 --partial").strip_prefix(q).unwrap().contains("may be missing"));
     assert_eq!(durable("reindex score"), "1101 indexed\n");
     assert_eq!(durable("search score n -7").lines().count(), 1_101);
+    for (slip, words) in [
+        ("m 17", "no score has an indexed value `m`"),
+        ("t 17", "only texts"),
+        ("n x", "only integers"),
+        ("n 17 --id-prefix q*", "no pattern"),
+    ] {
+        assert!(durable(&format!("search score {slip}")).contains(words), "{slip}");
+    }
+    assert_eq!(durable("search score n 18"), "");
     for condition in ["n 17", "t \"17\"", "t --prefix 1", "n --to 17 --descending --limit 1", "n --to 99 --id-prefix q"]
     {
         assert_eq!(durable(&format!("search score {condition}")), q, "{condition}");

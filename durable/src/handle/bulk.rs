@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
-use driver::{ChildId, layer};
+use driver::ChildId;
 use futures_util::future::join_all;
 use serde_json::{Map, Value};
 
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
+use crate::any_json;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
 use crate::record::rows::{Area, PREFIX, RowIndex};
@@ -38,7 +38,7 @@ fn skipped() -> Field {
 }
 
 fn decoded(name: &'static str, bytes: &[u8]) -> Field {
-    match layer::decode::<Value>(bytes) {
+    match any_json::decode(bytes) {
         Ok(value) => (name, value),
         Err(error) => failure(&format!("its {name} has no JSON form: {error}")),
     }
@@ -153,7 +153,8 @@ impl Durables {
     }
 
     /// Sends a message to all these children at once, or deletes them if there is no message. Each child remembers `key`,
-    /// so a repeat has no further effect. An id without a record is an error, and a deleted child is skipped.
+    /// so a repeat has no further effect. An id without a record is an error, and so is a call that is rolled back. A
+    /// deleted child is skipped.
     ///
     /// # Errors
     /// When the kind is unknown, the key or message is invalid, or the store fails. No child has then got the request.
@@ -177,16 +178,21 @@ impl Durables {
         let encoded = encoded.map_err(|problem| invalid(format!("the message does not fit: {problem}")))?;
         let request = message.map(|json| request_digest("", &encode_value(json)));
 
-        let (mut fields, mut requests) = (Vec::<Option<Field>>::new(), Vec::new());
+        // Each child's line so far, and whether the child gets a request.
+        let (mut lines, mut requests) = (Vec::<(Vec<Field>, bool)>::new(), Vec::new());
         for ids in ids.chunks(BATCH) {
             let bodies = node.bodies(kind, ids).await?;
             for (id, body) in ids.iter().zip(bodies) {
-                let field = match body {
-                    None => Some(failure(&format!("{kind} `{id}` has no record: correct the id"))),
-                    Some(body) if read_head(&body).is_ok_and(|head| head.state.is_none()) => Some(skipped()),
-                    Some(_) => None,
+                let (field, is_asked) = match body.map(|body| read_head(&body)) {
+                    None => (Some(failure(&format!("{kind} `{id}` has no record: correct the id"))), false),
+                    Some(Ok(head)) if head.state.is_none() => (Some(skipped()), false),
+                    Some(Ok(head)) if message.is_none() => {
+                        let pending = head.pending.len() as u64 + head.spilled.map_or(0, |spilled| spilled.requests);
+                        ((pending > 0).then(|| ("pending", pending.into())), true)
+                    }
+                    Some(_) => (None, true),
                 };
-                if field.is_none() {
+                if is_asked {
                     let ask = match encoded.clone() {
                         Some(message) => Ask::Call { name: Some(key), message, is_strict: true, request },
                         None => Ask::DeleteOnce(key),
@@ -196,18 +202,25 @@ impl Durables {
                     let extras = Extras { must_exist: message.is_some(), ..Extras::BRIEF };
                     requests.push(async move { node.request_with(&address, ask, timeout, extras).await });
                 }
-                fields.push(field);
+                lines.push(([("id", id.as_str().into())].into_iter().chain(field).collect(), is_asked));
             }
         }
-        let mut results = join_all(requests).await.into_iter();
-        let outcome = |result: Result<Bytes, DurableError>| match result {
-            Ok(_) if message.is_none() => ("deleted", Value::Bool(true)),
-            // The call has taken effect, so a reply without a JSON form is no failure.
-            Ok(reply) => ("reply", typed.reply_as_json(&reply).unwrap_or_default()),
-            Err(error) if error.kind() == ErrorKind::NotFound => skipped(),
-            Err(error) => failure(&error),
-        };
-        let fields = fields.into_iter().filter_map(|field| field.or_else(|| results.next().map(outcome)));
-        Ok(ids.iter().zip(fields).map(|(id, field)| line([("id", id.as_str().into()), field])).collect())
+        let results = join_all(requests).await;
+        for ((fields, _), result) in lines.iter_mut().filter(|(_, is_asked)| *is_asked).zip(results) {
+            match result {
+                Ok(_) if message.is_none() => fields.push(("deleted", true.into())),
+                Ok(reply) => {
+                    // A reply without a JSON form does not undo its call.
+                    let json = typed.reply_as_json(&reply).or_else(|_| any_json::decode(&reply)).unwrap_or_default();
+                    if typed.is_rolled_back(&reply) {
+                        fields.push(failure(&format!("the call was rolled back, with the reply {json}")));
+                    }
+                    fields.push(("reply", json));
+                }
+                Err(error) if error.kind() == ErrorKind::NotFound => fields.push(skipped()),
+                Err(error) => fields.push(failure(&error)),
+            }
+        }
+        Ok(lines.into_iter().map(|(fields, _)| line(fields)).collect())
     }
 }

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
-use super::prefixes::as_id;
 use super::requests::require_protocol_6;
 use crate::backup::INBOX;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::{Address, Page};
 use crate::record::rows::{PREFIX, event_key};
 use crate::record::{Record, erased_row};
+use crate::selector::Selector;
 use crate::store::ListPage;
 use crate::tasks::{DurableLayer, is_name};
 
@@ -31,7 +31,7 @@ pub struct Erasure {
     pub prefix: String,
     /// Selects only the child whose id is `prefix`, which may then end with any character.
     pub exact: bool,
-    /// Allows a prefix that ends with a letter or digit.
+    /// Allows a prefix that ends with a letter, a digit, `*` or `%`. No character is a wildcard.
     pub force: bool,
     /// Erases the children. Otherwise they are only counted.
     pub confirmed: bool,
@@ -46,14 +46,21 @@ impl Erasure {
         Self { prefix: prefix.into(), ..Self::default() }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn selector(&self) -> Selector<'_> {
+        if self.exact { Selector::Id(&self.prefix) } else { Selector::Prefix(&self.prefix) }
+    }
+
     fn check(&self) -> Result<(), DurableError> {
-        let prefix = &self.prefix;
-        let problem = match prefix.chars().next_back() {
-            None => "an empty prefix or id selects no child: name the children to erase".to_owned(),
-            Some(last) if last.is_alphanumeric() && !self.exact && !self.force => format!(
-                "the prefix `{prefix}` also covers ids such as `{prefix}2`: end it with the separator of your ids, or force it"
-            ),
-            Some(_) => return as_id(prefix).map(drop),
+        let selector = self.selector();
+        let problem = match (selector.first(), selector.open_end()) {
+            _ if self.prefix.is_empty() => {
+                "an empty prefix or id selects no child: name the children to erase".to_owned()
+            }
+            (Err(problem), _) => problem,
+            (Ok(_), Some(problem)) if !self.force => format!("{problem}, or force it"),
+            (Ok(_), _) => return Ok(()),
         };
         Err(DurableError::new(ErrorKind::Invalid, problem))
     }

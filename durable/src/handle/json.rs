@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use driver::layer::{self, Position};
+use driver::layer::Position;
 use serde_json::Value;
 
 use super::Durables;
 use super::calling::{Ask, TIMEOUT};
+use crate::any_json;
 use crate::error::{DurableError, ErrorKind};
 use crate::record::{RecordInfo, encode_value, request_digest};
 
@@ -64,7 +65,7 @@ impl Durables {
     /// The same as for `Durables::info`.
     pub async fn show(&self, kind: &str, id: &str) -> Result<Option<(RecordInfo, Option<Value>)>, DurableError> {
         let record = self.listed_record(kind, id).await?;
-        Ok(record.map(|record| (record.info(), record.state.and_then(|state| layer::decode(&state.bytes).ok()))))
+        Ok(record.map(|record| (record.info(), record.state.and_then(|state| any_json::decode(&state.bytes).ok()))))
     }
 
     /// The last `limit` stored events of a child with their numbers, the oldest first. Only a kind with
@@ -84,7 +85,7 @@ impl Durables {
             if events.is_empty() {
                 break;
             }
-            let values = events.iter().map(|event| layer::decode(event).unwrap_or_default());
+            let values = events.iter().map(|event| any_json::decode(event).unwrap_or_default());
             found.extend((before.number + 1..=head.number).zip(values));
             after = before.plus(events.len());
         }

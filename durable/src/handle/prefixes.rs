@@ -5,17 +5,12 @@ use driver::ChildId;
 
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::space;
+use crate::selector::Selector;
 use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore};
 use crate::tasks::{DurableLayer, one_each};
 
 /// How many ids one page has at most.
 const PAGE: usize = 1_024;
-
-/// The id that equals a prefix. `None` for an empty prefix.
-pub(super) fn as_id(prefix: &str) -> Result<Option<ChildId>, DurableError> {
-    let invalid = |error| DurableError::new(ErrorKind::Invalid, format!("the prefix is invalid, because {error}"));
-    (!prefix.is_empty()).then(|| ChildId::new(prefix)).transpose().map_err(invalid)
-}
 
 impl DurableLayer {
     /// The next ids of a kind that begin with `prefix`. The first may be the prefix itself, which need not have a record.
@@ -26,7 +21,8 @@ impl DurableLayer {
         after: Option<&ChildId>,
         with_deleted: bool,
     ) -> Result<ListPage, DurableError> {
-        let first = as_id(prefix)?.filter(|exact| Some(exact) > after);
+        let invalid = |problem| DurableError::new(ErrorKind::Invalid, problem);
+        let first = Selector::Prefix(prefix).first().map_err(invalid)?.filter(|exact| Some(exact) > after);
         let (space, after) = (space(self.layer.hub().id().as_str(), kind), first.as_ref().or(after).cloned());
         let listing = Listing { space, after, limit: PAGE, with_deleted };
         let ListPage { ids, next } = self.ask_store(self.state.store.list_page(&listing)).await?;

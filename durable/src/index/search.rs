@@ -11,6 +11,7 @@ use super::IndexValue::{self, Integer, Text};
 use super::{LONGEST_TEXT, check_name};
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Config;
+use crate::selector::Selector;
 use crate::store::{IndexPage, IndexRead};
 
 const DEFAULT_PAGE: usize = 100;
@@ -119,9 +120,7 @@ impl Search {
     /// The request to the store. It asks for one more child than the page holds, to learn whether another follows.
     pub(crate) fn read(&self, space: SmolStr, version: u32) -> Result<IndexRead, String> {
         check_name(&self.name)?;
-        if !self.id_prefix.is_empty() {
-            ChildId::new(&self.id_prefix).map_err(|error| format!("`id_prefix` is invalid: {error}"))?;
-        }
+        Selector::Prefix(&self.id_prefix).first().map_err(|problem| format!("in `id_prefix`, {problem}"))?;
         let limit = self.limit.unwrap_or(DEFAULT_PAGE);
         if !(1..=LONGEST_PAGE).contains(&limit) {
             return Err(format!("a page cannot have {limit} children: ask for 1 to {LONGEST_PAGE}"));

@@ -140,7 +140,7 @@ impl SentMessage {
     #[cfg(feature = "json")]
     #[must_use]
     pub fn json(&self) -> Option<serde_json::Value> {
-        layer::decode(&self.message).ok()
+        crate::any_json::decode(&self.message).ok()
     }
 }
 

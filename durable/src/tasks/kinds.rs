@@ -65,6 +65,8 @@ pub(crate) trait AnyKind: Send + Sync {
     fn encode_json(&self, json: &Value, is_query: bool) -> Result<Bytes, String>;
     #[cfg(feature = "json")]
     fn reply_as_json(&self, reply: &[u8]) -> Result<Value, String>;
+    #[cfg(feature = "json")]
+    fn is_rolled_back(&self, reply: &[u8]) -> bool;
 }
 
 pub(crate) struct Typed<D>(pub(crate) PhantomData<fn() -> D>);
@@ -181,6 +183,11 @@ impl<D: Durable> AnyKind for Typed<D> {
                 .map_err(|error| error.to_string())
         }
         if is_query { convert::<D::Query>(json) } else { convert::<D::Message>(json) }
+    }
+
+    #[cfg(feature = "json")]
+    fn is_rolled_back(&self, reply: &[u8]) -> bool {
+        layer::decode(reply).is_ok_and(|reply| D::rolls_back(&reply))
     }
 
     #[cfg(feature = "json")]

@@ -18,7 +18,7 @@ use crate::client::http::segment;
 use crate::client::{at, given_json};
 use crate::failure::{Failure, Outcome};
 use crate::input;
-use crate::output::line;
+use crate::output::{line, warn};
 
 /// The result for one child. A reply stays unparsed, since it is only printed.
 #[derive(Deserialize)]
@@ -27,6 +27,7 @@ struct Changed {
     reply: Option<Box<RawValue>>,
     skipped: Option<String>,
     error: Option<String>,
+    pending: Option<u64>,
 }
 
 fn no_copy(error: io::Error) -> Failure {
@@ -60,6 +61,9 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
         body["message"] = given_json("the message", message)?;
     }
     let (copy, total) = checked_copy(&args.ids_from)?;
+    if total == 0 {
+        warn(format_args!("{} has no id: check the command that has made the list", input::name(&args.ids_from)));
+    }
     let (route, unreplied) = if message.is_some() { ("call-each", "null") } else { ("delete-each", "deleted") };
     let (hub, route) = (at(&args.at)?, format!("/{route}/{}", segment(&args.kind)));
     let (mut ids, mut progress) = (BufReader::new(copy).lines(), Progress::new());
@@ -77,8 +81,11 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
             _ => failure.after(format_args!("{done} of {total} are done")).hint(again),
         })?;
         for result in &page.lines {
-            let Changed { id, reply, skipped: reason, error } =
+            let Changed { id, reply, skipped: reason, error, pending } =
                 serde_json::from_str(result.get()).map_err(Failure::failed)?;
+            if let (Some(count), None) = (pending, &error) {
+                warn(format_args!("{} {id} had {count} pending activities and asks", args.kind));
+            }
             let (count, text) = match (error, reason) {
                 (Some(error), _) => (&mut failed, format!("error: {error}")),
                 (None, Some(reason)) => (&mut skipped, format!("skipped: {reason}")),
@@ -95,7 +102,7 @@ pub(in crate::client) fn change_each(args: &DurableEach, message: Option<&str>) 
                 return Ok(());
             }
             (true, _) => {
-                let hint = format!("mend the causes, and {again}; a handler that has failed runs only under a new key");
+                let hint = format!("mend the causes, and {again}; a failed or rolled-back call needs a new key");
                 return Err(Failure::failed(counts).hint(hint));
             }
         }

@@ -1,5 +1,6 @@
 //! `process-hub durable erase`. It counts the children, and then passes over all kinds until a pass finds none.
 
+use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::api::durable::KindsRow;
 use crate::args::DurableErase;
 use crate::client::durable::{WAIT, kinds};
 use crate::client::http::segment;
-use crate::client::{At, at};
+use crate::client::{At, at, selectors};
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
 
@@ -126,19 +127,41 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
     let mut erasure = Erasure::under(args.id.as_ref().or(args.prefix.as_ref()).cloned().unwrap_or_default());
     (erasure.exact, erasure.force) = (args.id.is_some(), args.force);
     let hub = at(&args.at)?;
-    let (mut own, all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
+    let (mut own, mut all) = (kinds(&hub)?, hub.get::<KindsRow>("/archive")?.kinds);
     own.push(INBOX.to_owned());
+    if let Some(kind) = args.kind.iter().find(|kind| !all.contains(kind) && !own.contains(kind)) {
+        return Err(
+            Failure::failed(format!("the hub has no kind `{kind}`")).hint(format!("the kinds are {}", all.join(", ")))
+        );
+    }
+    for kinds in [&mut own, &mut all] {
+        kinds.retain(|kind| args.kind.is_empty() || args.kind.contains(kind));
+    }
     let mut eraser = Eraser { hub, erasure, progress: Progress::new(), is_json: args.at.client.json };
-    let (mut has_own, mut foreign) = (false, Vec::new());
+    let (mut matching, mut foreign) = (Vec::new(), Vec::new());
     for kind in &all {
         let mut found = Found::default();
         eraser.pass(kind, "counting", &mut found)?;
         eraser.show(kind, &found.sum);
         match !found.is_empty() {
-            true if own.contains(kind) => has_own = true,
+            true if own.contains(kind) => matching.push(kind.as_str()),
             true => foreign.push(kind.as_str()),
             false => {}
         }
+    }
+    let (has_own, selector) = (!matching.is_empty(), eraser.erasure.selector());
+    if !has_own && foreign.is_empty() && !args.force {
+        selectors::refuse_slip(selector)?;
+        warn(format_args!("no child with {selector} has data"));
+    }
+    if args.id.is_some() && matching.len() > 1 && args.kind.is_empty() && !args.force {
+        let problem = format!("{selector} has children of several kinds ({})", matching.join(", "));
+        let remedy = "choose with --kind, or give --force for all";
+        // Scripts rely on `--id` to cover all kinds.
+        if args.yes && io::stdin().is_terminal() {
+            return Err(Failure::usage(format!("{problem}, so nothing was erased")).hint(remedy));
+        }
+        warn(format_args!("{problem}: {remedy}"));
     }
     if has_own && !args.yes {
         return Err(Failure::usage("nothing was erased").hint("add --yes to erase these children for good"));

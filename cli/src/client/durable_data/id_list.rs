@@ -12,7 +12,16 @@ const LONGEST_LINE: u64 = 16 << 20;
 
 #[derive(Deserialize)]
 struct WithId {
-    id: String,
+    id: Id,
+}
+
+/// A database prints a numeric column without quotes.
+#[derive(Deserialize)]
+#[serde(untagged, expecting = "expected a string, or an integer of 64 bits")]
+enum Id {
+    Text(String),
+    Signed(i64),
+    Unsigned(u64),
 }
 
 /// The ids of a list. An error has the number of its line.
@@ -66,7 +75,11 @@ impl<R: BufRead> Iterator for IdList<R> {
 fn json_id(text: &str) -> Result<String, String> {
     let id = match text.starts_with('"') {
         true => serde_json::from_str::<String>(text),
-        false => serde_json::from_str::<WithId>(text).map(|object| object.id),
+        false => serde_json::from_str::<WithId>(text).map(|object| match object.id {
+            Id::Text(text) => text,
+            Id::Signed(number) => number.to_string(),
+            Id::Unsigned(number) => number.to_string(),
+        }),
     };
     id.map_err(|error| {
         let (column, text) = (error.column(), error.to_string());

@@ -11,15 +11,17 @@ use std::time::{Duration, Instant};
 
 pub(super) use each::change_each;
 pub(super) use erase::erase;
+use process_hub_durable::Selector;
+use serde::Deserialize;
 use serde_json::json;
 use serde_json::value::RawValue;
 
 use super::durable::path;
 use super::http::segment;
-use super::{At, at};
+use super::{At, at, selectors};
 use crate::api::durable::LinesRow;
 use crate::args::{DurableId, DurableList};
-use crate::failure::Outcome;
+use crate::failure::{Failure, Outcome};
 use crate::output::{complain, is_closed, is_json, line, warn};
 
 const PROGRESS_EVERY: Duration = Duration::from_secs(2);
@@ -50,16 +52,40 @@ pub(super) fn parameter(name: &str, value: Option<&str>) -> String {
     value.map(|value| format!("&{name}={}", segment(value))).unwrap_or_default()
 }
 
+/// The error that a line has in place of its value.
+fn error_in(entry: &RawValue) -> Option<String> {
+    #[derive(Deserialize)]
+    struct Failed {
+        error: String,
+    }
+    serde_json::from_str(entry.get()).ok().map(|Failed { error }| error)
+}
+
+/// Fails if a child's state cannot be shown. Only a listing tells such a state from one that is null.
+pub(super) fn check_state(hub: &At, DurableId { kind, id, .. }: &DurableId) -> Outcome {
+    let route = format!("/durable/{}?states=true&limit=1&prefix={}", segment(kind), segment(id));
+    let error = hub.get::<LinesRow<Box<RawValue>>>(&route).ok().and_then(|page| error_in(page.lines.first()?));
+    error
+        .map_or(Ok(()), |error| Err(Failure::failed(format!("{kind} `{id}`: {error}")).hint("query the child instead")))
+}
+
 /// Prints up to `limit` lines of a route's pages, as the node has written them. Returns their number.
 fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -> Outcome<usize> {
-    let mut count = 0;
+    let (mut count, mut failed) = (0, 0);
     while count < limit && !is_closed() {
         let page: LinesRow<Box<RawValue>> = hub.get(&format!("{route}{}", parameter("after", after.as_deref())))?;
-        page.lines.iter().take(limit - count).for_each(|entry| line(entry.get()));
-        (count, after) = (count + page.lines.len(), page.next);
+        for entry in page.lines.iter().take(limit - count) {
+            line(entry.get());
+            (count, failed) = (count + 1, failed + usize::from(error_in(entry).is_some()));
+        }
+        after = page.next;
         if after.is_none() {
             break;
         }
+    }
+    if failed > 0 {
+        return Err(Failure::failed(format!("{failed} of {count} values cannot be shown"))
+            .hint("see the lines that have an `error`"));
     }
     Ok(count)
 }
@@ -67,7 +93,10 @@ fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -
 pub(super) fn states(hub: &At, kind: &str, args: &DurableList) -> Outcome {
     let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
     let route = format!("/durable/{}?states=true&limit={}{prefix}", segment(kind), limit.min(10_000));
-    print_pages(hub, &route, args.after.clone(), limit).map(drop)
+    match (print_pages(hub, &route, args.after.clone(), limit)?, &args.prefix) {
+        (0, Some(prefix)) if limit > 0 && args.after.is_none() => selectors::refuse_slip(Selector::Prefix(prefix)),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn rows(child: &DurableId, name: Option<&str>, limit: Option<usize>) -> Outcome {

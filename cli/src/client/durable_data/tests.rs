@@ -31,7 +31,7 @@ fn a_bad_line_is_named() {
         (b"a\n\"b\"\n", 2, "mixes"),
         (b"a  {\"n\":1}\n", 1, "--json"),
         (b"[\"a\",\"b\"]", 1, "array"),
-        (b"{\"id\":7}", 1, "expected a string"),
+        (b"{\"id\":7.5}", 1, "expected a string"),
         (b"{\"name\":\"a\"}", 1, "missing field `id`"),
         (b"\"a\"\n\"b", 2, "column 2"),
     ];

@@ -73,4 +73,6 @@ async fn a_node_serves_tls_and_rereads_its_tokens_and_its_certificate() {
     let warning = node.logs(&["WARN", "TLS handshake"]);
     assert!(warning.contains("from=127.0.0.1:") && warning.contains("corrupt message"), "{warning}");
     assert_eq!(node.log().iter().filter(|line| line.contains("WARN") && line.contains("TLS handshake")).count(), 1);
+    fs::write(&path, file("new").replace("ann:", "ann")).unwrap();
+    node.logs(&["WARN", "the prefix `ann` also covers"]);
 }
