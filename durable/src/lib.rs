@@ -48,6 +48,8 @@
 #[macro_use]
 extern crate process_hub_core;
 
+#[cfg(feature = "json")]
+mod any_json;
 pub mod backup;
 #[cfg(feature = "cron")]
 mod cron;
@@ -70,6 +72,7 @@ mod requests;
 mod rewrite;
 mod rows;
 mod sabotage;
+mod selector;
 #[doc(hidden)]
 pub mod simulation;
 mod status;
@@ -79,6 +82,9 @@ pub mod testing;
 mod turn;
 mod wire;
 
+#[cfg(feature = "json")]
+#[doc(hidden)]
+pub use any_json::AnyJson;
 pub use error::{DurableError, ErrorKind};
 pub use handle::{
     ActivityInfo, DurableBuilder, DurableHub, DurableRef, Durables, Erasure, ErasurePage, ExportPage, Imported,
@@ -95,12 +101,16 @@ pub use requests::{Activity, ActivityError, Attempt, FailedAttempt, Failure, Fai
 #[doc(hidden)]
 pub use rewrite::Distortion;
 pub use rows::{Log, LogRef, Map, MapKey, MapRef, Rows};
+#[doc(hidden)]
+pub use selector::Selector;
 pub use status::HttpStatus;
 pub use store::StateStore;
 pub use store::inbox::{InboxBacklog, InboxMessage};
 #[doc(hidden)]
 pub use tasks::Workload;
 pub use tasks::is_shard;
+#[doc(hidden)]
+pub use tasks::leaving::Stopping;
 pub use turn::Turn;
 
 /// The items that most programs need, beside those of `process_hub::prelude`.

@@ -52,6 +52,7 @@ mod releases;
 mod rolling;
 mod rolling_load;
 mod searching;
+mod selectors;
 mod settings;
 mod slips;
 mod snapshots;

@@ -9,7 +9,7 @@ mod inbox;
 mod inbox_health;
 mod keeper;
 mod kinds;
-mod leaving;
+pub(crate) mod leaving;
 mod moving;
 mod rare;
 mod reader;
