@@ -57,6 +57,7 @@ mod settings;
 mod slips;
 mod snapshots;
 mod steering;
+mod store_slips;
 mod strategies;
 mod tls;
 mod traces;
