@@ -89,7 +89,7 @@ async fn a_failed_measurement_of_bloat_is_reported() {
     sql(&url, "CREATE ROLE node LOGIN PASSWORD 'only-for-tests'; GRANT ALL ON ALL TABLES IN SCHEMA public TO node");
     sql(&url, "REVOKE SELECT ON pg_prepared_xacts FROM PUBLIC");
     let node = url.replacen("test:", "node:", 1);
-    until("the failure is named", async || bloat(&node).await.contains("cannot be checked for bloat")).await;
+    until("the failure is named", async || super::standby::risks(&node).await.contains("store_unchecked")).await;
 }
 
 fn leave_dead_rows(url: &str, count: u32, bytes: u32) {

@@ -84,7 +84,7 @@ async fn a_missing_standby_is_named_and_leaves_no_commit_waiting() {
     assert_eq!(waiting(), "0");
 }
 
-async fn risks(url: &str) -> String {
+pub(super) async fn risks(url: &str) -> String {
     let store = Postgres::new(url).unwrap();
     store.open("shop", StoreId(1)).await.unwrap();
     Vec::from_iter(store.risks().into_iter().map(|risk| risk.check)).join(" ")
