@@ -20,6 +20,10 @@ pub(super) fn next_attempt(mut retry: Schedule, wall_ms: u64) -> Schedule {
 
 /// Whether a refusal parks a message of this age. A first attempt never does.
 pub(super) fn refusal_parks(receiver: Option<&KindConfig>, earlier_attempts: u32, age_ms: u64) -> bool {
+    earlier_attempts > 0 && is_too_old(receiver, age_ms)
+}
+
+pub(super) fn is_too_old(receiver: Option<&KindConfig>, age_ms: u64) -> bool {
     let blocks = receiver.is_some_and(|kind| kind.attempts.is_none());
-    earlier_attempts > 0 && age_ms >= millis(if blocks { LONGEST_WAIT } else { REFUSED_FOR })
+    age_ms >= millis(if blocks { LONGEST_WAIT } else { REFUSED_FOR })
 }

@@ -188,7 +188,8 @@ impl Relay {
             Fate::Undecodable(text) => {
                 retry = parking::next_attempt(Schedule { at_ms: 0, attempts: message.attempts }, now.wall_ms);
                 let age_ms = now.wall_ms.saturating_sub(message.sent_ms);
-                (parking::refusal_parks(self.config.kinds.get(kind), message.attempts, age_ms), text)
+                // A second attempt would meet the same decoder, and a long backlog would pause at each message.
+                (parking::is_too_old(self.config.kinds.get(kind), age_ms), text)
             }
             Fate::Refused(Refusal { text, .. }) if is_rejected => (true, text),
             Fate::Refused(Refusal { why: Why::BadMessage, text }) => {

@@ -29,7 +29,6 @@ const SURVEY_EVERY: Duration = Duration::from_secs(15);
 const REPORT_LASTS: Duration = Duration::from_secs(30);
 /// A message that has waited for this long is reported.
 const OVERDUE_MS: u64 = 120_000;
-#[cfg_attr(not(feature = "json"), allow(dead_code))]
 const IS_RESULT: &str = "the inbox takes no result of an activity or an ask: send a call instead";
 
 #[derive(Clone)]
@@ -170,6 +169,7 @@ impl Relaying {
             let decoded = decoded.await.unwrap_or_else(|error| Err(error.to_string()));
             messages.push(match (decoded, ChildId::new(&message.id)) {
                 (_, Err(error)) => Err(Fate::Invalid(format!("its id is invalid: {error}"))),
+                (Err(text), _) if text == IS_RESULT => Err(Fate::Invalid(text)),
                 (Err(text), _) => Err(Fate::Undecodable(format!("it cannot be decoded: {text}"))),
                 (Ok(bytes), Ok(id)) => Ok((id, bytes)),
             });
@@ -207,7 +207,9 @@ impl Relaying {
         fates.extend(decoded.get(fates.len()).cloned().and_then(Result::err));
         if lock(&self.relay).begins_count(node.layer.now(), &fates) {
             let backlog = node.ask_store(node.inbox().ok()?.backlog(node.layer.hub().id().as_str())).await;
-            lock(&self.relay).counted(node.layer.now(), &backlog.unwrap_or_default());
+            if let Ok(backlog) = backlog {
+                lock(&self.relay).counted(node.layer.now(), &backlog);
+            }
         }
         let failure = lock(&self.relay).judge(node.now(), kind, round, &fates);
         if let Some(failure) = failure

@@ -97,7 +97,7 @@ fn an_undecodable_message_waits_as_long_as_a_message_from_a_child() {
     const DAY: u64 = 24 * 60;
     let fates = [Fate::Undecodable(String::new())];
     for (kind, attempts, minutes, parks) in
-        [(0, 20, 59, false), (0, 20, 60, true), (0, 0, DAY, false), (1, 20, 14 * DAY, false), (1, 20, 15 * DAY, true)]
+        [(0, 20, 59, false), (0, 20, 60, true), (0, 0, DAY, true), (1, 20, 14 * DAY, false), (1, 20, 15 * DAY, true)]
     {
         let (now, message) = (Now { wall_ms: minutes * 60_000, ..NOW }, InboxMessage { attempts, ..<_>::default() });
         let change = relay(9).judge(now, kind, &[message], &fates).unwrap();
