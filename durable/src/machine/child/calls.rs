@@ -210,6 +210,13 @@ impl Child {
         match (call.sender(), outcome) {
             (Some(_), Outcome::Reply(reply)) if call.is_ask() => self.ask_applied(call, reply, step),
             (Some(_), Outcome::Reply(_)) => self.message_applied(call, step),
+            // The sender has moved to an older node since the rejection was stored.
+            (Some(_), Outcome::Failed(text))
+                if is_rejection(&text) && call.batch.as_ref().is_some_and(|it| !it.knows_rejections && !it.is_ask) =>
+            {
+                step.note(super::rejecting::dropped_for_old_sender(&text));
+                self.message_applied(call, step);
+            }
             (Some(_), Outcome::Failed(text)) => self.end_delivery(call, Some((Stop::Failed, text)), step),
             (None, outcome) => self.hold(call, Answer::Done(outcome), Needs::Write, step),
         }

@@ -14,6 +14,10 @@ pub(super) fn allowance(step: &Step<'_>) -> usize {
     step.sizes().record / 8
 }
 
+pub(super) fn dropped_for_old_sender(error: &str) -> Note {
+    Note::Dropped(format!("the sender cannot park before all nodes are upgraded: {error}"))
+}
+
 impl Child {
     /// The receiver's side.
     pub(super) fn reject(&mut self, call: Call, reply: &str, step: &mut Step<'_>) {
@@ -27,7 +31,7 @@ impl Child {
             Outcome::Failed(error)
         } else {
             // An older sender would run `undelivered` without the kind's consent, or would retry for ever.
-            step.note(Note::Dropped(format!("the sender cannot park before all nodes are upgraded: {error}")));
+            step.note(dropped_for_old_sender(&error));
             Outcome::Reply(Bytes::new())
         };
         self.take_turn(call, &key, Turn::default(), outcome, step);
