@@ -190,9 +190,11 @@ impl Watch {
     /// Ends the wait that an input answers. The input's hub must be open.
     pub(crate) fn input(&mut self, input: &Input) {
         let key = match input {
-            Input::Link(LinkEvent::Up { dialled: Some(addr), .. } | LinkEvent::Failed { addr, .. }) => {
-                (Awaited::Dial, Subject::Addr(addr.clone()))
-            }
+            Input::Link(
+                LinkEvent::Up { dialled: Some(addr), .. }
+                | LinkEvent::Failed { addr, .. }
+                | LinkEvent::Unanswered { addr },
+            ) => (Awaited::Dial, Subject::Addr(addr.clone())),
             Input::Load { hub, .. } => (Awaited::SampleLoad, Subject::Hub(hub.clone())),
             Input::HandlerLimits { hub, starts, moves } => {
                 self.limits.insert(hub.clone(), (*starts, *moves));

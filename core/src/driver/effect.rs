@@ -36,7 +36,8 @@ pub enum Effect {
         /// The message.
         message: Packet,
     },
-    /// Try once to open a link. Answered by [`crate::driver::LinkEvent::Up`] or [`crate::driver::LinkEvent::Failed`].
+    /// Try once to open a link. Answered by [`crate::driver::LinkEvent::Up`], [`crate::driver::LinkEvent::Failed`] or
+    /// [`crate::driver::LinkEvent::Unanswered`].
     Dial {
         /// The address.
         addr: Addr,
