@@ -34,6 +34,7 @@ pub(crate) fn routes(streams: Streams) -> Router<NodeHandle> {
     Router::new()
         .route("/v1/hubs/{hub}/maintenance", get(maintenance).post(begin).delete(end))
         .route("/v1/hubs/{hub}/maintenance/hold", post(hold))
+        .route("/v1/hubs/{hub}/maintenance/finish-attempts", post(finish_attempts))
         .route("/v1/hubs/{hub}/snapshot", get(crate::snapshot::snapshot).layer(Extension(streams)))
         .route("/v1/hubs/{hub}/retire/{kind}", post(retire))
         .route("/v1/hubs/{hub}/archive", get(kinds).post(add_settings))
@@ -74,6 +75,10 @@ impl From<Maintenance> for Reason {
 
 async fn maintenance(State(node): State<NodeHandle>, path: HubPath) -> Answer<MaintenanceRow> {
     Ok(Json(MaintenanceRow { reason: durables(&node, &path?.0)?.maintenance().map(Reason::from) }))
+}
+
+async fn finish_attempts(State(node): State<NodeHandle>, path: HubPath, _: Sent<Value>) -> Answer<Value> {
+    durables(&node, &path?.0)?.finish_attempts().await.map(ok).map_err(failed)
 }
 
 async fn begin(State(node): State<NodeHandle>, path: HubPath, body: Sent<BeginBody>) -> Answer<PauseRow> {

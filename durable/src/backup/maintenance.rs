@@ -72,15 +72,28 @@ impl Durables {
         lock(&self.node()?.state.health).maintenance
     }
 
+    /// Prepares a move: keeps all nodes from beginning attempts of activities for 30 s, and waits for the running ones.
+    ///
+    /// # Errors
+    /// When the store fails. [`ErrorKind::Overloaded`] if attempts still run after 15 s: repeat the call at once.
+    pub async fn finish_attempts(&self) -> Result<(), DurableError> {
+        let node = self.open_node()?;
+        require_own_store(node)?;
+        if node.has_activities() || declared_kinds(node).len() > node.state.names.len() {
+            node.finish_attempts_for_move().await?;
+        }
+        Ok(())
+    }
+
     /// Makes all nodes stop their shards and stand-ins, and waits for that. Calls then wait, and fail with
     /// [`ErrorKind::Maintenance`] at their deadline. Alarms and messages stay pending.
     ///
     /// Whatever the `purpose`, it begins as [`Maintenance::Backup`], unless the hub is in a lasting maintenance already.
-    /// An earlier holder loses its token. For [`Maintenance::Moved`], the running attempts of activities finish first.
+    /// An earlier holder loses its token. For [`Maintenance::Moved`], running attempts get 15 s to finish.
+    /// [`Durables::finish_attempts`] can wait for longer.
     ///
     /// # Errors
     /// When the store fails, a node is too old or keeps hosting, or a restore is unfinished and `purpose` is not another.
-    /// [`ErrorKind::Overloaded`] if attempts still run after 15 s: repeat the call at once.
     pub async fn begin_maintenance(&self, purpose: Maintenance) -> Result<Pause, DurableError> {
         let node = self.open_node()?;
         if purpose != Maintenance::Restore {
@@ -88,9 +101,13 @@ impl Durables {
         }
         node.keep_control_if_joined().await;
         require_upgraded(node).await?;
-        let may_have_attempts = || node.has_activities() || declared_kinds(node).len() > node.state.names.len();
-        if purpose == Maintenance::Moved && may_have_attempts() {
-            node.finish_attempts_for_move().await?;
+        if purpose == Maintenance::Moved {
+            match self.finish_attempts().await {
+                Err(error) if error.kind() == ErrorKind::Overloaded => {
+                    tracing::warn!(hub = %node.layer.hub().id(), "the move begins while activities run, so they may run again");
+                }
+                finished => finished?,
+            }
         }
         // JSON keeps 53 bits exact.
         let token = node.layer.random_u64() >> 11;

@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use driver::layer::Symptom;
 use driver::{NodeId, Runtime};
 
+use super::keeper::label;
 use super::leaving::LEAVING;
-use super::{DurableLayer, is_store_label};
+use super::{DurableLayer, is_store_label, lock};
 use crate::error::{DurableError, ErrorKind};
 
 /// The label of a node that begins no attempt because of a move, and has stored all its results.
@@ -30,12 +32,16 @@ impl DurableLayer {
         }
     }
 
-    /// The members that may run attempts.
+    /// The members that may run attempts. A member on another store never learns of the move.
     fn busy_nodes(&self) -> Vec<NodeId> {
         let (own, steering) = (&self.layer.hub().member().node, self.layer.hub().operator().steering());
+        let store = lock(&self.state.health).identity().map(|store| label(store, ""));
         let busy = steering.nodes.iter().filter(|(node, it)| {
             let is_idle = if *node == own { self.is_idle_for_move() } else { it.labels.iter().any(|it| it == IDLE) };
-            !is_idle && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
+            let is_foreign = store
+                .as_deref()
+                .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
+            !is_idle && !is_foreign && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
         });
         busy.map(|(node, _)| node.clone()).collect()
     }
@@ -55,6 +61,11 @@ impl DurableLayer {
                 return Ok(());
             };
             if self.layer.now() >= deadline {
+                let (problem, remedy) = (
+                    "no attempt begins while a move waits, but queued activities still time out",
+                    "wait, or end the move's command",
+                );
+                self.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
                 let text = format!("node {node} still runs activities, whose results a move would lose: try again");
                 return Err(DurableError::new(ErrorKind::Overloaded, text));
             }

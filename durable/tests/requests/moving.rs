@@ -12,7 +12,10 @@ async fn a_move_waits_for_the_attempts_of_another_node_and_begins_none() {
     let second = Office::on(node("n2", Some(&first.node)).await, &old).await;
     second.hub.ready().await.unwrap();
     let durables = second.hub.durables();
-    let begin = async || durables.begin_maintenance(Maintenance::Moved).await;
+    let begin = async || {
+        durables.finish_attempts().await?;
+        durables.begin_maintenance(Maintenance::Moved).await
+    };
     assert_error(begin().await, ErrorKind::Overloaded, "node n1 still runs activities");
 
     let mut pause = None;

@@ -133,6 +133,7 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
 /// Returns the tables of the new store. Rule 81: the copy follows the mark.
 async fn move_children(node: &Running, seed: u64) -> Result<Tables, ChildError> {
     let durables = node.hub.durables();
+    durables.finish_attempts().await?;
     let (pause, source) = (durables.begin_maintenance(Maintenance::Moved).await?, durables.archive()?.with_events());
     durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
     for _ in 0..COPIES {

@@ -83,19 +83,6 @@ pub(super) fn reason(hub: &At) -> Outcome<Option<Reason>> {
     Ok(hub.get::<MaintenanceRow>("/maintenance")?.reason)
 }
 
-/// A move waits for the running attempts of activities, which their timeouts bound.
-fn begin(hub: &At, purpose: Reason) -> Outcome<PauseRow> {
-    loop {
-        match hub.post("/maintenance", &BeginBody { purpose }, 2 * BATCH_TIME) {
-            Err(failure) if purpose == Reason::Moved && failure.code() == "overloaded" => {
-                note(format_args!("waiting, while calls go on: {}", failure.message()));
-            }
-            outcome => return outcome,
-        }
-        thread::sleep(Duration::from_secs(1));
-    }
-}
-
 pub(super) fn end(hub: &At, token: Option<u64>) -> Outcome {
     hub.delete::<Value>("/maintenance", &EndBody { token }, BATCH_TIME).map(drop)
 }
@@ -103,7 +90,8 @@ pub(super) fn end(hub: &At, token: Option<u64>) -> Outcome {
 /// Runs `work` while no node hosts durable children. A failure ends the maintenance only if it is still a lease.
 pub(super) fn during<T>(hub: &At, purpose: Reason, work: impl FnOnce(&Held<'_>) -> Outcome<T>) -> Outcome<T> {
     note("pausing the durable children on all nodes");
-    let held = Held { hub, pause: begin(hub, purpose)?, lost: OnceLock::new() };
+    let pause = hub.post("/maintenance", &BeginBody { purpose }, 2 * BATCH_TIME)?;
+    let held = Held { hub, pause, lost: OnceLock::new() };
     let outcome = thread::scope(|scope| {
         let ((_working, ended), held) = (mpsc::channel::<()>(), &held);
         scope.spawn(move || {

@@ -1,15 +1,16 @@
 //! `process-hub durable move`: marks the old store as moved, copies the children, and compares the copy. Also the guard of
 //! `adopt-store`.
 
+use std::hash::{BuildHasher, RandomState};
 use std::thread;
 use std::time::Duration;
 
 use process_hub_durable::backup::Archive;
-use process_hub_durable::store::{AnyStore, StateStore};
+use process_hub_durable::store::{AnyStore, StateStore, StoreId};
 use serde_json::{Value, json};
 
 use super::maintenance::{Held, during, end, reason};
-use super::target::{Importer, Mode, Target, wait};
+use super::target::{BATCH_TIME, Importer, Mode, Target, wait};
 use super::{Source, note, pull, report, stored_kinds};
 use crate::api::backup::{Reason, VersionsRow};
 use crate::args::{HubArgs, NewStore};
@@ -22,6 +23,21 @@ use crate::output::warn;
 const UNFENCED: Duration = Duration::from_secs(22);
 /// How often the mark is set again. Each attempt waits some seconds for the transactions that have sent messages.
 const MARKS: usize = 12;
+/// How often the command waits 15 s for running attempts. No activity begins meanwhile, and queued ones can time out.
+const WAITS: usize = 8;
+
+fn finish_attempts(hub: &At) -> Outcome {
+    for _ in 0..WAITS {
+        match if_served(hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)) {
+            Err(failure) if failure.code() == "overloaded" => {
+                note(format_args!("waiting, while calls go on: {}", failure.message()));
+            }
+            outcome => return outcome.map(drop),
+        }
+    }
+    Err(Failure::failed("activities still run")
+        .hint("pause the long ones with `process-hub durable limit ACTIVITY --pause`, and repeat the move later"))
+}
 
 fn mark(held: &Held<'_>) -> Outcome {
     for _ in 1..MARKS {
@@ -44,6 +60,10 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
     let _context = runtime.enter();
     let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).after("the new store"))?;
     let (is_earlier, mut is_marked) = (stored_kinds(&hub)?.is_none(), false);
+    // A wrong address or password must not hold up the hub.
+    let (cluster, fresh) = (hub.client.health()?.cluster, StoreId(RandomState::new().hash_one(0_u8)));
+    let opened = wait(&runtime, async { store.open(&cluster, fresh).await.map_err(Into::into) });
+    opened.and_then(|_| finish_attempts(&hub)).map_err(|failure| failure.after("the move has not begun"))?;
     let moved = during(&hub, Reason::Moved, |held| {
         let has_rows = store.rows().is_some();
         let archive = wait(&runtime, Archive::open(store, &held.pause.origin, &held.pause.kinds))?;
