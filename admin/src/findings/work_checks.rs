@@ -135,7 +135,8 @@ fn durable_children(own: &HubCheckupRow, about: &mut About<'_>) {
             Reason::Moved => (
                 Error,
                 "they have moved to another store",
-                "restart the node on that store, or repeat the move if it has failed",
+                "if the move has finished, restart the node on that store; if the move has failed, repeat it, or undo \
+                 it: process-hub durable maintenance --end",
             ),
             Reason::Held => (Warning, "a restore holds them", "release them: process-hub durable maintenance --end"),
         };

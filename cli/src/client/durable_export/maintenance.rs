@@ -1,10 +1,11 @@
 //! Holds a hub in maintenance while a command works, and `process-hub durable maintenance`.
 
-use std::sync::OnceLock;
 use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, OnceLock};
 use std::thread;
 use std::time::Duration;
 
+use process_hub_admin::Signals;
 use serde_json::Value;
 
 use super::target::{BATCH_TIME, Target};
@@ -25,12 +26,22 @@ pub(super) struct Held<'a> {
     hub: &'a At,
     pub(super) pause: PauseRow,
     /// Why the command no longer holds it.
-    lost: OnceLock<Failure>,
+    lost: Arc<OnceLock<Failure>>,
 }
 
 impl Held<'_> {
     pub(super) fn hold(&self, reason: Reason) -> Outcome {
         self.hub.post::<Value>("/maintenance/hold", &HoldBody { token: self.pause.token, reason }, BATCH_TIME).map(drop)
+    }
+
+    /// From now on a signal fails [`Held::check`] instead of ending the process. Needs the context of a runtime.
+    pub(super) fn fail_on_signal(&self) {
+        let (lost, mut signals) = (Arc::clone(&self.lost), Signals::new());
+        tokio::spawn(async move {
+            let signal = signals.next().await;
+            lost.get_or_init(|| Failure::failed(format!("the command was stopped ({signal})")));
+            note("stopping after the current step");
+        });
     }
 
     /// Fails if a renewal has shown that the command no longer holds the maintenance.
@@ -67,7 +78,7 @@ impl Held<'_> {
             digest = digest.wrapping_add(Target::Hub(self.hub).versions(kind, |ids| {
                 progress.children += ids.len();
                 progress.report();
-                Ok(())
+                self.check()
             })?);
         }
         Ok(digest)
@@ -91,7 +102,7 @@ pub(super) fn end(hub: &At, token: Option<u64>) -> Outcome {
 pub(super) fn during<T>(hub: &At, purpose: Reason, work: impl FnOnce(&Held<'_>) -> Outcome<T>) -> Outcome<T> {
     note("pausing the durable children on all nodes");
     let pause = hub.post("/maintenance", &BeginBody { purpose }, 2 * BATCH_TIME)?;
-    let held = Held { hub, pause, lost: OnceLock::new() };
+    let held = Held { hub, pause, lost: Arc::default() };
     let outcome = thread::scope(|scope| {
         let ((_working, ended), held) = (mpsc::channel::<()>(), &held);
         scope.spawn(move || {
@@ -136,7 +147,7 @@ pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
         Some(Reason::Backup) => "in maintenance while a command reads the children; it ends by itself",
         Some(Reason::Restore) => "in maintenance until a restore has finished; repeat it if it has failed",
         Some(Reason::Moved) => {
-            "in maintenance, because the children have moved; restart the nodes on the new store, or repeat a move that has failed"
+            "in maintenance, because the children have moved; restart the nodes on the new store, but repeat a move that has failed, or undo it with --end"
         }
         Some(Reason::Held) => "in maintenance, because a restore holds the children; --end releases them",
     });

@@ -3,7 +3,7 @@
 
 use std::hash::{BuildHasher, RandomState};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use process_hub_durable::backup::Archive;
 use process_hub_durable::store::{AnyStore, StateStore, StoreId};
@@ -23,6 +23,8 @@ use crate::output::warn;
 const UNFENCED: Duration = Duration::from_secs(22);
 /// How often the mark is set again. Each attempt waits some seconds for the transactions that have sent messages.
 const MARKS: usize = 12;
+/// For how long the command tries to remove the mark after a failure, since the node may be restarting.
+const UNMARK_FOR: Duration = Duration::from_secs(60);
 /// How often the command waits 15 s for running attempts. No activity begins meanwhile, and queued ones can time out.
 const WAITS: usize = 8;
 
@@ -41,6 +43,7 @@ fn finish_attempts(hub: &At) -> Outcome {
 
 fn mark(held: &Held<'_>) -> Outcome {
     for _ in 1..MARKS {
+        held.check()?;
         match held.hold(Reason::Moved) {
             Err(failure) if failure.code() == "store_failed" => note(format_args!("waiting: {}", failure.message())),
             outcome => return outcome,
@@ -48,6 +51,19 @@ fn mark(held: &Held<'_>) -> Outcome {
         thread::sleep(Duration::from_secs(1));
     }
     held.hold(Reason::Moved)
+}
+
+/// Returns whether the hub resumes on the old store. The renewal shows that no other command has taken over.
+fn unmark(hub: &At, held: &Held<'_>) -> bool {
+    let began = Instant::now();
+    while let Err(failure) = held.hold(Reason::Backup).and_then(|()| end(hub, None)) {
+        if failure.code() == "maintenance" || began.elapsed() >= UNMARK_FOR {
+            return false;
+        }
+        note(format_args!("waiting to undo the move: {}", failure.message()));
+        thread::sleep(Duration::from_secs(2));
+    }
+    true
 }
 
 pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
@@ -91,17 +107,18 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
         };
         // After an earlier move, another store may be serving, so the mark must stay.
         let may_resume = reason(&hub)? == Some(Reason::Backup);
+        held.fail_on_signal();
         is_marked = true;
         // The mark keeps all writers out of a store with a fence, so one copy suffices.
         let children = mark(held).and_then(|()| held.until_unchanged(copy)).inspect_err(|_| {
-            is_marked = !(may_resume && held.hold(Reason::Backup).and_then(|()| end(&hub, None)).is_ok());
+            is_marked = !(may_resume && unmark(&hub, held));
         })?;
         // In this order, the two stores never serve at the same time.
         held.hold(Reason::Moved)?;
         wait(&runtime, archive.finish_move()).map(|()| children)
     });
     let children = moved.map_err(|failure| match is_marked {
-        true => failure.after("the move has not finished, and calls may wait until it is repeated"),
+        true => failure.after("the move has not finished, and calls may wait until it is repeated, or undone with `process-hub durable maintenance --end`"),
         false => failure.after("the move has not finished"),
     })?;
     let text = format!("{children} children have moved: restart each node with the new store; calls wait until then");
