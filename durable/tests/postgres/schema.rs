@@ -86,6 +86,16 @@ async fn default_privileges_are_revoked_from_a_new_function_and_reported_for_an_
     has(&hub, "c", &["api"]).await;
 }
 
+#[tokio::test]
+async fn a_deliberate_grant_to_all_roles_is_kept_and_reported() {
+    let Some(url) = database("schema_public") else { return };
+    old_store(&url).await;
+    sql(&url, &format!("CREATE ROLE anyone; GRANT EXECUTE ON {FUNCTION} TO PUBLIC"));
+    let (_node, hub) = ready(&url).await;
+    until("the grant is named", async || doubtful_senders(&hub).is_some_and(|it| it.ends_with(": PUBLIC"))).await;
+    assert!(!is_refused(&url, "anyone"));
+}
+
 /// The pages that a connection's hundredth send reads.
 fn pages(url: &str) -> u32 {
     let sends = format!("BEGIN; {} EXPLAIN (ANALYZE, BUFFERS) {}", send("tea").repeat(99), send("tea"));

@@ -45,7 +45,9 @@ DECLARE
     END;
 BEGIN
     /* A restore without privileges lets every role execute this function, until a node or an administrator revokes that. */
-    IF has_function_privilege('public', itself, 'EXECUTE') THEN
+    /* That default stands first in the list of privileges, whereas a deliberate grant to PUBLIC follows that of the owner. */
+    IF has_function_privilege('public', itself, 'EXECUTE')
+        AND (SELECT coalesce(p.proacl::text ~ '^."?=', true) FROM pg_proc p WHERE p.oid = itself) THEN
         PERFORM FROM pg_proc p, aclexplode(coalesce(p.proacl, acldefault('f', p.proowner))) a WHERE p.oid = itself
             AND pg_has_role(coalesce(nullif(current_setting('role'), 'none')::name, session_user), nullif(a.grantee, 0), 'USAGE');
         IF NOT FOUND THEN

@@ -13,9 +13,10 @@ LEFT JOIN LATERAL (VALUES
     ('waiting', to_regclass(schema || '.process_hub_inbox_waiting') IS NOT NULL),
     ('due', to_regclass(schema || '.process_hub_due') IS NOT NULL),
     ('sequences', numbers IS NOT NULL AND hints IS NOT NULL),
-    ('send', substring(send.prosrc FROM 'Version ([0-9]+)')::int >= 2 AND send.prosecdef AND send.proconfig IS NOT NULL),
-    ('typed', substring(typed.prosrc FROM 'Version ([0-9]+)')::int >= 2),
-    ('public', send.oid IS NULL OR NOT has_function_privilege('public', send.oid, 'EXECUTE')),
+    ('send', substring(send.prosrc FROM 'Version ([0-9]+)')::int >= 2 AND send.prosecdef AND send.proconfig IS NOT NULL
+        AND strpos(send.prosrc, ' ' || schema || '.process_hub_') > 0),
+    ('typed', substring(typed.prosrc FROM 'Version ([0-9]+)')::int >= 2 AND strpos(typed.prosrc, ' ' || schema || '.process_hub_') > 0),
+    ('public', send.oid IS NULL OR send.proacl::text !~ '^."?='),
     ('user', (SELECT bool_and(has_table_privilege(name, privilege) IS TRUE)
         FROM unnest(ARRAY[hubs, inbox]) name, unnest('{SELECT, INSERT, UPDATE, DELETE}'::text[]) privilege)),
     ('counter', has_sequence_privilege(numbers, 'SELECT') AND has_sequence_privilege(numbers, 'UPDATE')),

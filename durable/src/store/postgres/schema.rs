@@ -21,15 +21,16 @@ const IS_BEHIND: &str = "
         SELECT max((SELECT max(number) FROM process_hub_inbox m WHERE m.hub = h.hub)) FROM process_hub_inboxes h)";
 
 /// The roles that can send, perhaps only because of `ALTER DEFAULT PRIVILEGES`. Such defaults never cover a single
-/// column, so a grant on one confirms the role.
+/// column, so a grant on one confirms the role. `PUBLIC` always needs that confirmation.
 const DOUBTFUL_SENDERS: &str = "
     SELECT DISTINCT CASE given.grantee WHEN 0 THEN 'PUBLIC' ELSE given.grantee::regrole::text END FROM (
         SELECT 'f', proowner, pronamespace, proacl FROM pg_proc
         WHERE oid = to_regprocedure($1 || '.process_hub_send(text, text, text, text, text)')
         UNION ALL SELECT 'r', relowner, relnamespace, relacl FROM pg_class WHERE oid = to_regclass($1 || '.process_hub_inbox')
-    ) o (sort, owner, schema, acl), aclexplode(acl) given, pg_default_acl, aclexplode(defaclacl) usual
-    WHERE defaclobjtype::text = sort AND defaclrole = owner AND defaclnamespace IN (0, schema)
-        AND (usual.grantee, usual.privilege_type) = (given.grantee, given.privilege_type)
+    ) o (sort, owner, schema, acl), aclexplode(acl) given
+    WHERE (given.grantee = 0 OR EXISTS (SELECT FROM pg_default_acl, aclexplode(defaclacl) usual
+            WHERE defaclobjtype::text = sort AND defaclrole = owner AND defaclnamespace IN (0, schema)
+                AND (usual.grantee, usual.privilege_type) = (given.grantee, given.privilege_type)))
         AND given.privilege_type IN ('EXECUTE', 'INSERT')
         AND CASE given.grantee WHEN 0 THEN true ELSE has_schema_privilege(given.grantee, schema, 'USAGE')
             AND NOT pg_has_role(given.grantee, owner, 'USAGE') AND pg_get_userbyid(given.grantee) <> current_user END
@@ -113,7 +114,7 @@ impl Postgres {
         let mut roles = rows.iter().map(|row| self.get(row, 0)).collect::<Result<Vec<&str>, _>>()?;
         roles.sort_unstable();
         let senders = (!roles.is_empty()).then(|| {
-            let problem = format!("by default privileges, these roles can send to any child: {}", roles.join(", "));
+            let problem = format!("perhaps by accident, these roles can send to any child: {}", roles.join(", "));
             let remedy = format!(
                 "for each ROLE, run `REVOKE ALL ON FUNCTION {schema}.process_hub_send(text, text, text, text, text) FROM ROLE; \
                  REVOKE ALL ON {schema}.process_hub_inbox FROM ROLE`, or confirm the role with \
