@@ -43,16 +43,22 @@ fn standby_risk(setting: &str, standbys: &[&str], hosts: usize) -> Option<Sympto
     let names = column(pieces.flat_map(|(at, piece)| piece.split(move |c| at % 2 == 0 && " ,()".contains(c))));
     let is_named =
         |it: &&str| names.iter().any(|name| *name == "*" || !name.is_empty() && name.eq_ignore_ascii_case(it));
-    let (safe, lagging): (Vec<&str>, Vec<&str>) = standbys.iter().copied().partition(is_named);
+    // A commit waits only for this many of the named standbys.
+    let number =
+        setting.split_once('(').and_then(|(head, _)| head.split_whitespace().next_back()?.parse::<usize>().ok());
+    let safe = standbys.iter().copied().filter(is_named).count().min(number.unwrap_or(1));
     let check = match () {
-        () if lagging.is_empty() => return None,
-        () if hosts > safe.len() + 1 => "store_unsafe",
-        // The standby may be a replica for reads, which is never promoted.
-        () if safe.is_empty() => "standby_asynchronous",
+        () if safe == standbys.len() => return None,
+        () if safe == 0 && hosts > 1 => "store_unsafe",
+        // The standby may be a replica for reads, or a failover manager may promote only a synchronous one.
+        () if safe == 0 || hosts > safe + 1 => "standby_asynchronous",
         () => return None,
     };
-    let problem = format!("a failover to these standbys would lose acknowledged calls: {}", lagging.join(", "));
-    let remedy = "name each standby that may be promoted in `synchronous_standby_names`, and list no other as a host";
+    let problem = format!(
+        "a failover can lose acknowledged calls, since a commit waits for {safe} of these standbys: {}",
+        standbys.join(", ")
+    );
+    let remedy = "promote only a synchronous standby, or let `synchronous_standby_names` name and count each standby";
     Some(Symptom::new(check, "an asynchronous standby", &problem, remedy))
 }
 
@@ -88,5 +94,17 @@ impl Postgres {
             self.get::<bool>(&row, 0)?.then(|| Symptom::new("store_unsafe", "fsync", problem, "turn `fsync` on"));
         let standby = standby_risk(self.get(&row, 1)?, &self.get::<Vec<&str>>(&row, 2)?, self.0.pool.hosts());
         Ok(fsync.into_iter().chain(standby).collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn only_the_number_in_the_setting_is_synchronous() {
+        let (warning, note) = (Some("store_unsafe"), Some("standby_asynchronous"));
+        for (setting, expected) in [("", warning), ("*", note), ("a", note), ("ANY 1 (a, b)", note), ("2 (*)", None)] {
+            let check = super::standby_risk(setting, &["a", "b"], 3).map(|risk| risk.check);
+            assert_eq!(check.as_deref(), expected, "{setting}");
+        }
     }
 }
