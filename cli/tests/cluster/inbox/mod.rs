@@ -61,7 +61,7 @@ fn an_old_store_parks_its_binary_ids_and_refuses_new_ones() {
     for bad in ["42.0, NULL", "x'ff41fe', NULL", "'a' || char(0) || 'b', NULL", "'a', x'ff'"] {
         assert!(send(bad).unwrap_err().to_string().contains("bind it as text"), "{bad}");
     }
-    for good in ["42, NULL", "'42', 7.0", "CAST('42' AS BLOB), 'é'"] {
+    for good in ["42, NULL", "'42', 7.0", "CAST('42' AS BLOB), 'é'", "CAST('zoë' AS BLOB), CAST('é' AS BLOB)"] {
         send(good).unwrap();
     }
     reaches(&node, "42", 3);

@@ -15,8 +15,12 @@ CREATE TRIGGER process_hub_sending INSTEAD OF INSERT ON process_hub_send BEGIN
         WHEN typeof(new.id) = 'real' OR typeof(new.key) = 'real' AND CAST(CAST(new.key AS TEXT) AS REAL) <> new.key THEN
             RAISE(ABORT, 'process_hub_send: the id or the key is a floating-point number: bind it as text')
         WHEN instr(CAST(new.kind || new.id || coalesce(new.key, '') AS BLOB), x'00')
-            OR typeof(new.id) = 'blob' AND CAST(new.id AS TEXT) GLOB '*[^ -~]*'
-            OR typeof(new.key) = 'blob' AND CAST(new.key AS TEXT) GLOB '*[^ -~]*' THEN
+            /* Bytes are UTF-8 if each character is encoded again as it was. */
+            OR 'blob' IN (typeof(new.id), typeof(new.key)) AND EXISTS (
+                WITH RECURSIVE tails (tail) AS (
+                    SELECT substr(new.id || ' ' || coalesce(new.key, ''), 1, 513)
+                    UNION ALL SELECT substr(tail, 2) FROM tails WHERE length(tail) > 1)
+                SELECT 1 FROM tails WHERE char(unicode(tail)) <> substr(tail, 1, 1)) THEN
             RAISE(ABORT, 'process_hub_send: the kind, the id or the key is binary: bind it as text')
         WHEN (length(new.kind) BETWEEN 1 AND 64 AND CAST(new.kind AS TEXT) NOT GLOB '*[^A-Za-z0-9._-]*') IS NOT 1 THEN
             RAISE(ABORT, 'process_hub_send: the kind is invalid: give 1 to 64 letters, digits, -, _ or .')
