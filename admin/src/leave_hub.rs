@@ -4,10 +4,12 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use driver::layer::Layer;
 use driver::{Hub, LeaveHubError, SteerError};
 use futures_util::future::join;
 use process_hub_core::steering::SteerError as Why;
-use tokio::time::{Instant, sleep};
+use process_hub_durable::Stopping;
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::error::ApiError;
 use crate::shared::api::steering::LAST_STEP_OF_LEAVE;
@@ -23,19 +25,32 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
     if is_needed() && running() == 0 {
         return Ok(hub.try_leave(limit).await?);
     }
+    let refusal = || needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id()));
     // A leave that the quorum would refuse moves no child.
     if !holds_by(deadline, || !is_needed()).await {
-        return Err(needed_for_quorum(format!("hub `{}` needs {name} for its quorum", hub.id())));
+        return Err(refusal());
     }
-    let (unmoved, has_drained) = match operator().drain(deadline.saturating_duration_since(Instant::now())).await {
-        Ok(unmoved) => (unmoved, true),
-        Err(SteerError::Refused(why @ (Why::Draining | Why::NotSaved))) => {
-            holds_by(deadline, || running() == 0).await;
-            (running(), why == Why::NotSaved)
+    let time_left = || deadline.saturating_duration_since(Instant::now());
+    let (unmoved, has_drained) = loop {
+        let drained = operator().drain(time_left()).await;
+        let lacks_target = matches!(drained, Err(SteerError::Refused(Why::NoTargetNodes)));
+        if lacks_target && running() > 0 && expects_target(&hub).await {
+            if time_left().is_zero() {
+                break (running(), false);
+            }
+            sleep(POLL_INTERVAL).await;
+            continue;
         }
-        // No move can begin. `try_leave` names the reason, or lets the hub's last node leave.
-        Err(SteerError::Refused(Why::NoTargetNodes | Why::Locked(_) | Why::Leaving)) => (0, false),
-        Err(error) => return Err(error.into()),
+        break match drained {
+            Ok(unmoved) => (unmoved, true),
+            Err(SteerError::Refused(why @ (Why::Draining | Why::NotSaved))) => {
+                let is_busy = holds_by(deadline, || running() == 0).await && !attempts_end_by(&hub, deadline).await;
+                (running() + u64::from(is_busy), why == Why::NotSaved)
+            }
+            // No move can begin. `try_leave` names the reason, or lets the hub's last node leave.
+            Err(SteerError::Refused(Why::NoTargetNodes | Why::Locked(_) | Why::Leaving)) => (0, false),
+            Err(error) => return Err(error.into()),
+        };
     };
     // The disk would keep the drain beyond the node's restart. An undrain takes effect even if its save fails.
     let undrain = async {
@@ -44,8 +59,13 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
         }
     };
     if unmoved == 0 {
+        // Another node may have left meanwhile. During this wait, the drain keeps the children away.
+        if !holds_by(deadline, || !is_needed()).await {
+            undrain.await;
+            return Err(refusal());
+        }
         // The leave does not wait for the undrain's save, since children would move back meanwhile.
-        return Ok(join(undrain, hub.try_leave(LAST_STEP_OF_LEAVE)).await.1?);
+        return Ok(join(undrain, hub.try_leave(time_left().max(LAST_STEP_OF_LEAVE))).await.1?);
     }
     undrain.await;
     let message =
@@ -53,6 +73,17 @@ pub(crate) async fn once_empty(hub: Hub, limit: Duration) -> Result<u64, ApiErro
     let hint = "give a longer timeout, such as 60s, and migrate or stop the children that no other node can take; or end \
                 them: leave-hub --force, or ?force=true";
     Err(ApiError::new(StatusCode::CONFLICT, "not_moved", message, hint))
+}
+
+/// Whether a leave would count on a peer that takes no children yet, such as one that is joining.
+async fn expects_target(hub: &Hub) -> bool {
+    let (node, has_peer) = (Layer::of(hub).node(), hub.operator().steering().nodes.len() > 1);
+    has_peer && node.last_copies().await.is_ok_and(|last| last.iter().all(|it| it.hub != *hub.id()))
+}
+
+async fn attempts_end_by(hub: &Hub, deadline: Instant) -> bool {
+    let Some(stopping) = Stopping::begin(hub) else { return true };
+    timeout_at(deadline, stopping.attempts_end()).await.is_ok()
 }
 
 async fn holds_by(deadline: Instant, condition: impl Fn() -> bool) -> bool {
