@@ -13,10 +13,10 @@ pub(crate) fn run(bytes: &[u8]) {
         }
     }
     let text = String::from_utf8_lossy(bytes);
-    for role in [Role::Setting, Role::Prefix, Role::Path, Role::Store, Role::Secret, Role::Data] {
+    for role in [Role::Setting, Role::Prefix, Role::Path, Role::DataDir, Role::Store, Role::Secret, Role::Data] {
         let escaped = resolve(&format!("{LITERAL}{text}"), role, &|_| None).expect("the escape always works");
         let prefix = match role {
-            Role::Path if text.starts_with('~') => "./",
+            Role::Path | Role::DataDir if text.starts_with('~') => "./",
             // A secret that needs no escape may itself begin with that word.
             Role::Secret if resolve(&text, role, &|_| None).is_ok() => LITERAL,
             _ => "",

@@ -99,13 +99,13 @@ impl Source<'_> {
                 return Err(wrong("it is set twice: remove one"));
             }
             let path = match self.role_of(arg) {
-                Some(Role::Path) => value.as_str(),
+                Some(Role::Path | Role::DataDir) => value.as_str(),
                 Some(Role::Store) => value.as_str().and_then(written::sqlite_file),
                 _ => None,
             };
             match path.map(|path| values.check_relative(&key, path, self.path)) {
-                // A node creates these two directories, so earlier builds have started with such a file.
-                Some(Err(problem)) if matches!(arg.get_long(), Some("data-dir" | "record")) => values.warn(problem),
+                // A node creates this directory, so earlier builds have started with such a file.
+                Some(Err(problem)) if arg.get_long() == Some("record") => values.warn(problem),
                 Some(Err(problem)) => return Err(format!("{name}: {problem}")),
                 _ => {}
             }
@@ -164,6 +164,7 @@ impl Source<'_> {
             flag if ["set", "sync"].contains(&flag) || HubConfig::SETTINGS.contains(&flag) => Some(Role::Setting),
             _ if is_given(arg, self.given) => None,
             "store" => Some(Role::Store),
+            "data-dir" => Some(Role::DataDir),
             _ => Some(if is_path { Role::Path } else { Role::Setting }),
         }
     }

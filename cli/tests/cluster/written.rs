@@ -69,6 +69,8 @@ fn a_value_that_cannot_be_meant_and_a_file_of_another_type_are_refused() {
         ("--config", "store = 'postgres://u:hidden@$HOST/db'", "line 1: store: `$NAME` without braces"),
         ("--config", "weight = {{ weight }}", "line 1 has a placeholder outside quotes"),
         ("--config", "[hubs.test]\n[hubs.'${STAGE}']", "the same name as another"),
+        ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir: the variable MISSING is unset"),
+        ("--config", "data_dir = 'beside'", "exists only beside this file"),
         ("--config", "store = 'sqlite:beside'", "exists only beside this file"),
         ("--config", "name: n1", "it looks like YAML"),
         ("--config", "[[child]]\nid = 'a'", "it is a manifest"),
@@ -96,10 +98,10 @@ fn files_from_before_variables_work_with_a_warning() {
     let dir = directory(&[]);
     for (flag, text, words) in [
         ("--config", "label = ['$SYS']", "line 1: label is taken as written: `$NAME` without braces"),
-        ("--config", "\ndata_dir = '${MISSING}/data'", "line 2: data_dir is taken as written: the variable MISSING"),
+        ("--config", "\nrecord = '${MISSING}/data'", "line 2: record is taken as written: the variable MISSING"),
         ("--config", "record = \"C:\\temp\"", "put a Windows path in single quotes"),
         ("--config", "[hubs.'$(hostname)']", "line 1: a key is taken as written: `$(…)` is not expanded"),
-        ("--config", "data_dir = 'beside'", "exists only beside this file"),
+        ("--config", "record = 'beside'", "exists only beside this file"),
         ("--children", "[[child]]\nid = '$SYS'\nkind = 'echo'", "line 2: id is taken as written"),
         ("--children", "[[child]]\nid = 'w-{n}'\nkind = 'echo'", "line 2: the id keeps its {n}: add a count"),
     ] {
