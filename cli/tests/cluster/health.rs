@@ -69,6 +69,19 @@ fn a_node_without_the_peers_on_its_disk_is_reported() {
 }
 
 #[test]
+fn the_last_node_expects_its_peers_at_a_new_address() {
+    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let n1 = with_disk(dir.path(), "n1", &unused, &[]);
+    let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
+    start_counters(&n1, "c", 12);
+    agreed(&[&n1, &n2], 12);
+    stop(n1);
+    sees(&n2, &["n2"]);
+    stop(n2);
+    doctor_says(&with_disk(dir.path(), "n2", &unused, &[]), &["peers_missing"]);
+}
+
+#[test]
 fn a_roll_a_cold_start_and_a_scale_down_raise_no_false_alarm() {
     let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
     let store = format!("sqlite:{}", dir.path().join("store.db").display());

@@ -1,7 +1,7 @@
 //! Reports a node that serves without any of the peers that its disk names.
 //!
 //! A hub also remembers the nodes that have left in order. So the last node of a scale-down marks its disk, and expects
-//! no peer after a restart.
+//! no peer after a restart, unless the node has a new address to join.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +20,8 @@ const NAMED: usize = 8;
 #[derive(Debug, Default)]
 pub(super) struct MissingPeers {
     pub(super) next: Time,
+    /// The addresses to join, as configured.
+    pub(super) seeds: Vec<String>,
     hubs: BTreeMap<HubId, Peers>,
 }
 
@@ -43,7 +45,17 @@ impl Driver {
         for core in self.node.hubs() {
             let id = &core.config().id;
             let Some(layer) = self.children.hub(id).map(Layer::of) else { continue };
-            let saved = || if disk.is_some_and(|disk| disk.was_last(id)) { Peers::Left } else { Peers::Awaited };
+            let seeds = &self.missing_peers.seeds;
+            let saved = || match disk.and_then(|disk| Some((disk, disk.last_seeds(id)?))) {
+                Some((_, known)) if seeds.iter().all(|seed| known.lines().any(|line| line == seed.as_str())) => {
+                    Peers::Left
+                }
+                Some((disk, _)) => {
+                    disk.set_last(id, None);
+                    Peers::Awaited
+                }
+                None => Peers::Awaited,
+            };
             let peers = self.missing_peers.hubs.entry(id.clone()).or_insert_with(saved);
             let was_last = *peers == Peers::Left;
             if layer.hub().members().iter().any(|member| member.node != *me) {
@@ -52,7 +64,7 @@ impl Driver {
                 *peers = Peers::Left;
             }
             if let Some(disk) = disk.filter(|_| was_last != (*peers == Peers::Left)) {
-                disk.set_last(id, !was_last);
+                disk.set_last(id, (!was_last).then(|| seeds.join("\n")));
             }
             let missing =
                 Vec::from_iter(core.remembered_nodes().filter(|it| *it != me).map(NodeId::as_str).take(NAMED));

@@ -26,15 +26,16 @@ pub trait SavedStateStore: Send + Sync {
     fn save_state(&self, write: StateWrite);
 
     /// The value of [`SavedStateStore::set_last`] from before the node's start. It must not block.
-    fn was_last(&self, hub: &HubId) -> bool {
+    fn last_seeds(&self, hub: &HubId) -> Option<String> {
         let _ = hub;
-        false
+        None
     }
 
-    /// Records whether all other nodes have left the hub in order. It must not block. With the default, the last node of
-    /// a scale-down reports `peers_missing` after a restart, until an operator forgets the other nodes.
-    fn set_last(&self, hub: &HubId, is_last: bool) {
-        let _ = (hub, is_last);
+    /// Records the node's addresses to join once all other nodes have left the hub in order; `None` removes the record.
+    /// It must not block. With the default, the last node of a scale-down reports `peers_missing` after a restart,
+    /// until an operator forgets the other nodes.
+    fn set_last(&self, hub: &HubId, seeds: Option<String>) {
+        let _ = (hub, seeds);
     }
 }
 

@@ -19,7 +19,7 @@ use crate::private;
 /// The extension of state files.
 pub(super) const EXTENSION: &str = super::files::STATE;
 
-/// The extension of the empty file that exists while all other nodes have left a hub in order.
+/// The extension of the file that lists the addresses to join, while all other nodes have left a hub in order.
 const LAST: &str = "phlast";
 
 /// The next pending state write of each hub.
@@ -29,9 +29,9 @@ type Queue = Arc<Mutex<BTreeMap<HubId, StateWrite>>>;
 pub(super) struct States {
     /// The states that the directory held when it was opened.
     found: BTreeMap<HubId, SavedState>,
-    /// The names of the `LAST` files that the directory held, and the pending changes to such files.
-    found_last: Vec<OsString>,
-    last: Arc<Mutex<BTreeMap<HubId, bool>>>,
+    /// The `LAST` files that the directory held, and the pending changes to such files.
+    found_last: BTreeMap<OsString, String>,
+    last: Arc<Mutex<BTreeMap<HubId, Option<String>>>>,
     queue: Queue,
     wake: Option<SyncSender<()>>,
     writer: Option<JoinHandle<()>>,
@@ -47,8 +47,10 @@ impl States {
     ) -> io::Result<Self> {
         let (queue, (wake, woken)) = (Queue::default(), sync_channel(1));
         let names = fs::read_dir(&dir)?.flatten().map(|entry| entry.file_name());
-        let found_last = names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST)).collect();
-        let last = Arc::<Mutex<BTreeMap<HubId, bool>>>::default();
+        let names = names.filter(|name| Path::new(name).extension().is_some_and(|it| it == LAST));
+        let found_last =
+            names.filter_map(|name| fs::read_to_string(dir.join(&name)).ok().map(|seeds| (name, seeds))).collect();
+        let last = Arc::<Mutex<BTreeMap<HubId, Option<String>>>>::default();
         let (writes, marks) = (queue.clone(), last.clone());
         let writer = thread::Builder::new().name("state".to_owned()).spawn(move || {
             let _lock = lock;
@@ -59,7 +61,7 @@ impl States {
                     write.finish(result);
                 }
                 let batch = std::mem::take(&mut *locked(&marks));
-                batch.iter().for_each(|(hub, is_last)| mark_last(&dir, hub, *is_last));
+                batch.iter().for_each(|(hub, seeds)| mark_last(&dir, hub, seeds.as_deref()));
             }
         })?;
         Ok(Self { found, found_last, last, queue, wake: Some(wake), writer: Some(writer) })
@@ -78,12 +80,12 @@ impl SavedStateStore for States {
         self.found.get(hub).cloned()
     }
 
-    fn was_last(&self, hub: &HubId) -> bool {
-        self.found_last.contains(&file_name(hub, LAST).into())
+    fn last_seeds(&self, hub: &HubId) -> Option<String> {
+        self.found_last.get(&OsString::from(file_name(hub, LAST))).cloned()
     }
 
-    fn set_last(&self, hub: &HubId, is_last: bool) {
-        locked(&self.last).insert(hub.clone(), is_last);
+    fn set_last(&self, hub: &HubId, seeds: Option<String>) {
+        locked(&self.last).insert(hub.clone(), seeds);
         self.wake.iter().for_each(|wake| _ = wake.try_send(()));
     }
 
@@ -101,9 +103,13 @@ impl SavedStateStore for States {
 }
 
 /// Only a finding depends on this file, so the write is not synced, which would delay the votes for leases.
-fn mark_last(dir: &Path, hub: &HubId, is_last: bool) {
+fn mark_last(dir: &Path, hub: &HubId, seeds: Option<&str>) {
     let path = dir.join(file_name(hub, LAST));
-    if let Err(error) = if is_last { private::create(&path).map(drop) } else { fs::remove_file(&path) } {
+    let written = match seeds {
+        Some(seeds) => private::create(&path).and_then(|_| fs::write(&path, seeds)),
+        None => fs::remove_file(&path),
+    };
+    if let Err(error) = written {
         tracing::warn!(
             ?path,
             error = error.to_string(),
