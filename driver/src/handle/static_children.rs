@@ -47,9 +47,9 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
     until(&hub, || hub.members().len() >= min_nodes).await?;
     until(&hub, || !hub.is_locked()).await?;
     children.retain(|spec| hub.0.view.declared(&spec.id).is_none());
-    let (layer, mut pause) = (Layer::of(&hub), FIRST_PAUSE);
+    let (layer, mut events, mut pause) = (Layer::of(&hub), hub.events(), FIRST_PAUSE);
     while !children.is_empty() && hub.readiness() != Err(NotReady::Leaving) {
-        let (mut events, mut failed) = (hub.events(), Failed::default());
+        let mut failed = Failed::default();
         match hub.check_start(&children, StartOptions::default().timeout).await {
             Ok(timeout) => {
                 let (jobs, permanent) =
@@ -69,18 +69,35 @@ pub(super) async fn start(hub: Hub, mut children: Vec<ChildSpec>, min_nodes: usi
             while !failed.ids.is_empty()
                 && let Some(event) = events.next().await
             {
-                if let HubEvent::Hook(HookEvent::ChildRegistered { id, .. }) = event {
-                    failed.ids.remove(&id);
+                match event {
+                    HubEvent::Hook(HookEvent::ChildRegistered { id, .. }) => _ = failed.ids.remove(&id),
+                    HubEvent::Lagged(_) => give_up_jobs(&hub, &children, &mut failed),
+                    _ => {}
                 }
             }
         };
-        let _ = unless(hub.runtime().sleep_until(hub.runtime().now() + pause), started_elsewhere).await;
+        let may_retry = async {
+            hub.runtime().sleep_until(hub.runtime().now() + pause).await;
+            until(&hub, || !hub.is_locked()).await
+        };
+        let _ = unless(started_elsewhere, may_retry).await;
+        if !hub.is_alive() {
+            return Err(Closed);
+        }
         children.retain(|spec| failed.ids.contains(&spec.id));
         pause = LONGEST_PAUSE.min(pause * 2);
-        until(&hub, || !hub.is_locked()).await?;
     }
     layer.vitals().withdraw(CHECK);
     Ok(())
+}
+
+/// Ends the retries of the children that can finish, since a missed event may have been the only sign of a run.
+fn give_up_jobs(hub: &Hub, children: &[ChildSpec], failed: &mut Failed) {
+    for spec in children {
+        if spec.restart != Restart::Permanent && failed.ids.remove(&spec.id) {
+            tracing::error!(hub = %hub.id(), id = %spec.id, "a static child is not retried, because it may have run on another node: start the child if it has not");
+        }
+    }
 }
 
 /// Uses get-or-starts, so that one member declares each child, however many nodes list the child.
