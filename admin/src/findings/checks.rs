@@ -76,8 +76,14 @@ fn coverage(nodes: &[Report], silent: &[Silence], without_admin: &[String], abou
         );
     }
     if !unchecked.is_empty() {
+        // Nodes can ask each other only through a hub that they share.
+        let shares_hub = nodes
+            .iter()
+            .flat_map(|node| &node.hubs)
+            .flat_map(|hub| &hub.row.nodes)
+            .any(|name| unchecked.contains(&name));
         about.add(
-            Warning,
+            if shares_hub { Warning } else { Note },
             "unchecked",
             format!("the stores, certificates, disks and flags of {} were not checked", list(unchecked)),
             "name their admin APIs: process-hub doctor ADDRESS...; or add --all if they have the same port",

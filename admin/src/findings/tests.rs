@@ -106,6 +106,12 @@ fn nodes_are_checked() {
 }
 
 #[test]
+fn an_unchecked_member_of_other_hubs_is_only_a_note() {
+    let found = names(&check(&[node("n1", &json!({"hub.nodes": ["n1"]}))], &[], &[]));
+    assert!(found.contains("note unchecked"), "{found}");
+}
+
+#[test]
 fn a_node_without_a_report_exports_a_finding() {
     let metric = crate::health::as_metric("n1", None);
     assert!(metric.contains(r#"node="n1",hub="",level="error",check="no_answer""#), "{metric}");

@@ -5,7 +5,7 @@ mod meter;
 #[cfg(test)]
 mod tests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -30,6 +30,8 @@ struct Inner {
     symptoms: BTreeMap<(String, String), (Time, Symptom)>,
     /// The back-off of the log lines of each check and cause.
     logged: BTreeMap<(String, String), Trouble>,
+    /// The kinds whose starts wait on purpose.
+    slow_starters: BTreeSet<&'static str>,
 }
 
 /// A failure that operators should see. The admin API decides how grave it is.
@@ -89,6 +91,15 @@ impl Vitals {
     /// Whether a log line about this symptom is due.
     pub(crate) fn should_log(&self, now: Time, Symptom { check, cause, .. }: &Symptom) -> bool {
         lock(&self.0).logged.entry((check.clone(), cause.clone())).or_default().happened(now).is_some()
+    }
+
+    /// Exempts a kind from `start_hanging`, because the kind reports the waits of its starts by itself.
+    pub fn allow_slow_starts(&self, kind: &'static str) {
+        lock(&self.0).slow_starters.insert(kind);
+    }
+
+    pub(crate) fn allows_slow_starts(&self, kind: &str) -> bool {
+        lock(&self.0).slow_starters.contains(kind)
     }
 
     /// Ends the symptoms of a check before they expire.

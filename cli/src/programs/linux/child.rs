@@ -75,6 +75,7 @@ impl Child for Program {
         let delay = shared.backoff().take(ctx.id()).filter(|_| ctx.start_cause() != StartCause::New);
         let (waited, mut not_before) = delay.unwrap_or_default();
         let (hub, id) = (ctx.hub().clone(), ctx.id().clone());
+        Layer::of(&hub).vitals().allow_slow_starts(Self::KIND);
         if delay.is_some() && ctx.now() < not_before {
             tracing::info!(hub = %hub.id(), %id, seconds = waited.as_secs(), "the program backs off before its restart");
             back_off(&hub, &id, not_before).await;

@@ -53,9 +53,10 @@ impl Children {
 
     pub(crate) fn checkup(&self, now: Time, hub: &HubId, sequence: u64) -> Option<InstanceCheckup> {
         let local = self.hubs.get(hub)?;
-        let Instance { mailbox, started, .. } = local.instances.get(&sequence)?;
+        let instance = local.instances.get(&sequence)?;
+        let Instance { mailbox, started, .. } = instance;
         let callback_seconds = mailbox.progress.observe(now.since(local.hub.shared().node.started));
-        let hangs = callback_seconds > Some(HANGS_AFTER);
+        let hangs = callback_seconds > Some(HANGS_AFTER) && !local.waits_on_purpose(instance);
         Some(InstanceCheckup { starting: !started, callback_seconds, hangs, mailbox: mailbox.len() })
     }
 
@@ -68,6 +69,15 @@ impl Children {
 }
 
 impl Local {
+    fn waits_on_purpose(&self, instance: &Instance) -> bool {
+        let shared = self.hub.shared();
+        !instance.started
+            && shared
+                .kinds
+                .at(instance.kind)
+                .is_some_and(|(kind, _)| shared.timing.vitals.allows_slow_starts(kind.as_str()))
+    }
+
     fn inspect_slice(&mut self, now: Time, core: &process_hub_core::Hub) {
         let (all, from) = (self.instances.len(), self.inspection.covered);
         let (slice, uptime) = (SLICE.max(all.div_ceil(MOST_SLICES)), now.since(self.hub.shared().node.started));
@@ -78,6 +88,7 @@ impl Local {
             kinds.insert(instance.kind);
             // An instance that was asked to stop has no id here. Its stop timeout ends the callback.
             if let Some(age) = instance.mailbox.progress.observe(uptime).filter(|age| *age > HANGS_AFTER)
+                && !self.waits_on_purpose(instance)
                 && let Some(id) = core.child_of(*sequence)
             {
                 let found = oldest.entry((instance.kind, instance.started)).or_insert((age, id));
