@@ -44,11 +44,15 @@ fn find_unknown(stored: &[u8], written: &[u8], rewrite: fn(&[u8]) -> Option<Byte
         }
         tried.push(name);
         // An alias and an omitted default also change a value. The type reads those, and so notices a wrong value there.
-        let trial = |wrong| catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(path, wrong)))).ok().flatten();
+        let trial_at = |end: usize, wrong| {
+            catch_unwind(AssertUnwindSafe(|| rewrite(&tree.with(&path[..end], wrong)))).ok().flatten()
+        };
+        let trial = |wrong| trial_at(path.len(), wrong);
         let is_ignored = trial(Tree::misfit()).is_some();
         let takes_any_name = || trial(Tree::Text("\0".to_owned())).is_some_and(|it| digest(&it) == digest(written));
         let is_unknown = if counterpart.is_none() { is_ignored } else { !is_ignored && takes_any_name() };
-        if is_unknown {
+        // The type knows a field that it writes and never reads, whatever that field holds.
+        if is_unknown && (path.len() < 2 || trial_at(path.len() - 1, Tree::misfit()).is_none()) {
             unknown = Some(format!("the {sort} `{}`", brief(name)));
         }
     });
@@ -83,9 +87,23 @@ impl Distortion {
         }
         // A conversion such as trimming can run twice. A default from a clock differs even for equal bytes.
         let once = encode_value(&received);
-        let gives_the_same = |bytes| rewrite::<T>(bytes).is_none_or(|again| digest(&again) == digest(&once));
-        (sent != once && !gives_the_same(&once) && gives_the_same(&sent)).then_some(Self::ConvertedTwice)
+        let gives_the_same = |bytes| rewrite::<T>(bytes).is_some_and(|again| digest(&again) == digest(&once));
+        let is_changed = sent != once && (!gives_the_same(&once) || changes_a_number(&sent, &once, rewrite::<T>));
+        (is_changed && gives_the_same(&sent)).then_some(Self::ConvertedTwice)
     }
+}
+
+/// Whether the type reads a number in `sent` as another one. A repeated division ends at 0, and then looks like trimming.
+fn changes_a_number(sent: &[u8], received: &[u8], rewrite: fn(&[u8]) -> Option<Bytes>) -> bool {
+    let Some((sent, received)) = Tree::of(sent).zip(Tree::of(received)) else { return false };
+    let (mut trials, mut is_changed) = (0, false);
+    sent.changes(Some(&received), &mut Vec::new(), &mut |path, part, _| {
+        if matches!(part, Tree::Unsigned(_) | Tree::Negative(_)) && !is_changed && trials < MOST_TRIALS {
+            trials += 1;
+            is_changed = rewrite(&sent.with(path, Tree::misfit())).is_none();
+        }
+    });
+    is_changed
 }
 
 /// Encodes a message or a query of the kind `D`.
@@ -94,4 +112,26 @@ pub(crate) fn encode_request<D: Durable, T: Serialize + DeserializeOwned>(reques
         return Err(Distortion::OtherMethod.to_string());
     }
     layer::encode(request, MAX_MESSAGE).map_err(|error| error.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde::{Deserialize, Deserializer, Serialize};
+
+    use super::Distortion;
+
+    fn seconds<'de, D: Deserializer<'de>>(millis: D) -> Result<u64, D::Error> {
+        u64::deserialize(millis).map(|millis| millis / 1_000)
+    }
+
+    #[derive(Serialize, Deserialize)]
+    enum Message {
+        Wait(#[serde(deserialize_with = "seconds")] u64),
+    }
+
+    #[test]
+    fn a_second_division_is_noticed_although_a_third_changes_nothing() {
+        assert_eq!(Distortion::of(&Message::Wait(5)), Some(Distortion::ConvertedTwice));
+        assert_eq!(Distortion::of(&Message::Wait(0)), None);
+    }
 }

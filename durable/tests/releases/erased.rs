@@ -24,6 +24,8 @@ struct Customer {
     tags: HashSet<String>,
     #[serde(skip_deserializing)]
     label: String,
+    #[serde(skip_deserializing)]
+    cache: HashMap<String, u8>,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -65,7 +67,7 @@ impl<T: Default + Serialize + DeserializeOwned + Send + Sync + 'static> Durable 
 
 #[tokio::test]
 async fn a_turn_that_erases_an_unknown_field_or_variant_is_reported() {
-    let kept = json!({"full_name": "Ann", "tiers": ["Standard", "Unknown"], "tags": ["a", "b", "c"], "label": "x", "unused": []});
+    let kept = json!({"full_name": "Ann", "tiers": ["Standard", "Unknown"], "tags": ["a", "b", "c"], "label": "x", "cache": {"a": 1}, "unused": []});
     let cases = [
         (kept.clone(), kept, None),
         (json!({"coupon": "winter"}), json!({}), Some("field `coupon` of its state")),
