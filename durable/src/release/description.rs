@@ -130,6 +130,7 @@ impl Release {
                     [kind, ..] if lacks_kind(kind) => {}
                     [_, sort @ ("activity" | "ask"), _] => report(fault, place, way.lacks(sort, place)),
                     [_, "alarm", "*"] => {}
+                    [kind, "alarm", ..] if reader.parts.contains_key(&format!("{kind}/alarm/*")) => {}
                     [_, sort @ ("map" | "log" | "alarm"), ..] if way == Way::Forward => {
                         report(fault, place, way.lacks(sort, place))
                     }
