@@ -64,7 +64,7 @@ pub(super) fn extension<'a>(
     handle: &TokenStream,
     methods: impl Iterator<Item = Typed<'a>>,
 ) -> (TokenStream, TokenStream) {
-    let (name, bound, kind, allow) = (kind.named(suffix), checks::state_bound(kind), kind.named(""), allow());
+    let (name, bound, kind, allow) = (kind.named(suffix), checks::state_bound(kind), kind.named(""), allow(kind));
     let item = |Typed { method, is_once, receiver, arguments, output, body }| {
         let (conditions, key, own) = (&method.conditions, key(), &method.ident);
         let (ident, key, manner) = match is_once {

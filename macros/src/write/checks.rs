@@ -28,13 +28,14 @@ pub(super) fn state_bound(kind: &Kind) -> Option<TokenStream> {
 pub(super) fn aliases(kind: &Kind) -> TokenStream {
     let checked = |name: &Ident, ty: &TokenStream, check: &str| {
         let check = Ident::new(check, ty.span());
-        alias(name, ty, &quote_spanned!(ty.span()=> ::process_hub::__private::#check::<#ty>()))
+        alias(kind, name, ty, &quote_spanned!(ty.span()=> ::process_hub::__private::#check::<#ty>()))
     };
     let mut all = TokenStream::new();
     all.extend((kind.sort == Sort::Durable).then(|| checked(&state(kind), &kind.ty(), "check_state")));
     all.extend(shared_reply(kind).zip(kind.options.reply.as_ref()).map(|(name, ty)| checked(&name, ty, "check")));
     for method in &kind.methods {
-        let mut own = Vec::from_iter(method.mistake.iter().map(|error| alias(&method.checked, &quote!(()), error)));
+        let mut own =
+            Vec::from_iter(method.mistake.iter().map(|error| alias(kind, &method.checked, &quote!(()), error)));
         if method.mistake.is_none() && method.role != Role::Alarm {
             own.extend(method.arguments.iter().map(|argument| checked(&argument.checked, &argument.ty, "check")));
             let is_sent = matches!(method.role, Role::Call | Role::Query) && kind.options.reply.is_none();
@@ -68,7 +69,7 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
     all
 }
 
-fn alias(name: &Ident, ty: &TokenStream, check: &TokenStream) -> TokenStream {
-    let allow = super::allow();
+fn alias(kind: &Kind, name: &Ident, ty: &TokenStream, check: &TokenStream) -> TokenStream {
+    let allow = super::allow(kind);
     quote!(#allow type #name = ::process_hub::__private::Checked<#ty, { #check }>;)
 }

@@ -9,7 +9,7 @@ use super::{allow, invoke};
 use crate::read::{Kind, Method, Role};
 
 pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
-    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow());
+    let (ty, name, overrides, allow) = (kind.ty(), &kind.options.kind, &kind.overrides, allow(kind));
     let (message, reply) = (enums.messages.ty(), enums.reply_type());
     let start = kind.with_role(Role::Start).next();
     let arguments = start.map_or(&[][..], |start| &start.arguments);

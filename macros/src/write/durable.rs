@@ -28,7 +28,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         kind.overridden("rolls_back").is_none().then(|| rolls_back(kind, enums)),
         kind.overridden("alarm").is_none().then(|| alarm(kind)),
     ];
-    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow(), checks::state_bound(kind));
+    let (callbacks, allow, bound) = (callbacks.iter().flatten(), allow(kind), checks::state_bound(kind));
     quote! {
         impl ::process_hub::durable::Durable for #ty #bound {
             const KIND: &'static str = #name;

@@ -133,7 +133,7 @@ impl<'a> Enums<'a> {
     }
 
     fn definition(&self, name: &Ident, content: &str, variants: &[TokenStream]) -> TokenStream {
-        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow());
+        let (derives, serde, allow) = (&self.kind.options.derives, serde(), allow(self.kind));
         let documentation = format!("The {content} of the kind `{}`.", self.kind.named(""));
         quote! {
             #[doc = #documentation]

@@ -27,7 +27,7 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
         Sort::Durable => durable::implementation(kind, &enums),
     };
     let (traits, implementations): (Vec<_>, Vec<_>) = calls::traits(kind, &enums).into_iter().unzip();
-    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow());
+    let (wrappers, routes, allow) = (calls::wrappers(kind, &enums), gateway::items(kind, &enums), allow(kind));
     quote! {
         #block
         #aliases
@@ -42,11 +42,15 @@ pub(crate) fn all(kind: &Kind) -> TokenStream {
 }
 
 /// Silences the lints that the user could not satisfy in generated code.
-fn allow() -> TokenStream {
+fn allow(kind: &Kind) -> TokenStream {
+    // Only where needed, because a crate may forbid this lint.
+    let mut attributes = kind.methods.iter().flat_map(|method| &method.for_callers);
+    let deprecated = attributes.any(|it| it.path().is_ident("deprecated")).then(|| quote!(#[allow(deprecated)]));
     quote! {
         #[allow(dead_code, missing_debug_implementations, non_camel_case_types, private_bounds, private_interfaces)]
         #[allow(unreachable_code, unreachable_patterns, unreachable_pub, unused_imports, unused_variables)]
-        #[allow(clippy::all, clippy::pedantic, clippy::expect_used, deprecated)]
+        #[allow(clippy::all, clippy::pedantic, clippy::expect_used)]
+        #deprecated
     }
 }
 
