@@ -43,6 +43,14 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
         if options.is_limited && options.timeout < needed {
             let name = options.timeout_name;
             tracing::warn!(activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
+        } else if !options.is_limited {
+            // Attempts get two thirds of a deadline.
+            let grace = needed / 3 * 2 + options.timeout + options.delay;
+            tracing::info!(
+                activity,
+                ?grace,
+                "a leave waits for this activity: give the process this grace period, or set a timeout"
+            );
         }
     }
     let (why, is_forced) = tokio::select! {
