@@ -200,7 +200,8 @@ fn list(args: &DurableList) -> Outcome {
         let from = durable_data::parameter("after", after.as_deref());
         let page: IdsRow = hub.get(&format!("/durable/{}?limit={}{prefix}{from}", segment(kind), left.min(PAGE)))?;
         if page.ids.is_empty() && after.is_none() {
-            return selectors::refuse_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
+            selectors::warn_of_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
+            return Ok(());
         }
         page.ids.iter().for_each(print);
         left = if page.next.is_some() { left.saturating_sub(page.ids.len()) } else { 0 };

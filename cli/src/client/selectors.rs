@@ -19,6 +19,13 @@ pub(super) fn refuse_slip(selector: Selector<'_>) -> Outcome {
     Err(Failure::failed(format!("no child matches, and {problem}")).hint(remedy))
 }
 
+/// A listing may be empty for a correct prefix, such as `$sys:`, so a likely slip is only a warning.
+pub(super) fn warn_of_slip(selector: Selector<'_>) {
+    if let Some(slip) = selector.slip() {
+        warn(format_args!("no child matches, and {slip}"));
+    }
+}
+
 /// Leaves other failures to the command's own request.
 fn lacks_record(hub: &At, kind: &str, id: &str) -> bool {
     let row = hub.get::<StoredRow>(&format!("/durable/{}/{}", segment(kind), segment(id)));

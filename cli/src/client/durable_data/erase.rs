@@ -1,6 +1,5 @@
 //! `process-hub durable erase`. It counts the children, and then passes over all kinds until a pass finds none.
 
-use std::io::{self, IsTerminal};
 use std::thread;
 use std::time::Duration;
 
@@ -158,9 +157,6 @@ pub(in crate::client) fn erase(args: &DurableErase) -> Outcome {
         let problem = format!("{selector} has children of several kinds ({})", matching.join(", "));
         let remedy = "choose with --kind, or give --force for all";
         // Scripts rely on `--id` to cover all kinds.
-        if args.yes && io::stdin().is_terminal() {
-            return Err(Failure::usage(format!("{problem}, so nothing was erased")).hint(remedy));
-        }
         warn(format_args!("{problem}: {remedy}"));
     }
     if has_own && !args.yes {

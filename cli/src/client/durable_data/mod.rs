@@ -93,10 +93,10 @@ fn print_pages(hub: &At, route: &str, mut after: Option<String>, limit: usize) -
 pub(super) fn states(hub: &At, kind: &str, args: &DurableList) -> Outcome {
     let (limit, prefix) = (args.limit.unwrap_or(usize::MAX), parameter("prefix", args.prefix.as_deref()));
     let route = format!("/durable/{}?states=true&limit={}{prefix}", segment(kind), limit.min(10_000));
-    match (print_pages(hub, &route, args.after.clone(), limit)?, &args.prefix) {
-        (0, Some(prefix)) if limit > 0 && args.after.is_none() => selectors::refuse_slip(Selector::Prefix(prefix)),
-        _ => Ok(()),
+    if print_pages(hub, &route, args.after.clone(), limit)? == 0 && limit > 0 && args.after.is_none() {
+        selectors::warn_of_slip(Selector::Prefix(args.prefix.as_deref().unwrap_or_default()));
     }
+    Ok(())
 }
 
 pub(super) fn rows(child: &DurableId, name: Option<&str>, limit: Option<usize>) -> Outcome {
