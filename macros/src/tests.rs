@@ -22,7 +22,7 @@ fn every_optional_item_of_the_traits_can_be_overridden() {
             TraitItem::Fn(function) => function.default.map(|_| function.sig.ident.to_string()),
             _ => None,
         });
-        let from_markers = ["results", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
+        let from_markers = ["results", "is_result", "query_rows", "ALARM_NAMES", "HAS_UNTAGGED_METHOD"];
         let optional = BTreeSet::from_iter(optional.filter(|name| !from_markers.contains(&name.as_str())));
         assert_eq!(optional, sort.overridable().map(str::to_owned).collect(), "{file}");
     }
