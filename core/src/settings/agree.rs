@@ -91,6 +91,7 @@ impl Settings {
             return None;
         }
         let votes = u32::try_from(wishes().filter(|wish| *wish == wished).count()).unwrap_or(u32::MAX);
+        let votes = votes.saturating_add(super::votes_for_orders(&self.overridden));
         let mut proposal = Agreement { votes, ..Agreement::new(0, wished.clone()) };
         proposal.inherit(agreed);
         proposal.outranks(agreed).then(|| Switch::new(proposal, &self.wish))

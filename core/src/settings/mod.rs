@@ -111,9 +111,13 @@ impl Settings {
             agreed.inherit(saved);
             agreed.generation = if saved.shared == agreed.shared { saved.generation } else { 0 };
         }
+        let overridden = overridden(&configured, &agreed.shared);
+        if agreed.generation == 0 {
+            agreed.votes = votes_for_orders(&overridden);
+        }
         Self {
             wished: agreed.shared.clone(),
-            overridden: overridden(&configured, &agreed.shared),
+            overridden,
             all: (wish.fields(), wish.digest()),
             configured,
             wish,
@@ -147,6 +151,12 @@ impl Settings {
         self.overridden = overridden(&self.configured, &self.wished);
         before != self.wished
     }
+}
+
+/// A wish with an operator's orders outvotes all others. Otherwise a node with an empty disk could undo the orders, if
+/// the cluster restarts with a changed configuration or with a release's new default.
+fn votes_for_orders(overridden: &[(SmolStr, SmolStr)]) -> u32 {
+    if overridden.is_empty() { 0 } else { u16::MAX.into() }
 }
 
 fn overridden(configured: &HubConfig, wished: &Shared) -> Vec<(SmolStr, SmolStr)> {
