@@ -92,8 +92,16 @@ impl World {
             NotReady::ConfigMismatch => self.may_have_other_settings(),
             NotReady::Rejected => self.hosts.iter().any(|other| other.encoding != self.hosts[host].encoding),
             NotReady::BackingOff => self.hosts[host].lives > 2,
+            NotReady::Joining if self.awaits_lost_member(host, part) => true,
             _ => !has_quorum(),
         }
+    }
+
+    /// The condition of guarantee 10: no node of the part has joined, and this host has met a member outside the part.
+    fn awaits_lost_member(&self, host: HostId, part: &[HostId]) -> bool {
+        let truth = &self.watch.truth;
+        let mut met = truth.hosts[host].met.iter().filter_map(|member| truth.members.get(member));
+        part.iter().all(|host| truth.joins(*host)) && met.any(|(other, _)| !part.contains(other))
     }
 
     /// Whether the hosts that must converge would pass [`Self::judge_converged`] now.
