@@ -109,7 +109,13 @@ impl Settings {
         let mut agreed = Agreement::new(0, Shared::of(&wish));
         if let Some(saved) = &saved {
             agreed.inherit(saved);
-            agreed.generation = if saved.shared == agreed.shared { saved.generation } else { 0 };
+            // Protocol 7 has raised the default drift. Without the generation, a peer that has no disk could outrank
+            // the saved orders.
+            let is_new_default = matches!(
+                &saved.shared.differences(&agreed.shared)[..],
+                [(name, old, new)] if name == "clock_drift_ppm" && old == "200" && new == "1000"
+            );
+            agreed.generation = if saved.shared == agreed.shared || is_new_default { saved.generation } else { 0 };
         }
         Self {
             wished: agreed.shared.clone(),

@@ -74,7 +74,7 @@ fn a_cold_start_keeps_children_and_ordered_settings() {
     old.iter().for_each(|node| node.signal(rustix::process::Signal::TERM));
     drop(old.map(Node::ended));
     let nodes = start_all(USUAL, dir.path());
-    is_upgraded(&nodes.each_ref(), &["settings_overridden"]);
+    is_upgraded(&nodes.each_ref(), &["no_join", "settings_overridden"]);
     follow(&nodes.each_ref(), "synchronization", "gossip");
 }
 
