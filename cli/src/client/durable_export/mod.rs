@@ -66,7 +66,7 @@ pub(super) fn retire(args: &HubArgs, kind: &str, erase: bool) -> Outcome {
         warn(format_args!("the hub has no shards of `{kind}`: that kind is retired already, or its name is misspelt"));
     }
     let children = match erase {
-        true if is_unknown => "the store has no such children",
+        true if is_unknown => "the store has no such children; any inbox messages to that kind are erased",
         true => "its children are erased",
         false => "any children stay in the store",
     };
