@@ -196,7 +196,9 @@ impl World<'_> {
         self.rest()?;
         self.boot(1)?;
         let end = self.probes.now + TIMEOUT;
-        while self.hub(1).is_none_or(|hub| hub.view().is_empty()) && self.probes.now < end {
+        while self.hub(1).is_none_or(|hub| hub.view().iter().all(|it| it.node != self.hosts[0].name))
+            && self.probes.now < end
+        {
             self.run(Duration::from_micros(100))?;
         }
         self.probes.add_line("n2 has met n1, and is cut off");
