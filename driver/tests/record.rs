@@ -218,7 +218,7 @@ fn small() -> Vec<u8> {
     let config = NodeConfig::new(NodeId::new("n1").unwrap(), "127.0.0.1:7401");
     let beginning = Beginning { config: config.clone(), boot: Boot(7), seed: 9 };
     let mut node = Node::new(config, Boot(7), 9).unwrap();
-    let hub = HubConfig::new(HubId::new("demo").unwrap());
+    let hub = HubConfig { clock_drift_ppm: 200, ..HubConfig::new(HubId::new("demo").unwrap()) };
     let (mut bytes, mut fingerprint, mut effects) = (Vec::new(), Fingerprint::default(), Effects::new());
     let inputs = [(5, Input::Request { id: RequestId(1), request: Request::open_hub(hub) }), (9, Input::Tick)];
     for (now, input) in inputs {
