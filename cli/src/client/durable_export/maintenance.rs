@@ -12,6 +12,7 @@ use super::target::{BATCH_TIME, Target};
 use super::{Progress, note, stored_kinds};
 use crate::api::backup::{BeginBody, EndBody, HoldBody, MaintenanceRow, PauseRow, Reason};
 use crate::args::HubArgs;
+use crate::client::named::confirm_risk;
 use crate::client::{At, at, print_json};
 use crate::failure::{Failure, Outcome};
 use crate::output::{line, warn};
@@ -130,13 +131,15 @@ pub(crate) fn maintenance(args: &HubArgs, ends: bool) -> Outcome {
     let hub = at(args)?;
     let mut reason = reason(&hub)?;
     if ends {
+        if reason == Some(Reason::Moved) {
+            confirm_risk(
+                "the hub would go back to the old store, which lacks any calls that the new store has taken: go on \
+                 only if no node has started on the new store, and start none there",
+            )?;
+        }
         end(&hub, None)?;
-        match reason.take() {
-            Some(Reason::Restore) => warn("a restore was unfinished, so only some children may have been restored"),
-            Some(Reason::Moved) => {
-                warn("this store lacks any calls that the new store has taken: start no node on that")
-            }
-            _ => {}
+        if reason.take() == Some(Reason::Restore) {
+            warn("a restore was unfinished, so only some children may have been restored");
         }
     }
     if args.client.json {
