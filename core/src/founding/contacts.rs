@@ -3,13 +3,13 @@
 //! A hub founds a cluster if it has no active peer when its search ends. The hub does not remember a peer whose link
 //! has broken meanwhile.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec::Vec;
 use core::time::Duration;
 
 use super::{BROKEN, Doubt};
 use crate::driver::{DialFailure, Input, LinkEvent, SearchEvent};
-use crate::id::Member;
+use crate::id::{HubId, Member};
 use crate::node::{MemberInfo, MemberState};
 use crate::time::Time;
 
@@ -36,8 +36,8 @@ pub(crate) struct Contacts {
 
 #[derive(Debug)]
 struct Contact {
-    /// Whether the peer has had the registry of a joining hub.
-    is_active: bool,
+    /// The joining hubs whose registries the peer has had.
+    hubs: BTreeSet<HubId>,
     link: Link,
     /// How often the link has closed. Once is normal, when two nodes dial each other at the same time.
     losses: u8,
@@ -54,17 +54,21 @@ enum Link {
 }
 
 impl Contact {
+    fn is_active(&self) -> bool {
+        !self.hubs.is_empty()
+    }
+
     /// Whether a frame that arrives now shows that the peer has no registry for this node.
     fn is_settled(&self, now: Time) -> bool {
-        now.since(self.since) >= if self.is_active || self.losses > 1 { STEADY } else { HELLO }
+        now.since(self.since) >= if self.is_active() || self.losses > 1 { STEADY } else { HELLO }
     }
 
     fn doubt(&self, now: Time, info: &MemberInfo) -> Option<Doubt> {
         let age = now.since(self.since);
         match self.link {
             // A member that was met through a relay is lost without a link that closes.
-            Link::Open if !self.is_active || info.state != MemberState::Down => Some(Doubt::Meeting),
-            Link::Lost if !self.is_active => (age < BROKEN).then(|| Doubt::BrokenLink(info.addr.clone())),
+            Link::Open if !self.is_active() || info.state != MemberState::Down => Some(Doubt::Meeting),
+            Link::Lost if !self.is_active() => (age < BROKEN).then(|| Doubt::BrokenLink(info.addr.clone())),
             Link::Open | Link::Lost => Some(Doubt::LostMember(info.addr.clone())),
             // The peer may advertise a wrong address, and answer again at the one to join.
             Link::Refused => (age < SEARCH).then_some(Doubt::Meeting),
@@ -78,9 +82,15 @@ impl Contacts {
     }
 
     /// Records that `member` can send the registry of a joining hub.
-    pub(crate) fn has_registry(&mut self, now: Time, member: Member) {
+    pub(crate) fn has_registry(&mut self, now: Time, member: Member, hub: &HubId) {
         let contact = self.contact(now, member);
-        (contact.is_active, contact.since) = (true, now);
+        contact.hubs.insert(hub.clone());
+        contact.since = now;
+    }
+
+    /// Forgets the registries of the hubs that search no more. A member of such a hub must not hold up the other hubs.
+    pub(crate) fn keep_hubs(&mut self, searches: impl Fn(&HubId) -> bool) {
+        self.contacts.values_mut().for_each(|contact| contact.hubs.retain(&searches));
     }
 
     /// Applies an input that the node is about to get.
@@ -115,7 +125,12 @@ impl Contacts {
     }
 
     fn contact(&mut self, now: Time, member: Member) -> &mut Contact {
-        self.contacts.entry(member).or_insert(Contact { is_active: false, link: Link::Open, losses: 0, since: now })
+        self.contacts.entry(member).or_insert(Contact {
+            hubs: BTreeSet::new(),
+            link: Link::Open,
+            losses: 0,
+            since: now,
+        })
     }
 
     /// Whether a hub may end its search in a step at `now`.

@@ -46,14 +46,16 @@ impl Node {
         let serves_alone = searching().any(|hub| founding::serves_alone(&hub.config().partition));
         let now = self.now;
         if serves_alone {
-            for peer in searching().flat_map(|hub| hub.peers().accepted()).filter(|peer| peer.has_declared_set()) {
-                contacts.has_registry(now, peer.member.clone());
+            for hub in searching() {
+                let members = hub.peers().accepted().filter(|peer| peer.has_declared_set());
+                members.for_each(|peer| contacts.has_registry(now, peer.member.clone(), &hub.config().id));
             }
             contacts.observe(now, input, || self.membership.members());
         }
         if !contacts.is_due(now) {
             return;
         }
+        contacts.keep_hubs(|id| searching().any(|hub| hub.config().id == *id));
         let members = self.membership.members();
         let mut doubt = contacts.doubt(now, &members).filter(|_| serves_alone);
         // Once the node has found its cluster, a stale address to join holds up none of its other hubs.

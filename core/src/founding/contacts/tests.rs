@@ -10,6 +10,7 @@ enum Event {
     Down,
     Frame,
     InView,
+    HubJoined,
     Failed(DialFailure),
     Left,
     Restarted,
@@ -30,7 +31,8 @@ fn doubt(events: &[(u64, Event)], now: u64) -> Option<Doubt> {
             Down => observe(Input::Link(LinkEvent::Down { member })),
             Frame => observe(Input::Message { from: member, message: Packet::KEEPALIVE }),
             Failed(reason) => observe(Input::Link(LinkEvent::Failed { addr: ADDR, reason, node: None })),
-            InView => contacts.has_registry(at, member),
+            InView => contacts.has_registry(at, member, &HubId::new("hub").unwrap()),
+            Event::HubJoined => contacts.keep_hubs(|_| false),
             Left => members[0].state = MemberState::Left,
             Restarted => members[0].member.boot = Boot(2),
         }
@@ -64,6 +66,12 @@ fn a_lost_member_counts_until_it_is_known_to_be_gone() {
     let after = |event| doubt(&[(0, Up), (10, InView), (1_000, Down), (2_000, event)], 600_000);
     assert_eq!(after(Failed(DialFailure::Unreachable)), Some(Doubt::LostMember(ADDR)));
     assert_eq!([Failed(DialFailure::Refused), Left, Restarted].map(after), [None, None, None]);
+}
+
+#[test]
+fn a_lost_member_of_a_joined_hub_counts_like_a_lost_link() {
+    let events = [(0, Up), (10, InView), (20, Event::HubJoined), (1_000, Down)];
+    assert_eq!([20_999, 21_000].map(|now| doubt(&events, now)), [Some(Doubt::BrokenLink(ADDR)), None]);
 }
 
 #[test]
