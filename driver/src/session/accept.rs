@@ -14,8 +14,8 @@ use process_hub_core::wire::{self, HandshakeError};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::sync::{Notify, oneshot};
 
-use crate::options::{LinkLimits, NodeOptions};
 use crate::log_backoff::Trouble;
+use crate::options::{LinkLimits, NodeOptions};
 use crate::runtime::Runtime;
 use crate::session::addresses::Addresses;
 use crate::session::admission::{Admission, Eviction, Ticket};
