@@ -71,7 +71,6 @@ pub mod release;
 mod requests;
 mod rewrite;
 mod rows;
-mod sabotage;
 mod selector;
 #[doc(hidden)]
 pub mod simulation;

@@ -218,12 +218,6 @@ pub fn observe(hub: HubBuilder, store: impl StateStore, observer: Arc<dyn Observ
     })
 }
 
-/// Makes the hub break one rule of `docs/internals/durable-protocol.md`.
-#[cfg(feature = "sabotage")]
-pub fn break_rule(hub: HubBuilder, rule: u8) -> HubBuilder {
-    without_audit(hub).extension(|setup: &mut Setup| setup.broken_rule = rule)
-}
-
 /// Makes a hub leave the rules of `docs/internals/durable-protocol.md` unchecked, as a release does. Benchmarks need this, because
 /// they are built with the features of the tests.
 pub fn without_audit(hub: HubBuilder) -> HubBuilder {

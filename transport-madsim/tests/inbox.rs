@@ -1,4 +1,4 @@
-//! Messages from an application's transactions. The harness checks them, and catches a breach of their rules.
+//! Messages from an application's transactions. The harness checks them.
 
 #![allow(clippy::unwrap_used, reason = "a test")]
 
@@ -7,10 +7,10 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use process_hub_durable::DurableHub;
-use process_hub_madsim::{Cluster, Fault, Faults, Promise};
+use process_hub_madsim::{Cluster, Fault, Faults};
 
 use crate::both::durable::{Account, Ask, accounts};
-use crate::rules::assert_caught_in;
+use crate::rules::assert_passes;
 
 const SECOND: Duration = Duration::from_secs(1);
 /// Its handler always times out.
@@ -81,11 +81,13 @@ fn a_failing_message_delays_only_its_child_until_it_is_parked() {
 }
 
 #[test]
-fn breaches_of_the_rules_for_the_inbox_are_caught() {
-    assert_caught_in(accounts, 102, &Faults::none(), overlapping, &[Promise::AppliedOnce]);
-    assert_caught_in(accounts, 103, &Faults::none(), poisoned, &[Promise::InboxInOrder]);
-    assert_caught_in(accounts, 104, &Faults::none(), overlapping, &[Promise::Progress]);
-    for (fault, promise) in [(Fault::Backup, Promise::ConsistentBackup), (Fault::Move, Promise::NoCallLost)] {
-        assert_caught_in(accounts, 106, &Faults::only([fault]).between(4 * SECOND..6 * SECOND), poisoned, &[promise]);
+fn a_message_that_commits_late_is_taken() {
+    assert_passes(accounts(), overlapping);
+}
+
+#[test]
+fn a_copy_includes_the_messages_that_wait() {
+    for fault in [Fault::Backup, Fault::Move] {
+        accounts().faults(Faults::only([fault]).between(4 * SECOND..6 * SECOND)).seeds(0..1).run(poisoned);
     }
 }

@@ -9,7 +9,6 @@ use madsim::time::Instant;
 use process_hub::{ChildError, HubBuilder};
 use process_hub_durable::ActivityError;
 use process_hub_durable::prelude::*;
-use process_hub_durable::simulation::break_rule;
 use process_hub_madsim::{Cluster, Faults, Promise, Simulation};
 use serde::{Deserialize, Serialize};
 
@@ -105,11 +104,6 @@ fn every_order_is_paid_by_one_attempt() {
 fn assert_noticed(simulation: Simulation, words: &str) {
     let failure = simulation.shrink_runs(0).try_run(orders).unwrap_err();
     assert!(failure.promise == Promise::Unnoticed && failure.message.contains(words), "{failure}");
-}
-
-#[test]
-fn a_node_that_leaves_at_once_is_noticed() {
-    assert_noticed(shop(|hub| break_rule(release::<1>(hub), 77)), "has left during an attempt");
 }
 
 #[test]

@@ -78,7 +78,7 @@ impl Archive {
     pub async fn erase(&self, kind: &str, ids: &[ChildId]) -> Result<(), DurableError> {
         self.require_kind(kind).await?;
         let terms = self.terms();
-        if self.node().is_some() && !self.is_restoring() && !sabotaged!(terms, HostInMaintenance) {
+        if self.node().is_some() && !self.is_restoring() {
             return Err(invalid("only a restore erases children: delete them instead"));
         }
         if kind == INBOX {

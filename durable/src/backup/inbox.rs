@@ -48,8 +48,7 @@ impl Archive {
 
     /// Rule 106: a copy includes the inbox.
     pub(super) async fn has_messages(&self) -> Result<bool, DurableError> {
-        let is_ignored = sabotaged!(self.terms(), CopyWithoutInbox);
-        Ok(!is_ignored && !self.read_inbox(0, 1).await?.is_empty())
+        Ok(!self.read_inbox(0, 1).await?.is_empty())
     }
 
     pub(super) async fn export_inbox(&self, after: Option<&[u8]>) -> Result<RecordPage, DurableError> {

@@ -118,7 +118,6 @@ impl Durables {
         let (began, mut renewed) = (node.layer.now(), node.layer.now());
         loop {
             let host = shard_host(node).or_else(|| node.possible_stand_in());
-            let host = host.filter(|_| !sabotaged!(node.state.config, HostInMaintenance));
             if host.is_none() && node.layer.now().since(began) >= node.wait_for_unseen(purpose) {
                 let kinds = Archive::of(node).kinds_with(&control).await?;
                 let declared = declared_kinds(node);

@@ -63,8 +63,7 @@ impl Archive {
             None => false,
         };
         let (wall_ms, expiry_ms, mark) = (wall_ms.max(control.clock_ms), control.clock_ms, control.mark());
-        let terms =
-            Terms { wall_ms, expiry_ms, mark, has_rows, keeps_events: false, sizes: Sizes::REAL, broken_rule: 0 };
+        let terms = Terms { wall_ms, expiry_ms, mark, has_rows, keeps_events: false, sizes: Sizes::REAL };
         let via = Via::Alone(terms, Arc::new(Mutex::new(random)));
         let archive = Self { store: AnyStore::new(store), hub, via, takes_any_kind: true, keeps_events: false };
         let (expected, present) = archive.control().await?;

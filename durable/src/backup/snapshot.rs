@@ -29,7 +29,6 @@ impl Archive {
         // Rule 80: all state between children is in the store, so one read transaction is a consistent cut.
         let snapshot = self.ask(self.store.snapshot()).await?;
         let has_snapshots = snapshot.is_some();
-        let snapshot = snapshot.filter(|_| !sabotaged!(self.terms(), ExportWithoutSnapshot));
         let store = snapshot.unwrap_or_else(|| self.store.clone());
         let archive = Self { store, ..self.clone() }.with_any_kind();
         let (_, control) = archive.control().await?;

@@ -156,9 +156,6 @@ impl DurableLayer {
         let before = *lock(known);
         let read = Read { key: self.state.config.key(address), known: before.map(|(version, _)| version) };
         let after = match self.check(read).await? {
-            Loaded::Found(..) if before.is_some() && sabotaged!(self.state.config, CheckPositionOnce) => {
-                return Err(DurableError::new(ErrorKind::Store, "the rule is broken"));
-            }
             Loaded::Found(version, body) => Some((version, Record::decode(&body).map_err(unreadable)?.position())),
             Loaded::Absent => None,
             Loaded::Unchanged => before,

@@ -177,7 +177,7 @@ impl Search {
     /// The page for the store's answer to [`Search::read`].
     pub(crate) fn page(&self, found: IndexPage, config: &Config, kind: usize) -> Result<SearchPage, DurableError> {
         // Rule 74: a child without the current index would be missed in silence.
-        let (mut hits, is_partial) = (found.hits, found.is_partial && !sabotaged!(config, TrustOutdatedIndex));
+        let (mut hits, is_partial) = (found.hits, found.is_partial);
         if is_partial && !self.partial {
             let kind = config.kinds[kind].name;
             let text = format!(
@@ -191,7 +191,7 @@ impl Search {
         hits.truncate(limit);
         // Rule 75: the cursor has the id too, since the next page may begin with the same value.
         let next = hits.last().filter(|_| has_more).and_then(|last| {
-            let id = if sabotaged!(config, CursorWithoutId) { "~" } else { last.id.as_str() };
+            let id = last.id.as_str();
             Some(match last.values.get(&self.name)? {
                 Integer(integer) => format!("{}:{id}{integer}", id.len()),
                 Text(text) => format!("{}:{id}{text}", id.len()),

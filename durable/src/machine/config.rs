@@ -10,7 +10,6 @@ use super::control::SLACK;
 use super::{Address, Mark, Now};
 use crate::record::millis;
 use crate::requests::Limits;
-use crate::sabotage::Sabotage;
 use crate::simulation::Sizes;
 use crate::store::{Key, Profile};
 
@@ -47,20 +46,13 @@ pub(crate) struct Config {
     pub(crate) profile: Profile,
     pub(crate) sizes: Sizes,
     pub(crate) is_observed: bool,
-    /// Whether to leave the rules unchecked although invariants are on: in a benchmark, or so that a deliberate defect
-    /// reaches the oracle that must catch it.
+    /// Whether to leave the rules unchecked although invariants are on: in a benchmark, or in the test of an oracle.
     pub(crate) skips_audit: bool,
-    /// The number of the rule in `docs/internals/durable-protocol.md` that a test breaks on purpose, or 0 for none.
-    pub(crate) broken_rule: u8,
 }
 
 impl Config {
     pub(crate) fn is_audited(&self) -> bool {
         process_hub_core::CHECKS_INVARIANTS && !self.skips_audit
-    }
-
-    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.broken_rule == by as u8
     }
 
     /// The stripe of a shard's children.

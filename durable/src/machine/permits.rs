@@ -122,7 +122,7 @@ impl Permits {
         for (index, kind) in config.kinds.iter().enumerate() {
             for policy in &kind.activities {
                 let pool = activities.entry(policy.name).or_default();
-                pool.at_once = if sabotaged!(config, UnlimitedAttempts) { usize::MAX } else { policy.at_once };
+                pool.at_once = policy.at_once;
                 (pool.own, pool.limits) = (policy.limits, policy.limits);
                 pool.kinds.insert(index);
             }
@@ -143,8 +143,8 @@ impl Permits {
         awaited.filter_map(|pool| pool.throttle.deadline()).min()
     }
 
-    pub(super) fn apply_settings(&mut self, settings: &Settings, config: &Config) {
-        for (name, pool) in self.activities.iter_mut().filter(|_| !sabotaged!(config, IgnoreLimits)) {
+    pub(super) fn apply_settings(&mut self, settings: &Settings) {
+        for (name, pool) in &mut self.activities {
             pool.limits = settings.overrides(name).or(pool.own);
             pool.limits.is_paused |= settings.holds_attempts;
             pool.share_rate();

@@ -41,8 +41,6 @@ pub(crate) struct Relay {
     active_at: Option<Time>,
     /// When the last count of the parked messages began.
     counted_at: Option<Time>,
-    /// Only a deliberate defect reads this.
-    highest: u64,
 }
 
 /// Rule 105: each kind has its own page and memory, and its children take turns.
@@ -90,7 +88,7 @@ fn is_due(now: Now, retry_ms: u64) -> bool {
 impl Relay {
     pub(crate) fn new(config: Config) -> Self {
         let lanes = config.kinds.iter().map(|_| Lane::default()).collect();
-        Self { lanes, config, active_at: None, counted_at: None, highest: 0 }
+        Self { lanes, config, active_at: None, counted_at: None }
     }
 
     /// The kind and id after which each page of the next poll begins.
@@ -101,13 +99,12 @@ impl Relay {
 
     /// Returns the children whose rounds begin.
     pub(crate) fn polled(&mut self, now: Now, firsts: &[First], hosts: impl Fn(usize, &str) -> bool) -> Vec<Recipient> {
-        let (mut begun, skipped) =
-            (Vec::new(), if sabotaged!(self.config, SkipLateCommits) { self.highest } else { 0 });
+        let mut begun = Vec::new();
         for (kind, lane) in self.lanes.iter_mut().enumerate() {
             let page: Vec<_> = firsts.iter().filter(|first| first.kind == self.config.kinds[kind].name).collect();
             let (mut bytes, mut has_more) = (lane.rounds.values().sum::<usize>(), page.len() >= self.config.sizes.page);
             for first in page {
-                let is_ready = is_due(now, first.retry_ms) && first.number >= skipped;
+                let is_ready = is_due(now, first.retry_ms);
                 if is_ready {
                     self.active_at = Some(now.time);
                 }
@@ -117,7 +114,7 @@ impl Relay {
                         break;
                     }
                     let reserved = first.bytes + 2 * ROUND.1;
-                    (bytes, self.highest) = (bytes + reserved, self.highest.max(first.number));
+                    bytes += reserved;
                     lane.rounds.insert(first.id.clone(), reserved);
                     begun.push((kind, first.id.clone()));
                 }

@@ -26,8 +26,6 @@ pub(super) struct Scanner {
     /// The oldest due time that the last pass found, and the wall-clock time of that pass. The second value is `None`
     /// while scans fail.
     oldest: Option<(u64, Option<u64>)>,
-    /// The furthest record that any pass has reached. Used only when a test breaks rule 14 on purpose.
-    high_water: Option<Due>,
 }
 
 #[derive(Debug)]
@@ -79,8 +77,7 @@ impl Scanner {
         if std::mem::take(&mut self.is_outdated) || self.pass.is_none() {
             // Rule 14: each pass starts from the oldest record, because an instance on another node may have set an
             // alarm for any time since the last pass.
-            let after = self.high_water.clone().filter(|_| sabotaged!(config, ScanFromNewest));
-            self.pass = Some(Pass { began_ms: now.wall_ms, until_ms: horizon_ms(config, now), after });
+            self.pass = Some(Pass { began_ms: now.wall_ms, until_ms: horizon_ms(config, now), after: None });
             self.next = Some(now.time + config.profile.scan_every);
         }
         self.is_asking = true;
@@ -93,12 +90,9 @@ impl Scanner {
         if pass.after.is_none() {
             self.oldest = page.first().map(|Due(at_ms, _)| (*at_ms, Some(now.wall_ms)));
         }
-        if sabotaged!(config, ScanFromNewest) {
-            self.high_water = self.high_water.take().max(page.last().cloned());
-        }
         // Rule 18: after a full page, continue with the next. Records that cannot be read stay due, and may fill any
         // number of pages.
-        if page.len() >= config.sizes.page && !sabotaged!(config, ScanOnePage) {
+        if page.len() >= config.sizes.page {
             self.pass = Some(Pass { after: page.last().cloned(), ..pass });
         }
     }

@@ -71,7 +71,6 @@ impl Bench {
             sizes: Sizes { stripes: 1, ..Sizes::REAL },
             is_observed: false,
             skips_audit: false,
-            broken_rule: 0,
         };
         change(&mut config);
         let host = Host::new(config, [0; 32]);

@@ -171,7 +171,7 @@ pub(crate) struct Collector<'a> {
 impl<'a> Collector<'a> {
     /// `None` if the parts before `start` belong to another version.
     pub(crate) fn new(terms: Terms, (version, head): (Version, &'a Record), start: Mark) -> Option<Self> {
-        let is_same = start.export == Mark::first(version).export || sabotaged!(terms, ExportMixesVersions);
+        let is_same = start.export == Mark::first(version).export;
         is_same.then(|| Self {
             terms,
             version,
@@ -211,7 +211,7 @@ impl<'a> Collector<'a> {
 
     /// Takes the result of that read. `None` if the child has changed.
     pub(crate) fn with(mut self, read: &RowRead, page: RowPage) -> Option<Self> {
-        if page.version != Some(self.version) && !sabotaged!(self.terms, ExportMixesVersions) {
+        if page.version != Some(self.version) {
             return None;
         }
         let (from, last) = (self.next.take()?, page.entries.last().filter(|_| read.is_full(&page.entries)));

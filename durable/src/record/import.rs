@@ -12,7 +12,6 @@ use super::spill::{Item, is_queued};
 use super::{Outbox, Pending, Published, Record, Sent, Stage, decode_value, encode_value};
 use crate::index::Index;
 use crate::machine::Mark;
-use crate::sabotage::Sabotage;
 use crate::simulation::Sizes;
 use crate::store::{Entry, Row};
 
@@ -31,7 +30,6 @@ pub(crate) struct Terms {
     /// Whether stored events and their epoch are copied, as in a move.
     pub(crate) keeps_events: bool,
     pub(crate) sizes: Sizes,
-    pub(crate) broken_rule: u8,
 }
 
 /// A child's head in the store that takes an import.
@@ -49,10 +47,6 @@ impl Terms {
     /// Whether a record may have format 3.
     pub(crate) fn may_extend(&self) -> bool {
         self.mark >= Mark::Rows
-    }
-
-    pub(crate) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.broken_rule == by as u8
     }
 
     /// Rule 84: gives the unsent messages of an old backup time to arrive. Some had arrived before the backup, so their
@@ -86,8 +80,8 @@ impl Terms {
     }
 
     /// Rule 67: an activity may have run since the export.
-    fn doubt(&self, pending: &mut Pending) {
-        pending.perhaps |= pending.key().is_some() && !pending.has_ended() && !sabotaged!(self, ImportKeepsCertainty);
+    fn doubt(pending: &mut Pending) {
+        pending.perhaps |= pending.key().is_some() && !pending.has_ended();
     }
 
     /// Converts a part into the form that the store can take.
@@ -130,7 +124,7 @@ impl Terms {
         for (name, mut value, expires_ms) in part.rows {
             Item::edit(&name, &mut value, |item| {
                 if let Item::Request(_, pending) = item {
-                    self.doubt(pending);
+                    Self::doubt(pending);
                 }
             });
             if puts.len() == self.sizes.page {
@@ -156,7 +150,7 @@ impl Terms {
     /// The values that the store's index may have for a child. Rule 73: the write that replaces its head replaces them.
     fn index_of(&self, present: &Present) -> Option<Arc<Index>> {
         match present {
-            Present::Found(head) if !sabotaged!(self, ImportKeepsIndex) => head.index.clone(),
+            Present::Found(head) => head.index.clone(),
             Present::Unreadable if self.has_rows => Index::unknown(),
             _ => None,
         }
@@ -172,7 +166,7 @@ impl Terms {
         if self.has_rows && (gets_rows || may_have_rows) {
             rows.logs.clear();
             rows.layouts.clear();
-            for area in Area::ALL.into_iter().filter(|_| !sabotaged!(self, ImportKeepsRows)) {
+            for area in Area::ALL {
                 rows.renew(area, self.wall_ms, random());
             }
         } else {
@@ -198,10 +192,7 @@ impl Terms {
             head.pending.values_mut().for_each(|pending| (pending.runner, pending.abandoned_ms) = (None, 0));
             head.pending.values_mut().for_each(|pending| pending.notice = None);
         }
-        head.pending.values_mut().for_each(|pending| self.doubt(pending));
-        if sabotaged!(self, ImportKeepsNumbers) {
-            return head;
-        }
+        head.pending.values_mut().for_each(Self::doubt);
         // A child that has never sent a message draws a new id with its first.
         if head.outbox.next > 0 {
             let by_clock = self.wall_ms.saturating_mul(NUMBERS_PER_MS);
@@ -265,15 +256,8 @@ mod tests {
     use super::*;
     use crate::record::Order;
 
-    const TERMS: Terms = Terms {
-        wall_ms: 5,
-        expiry_ms: 5,
-        mark: Mark::Six,
-        has_rows: true,
-        keeps_events: false,
-        sizes: Sizes::REAL,
-        broken_rule: 0,
-    };
+    const TERMS: Terms =
+        Terms { wall_ms: 5, expiry_ms: 5, mark: Mark::Six, has_rows: true, keeps_events: false, sizes: Sizes::REAL };
 
     /// A child that has sent and published this many times.
     fn child(times: u64) -> Record {

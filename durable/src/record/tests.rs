@@ -144,8 +144,7 @@ fn an_import_for_protocol_5_drops_origins_and_layouts() {
         export::Part { start: export::Mark::default(), rows: rows.collect(), end: export::End::Head(head.into(), 0) }
     };
     let (mark, sizes) = (crate::machine::Mark::Rows, crate::simulation::Sizes::REAL);
-    let terms =
-        import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes, broken_rule: 0 };
+    let terms = import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes };
     assert_eq!(terms.fit(with(Some(Origin { form: 4, request: None, principal: None }))), Ok(with(None)));
 }
 
@@ -303,8 +302,7 @@ fn an_import_for_protocol_5_takes_spilled_queues_into_the_head_or_is_refused() {
     let rows = items.iter().flat_map(|item| item.names().map(move |name| (name, encode_value(item), None))).collect();
     let part = export::Part { start: export::Mark::default(), rows, end: export::End::Head(head.into(), 0) };
     let (mark, sizes) = (crate::machine::Mark::Rows, crate::simulation::Sizes::REAL);
-    let terms =
-        import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes, broken_rule: 0 };
+    let terms = import::Terms { wall_ms: 5, expiry_ms: 5, mark, has_rows: true, keeps_events: false, sizes };
     let fitted = terms.fit(part.clone()).unwrap();
     let head = fitted.head().unwrap();
     assert_eq!((fitted.rows.len(), head.spilled.is_some(), head.outbox.messages[&0].ask), (0, false, None));

@@ -131,7 +131,6 @@ impl DurableLayer {
         }
         // Rule 42: a node that has read a maintenance hosts no shard.
         let maintenance = probing.controller.maintenance(self.now());
-        let maintenance = maintenance.filter(|_| !sabotaged!(self.state.config, HostInMaintenance));
         self.state.maintenance.replace(maintenance);
         lock(&self.state.health).maintenance = maintenance;
     }
@@ -146,7 +145,6 @@ impl DurableLayer {
             has_rows: settings.has_rows,
             keeps_events: false,
             sizes: config.sizes,
-            broken_rule: config.broken_rule,
         }
     }
 
@@ -247,12 +245,9 @@ impl DurableLayer {
         change: impl FnOnce(&mut Control),
     ) -> Result<bool, StoreError> {
         let version = self.new_version();
-        let Some((mut write, control)) = probing.controller.write(self.now(), version, change) else {
+        let Some((write, control)) = probing.controller.write(self.now(), version, change) else {
             return Ok(false);
         };
-        if let Some(row) = write.row.as_mut().filter(|_| sabotaged!(self.state.config, MoveWithoutFence)) {
-            row.due_ms = None;
-        }
         match self.ask_store(async { one_each(self.state.store.write(&[write]).await, 1) }).await?.pop() {
             Some(Written::Done) => probing.controller.written(self.now(), version, control),
             Some(Written::Unknown(error)) => return Err(error),

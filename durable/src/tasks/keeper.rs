@@ -63,8 +63,7 @@ impl DurableLayer {
     pub(super) async fn offer(&self, is_offered: &mut bool) {
         let (identity, offers, maintenance) = {
             let health = lock(&self.state.health);
-            let keeps = *is_offered && sabotaged!(self.state.config, KeepStoreLabel);
-            (health.identity(), health.offers(self.layer.now()) || keeps, health.maintenance)
+            (health.identity(), health.offers(self.layer.now()), health.maintenance)
         };
         let Some(identity) = identity.filter(|_| offers != *is_offered) else { return };
         if !offers {
@@ -127,7 +126,7 @@ impl DurableLayer {
     /// Rule 19: every node periodically declares the missing shards, since an operator may stop a shard or the hub may
     /// lose one.
     async fn keep_shards(self) {
-        let (hub, mut trouble, mut has_declared) = (self.layer.hub(), Trouble::default(), false);
+        let (hub, mut trouble) = (self.layer.hub(), Trouble::default());
         if hub.joined().await.is_err() {
             return;
         }
@@ -146,14 +145,11 @@ impl DurableLayer {
             if let Some(error) = refusal.as_ref().filter(|_| trouble.happened(self.layer.now()).is_some()) {
                 tracing::error!(target: LOG, hub = %hub.id(), error = error.to_string(), "this node refuses calls to durable children");
             }
-            let is_done = has_declared && sabotaged!(self.state.config, DeclareShardsOnce);
-            let may_declare = refusal.is_none() && !has_moved && !hub.is_locked() && !is_done;
+            let may_declare = refusal.is_none() && !has_moved && !hub.is_locked();
             self.state.other_store.replace(refusal);
             if may_declare && !missing.is_empty() {
                 // If the hub rejects the start, the next round tries again.
                 let _ = hub.start_children(missing).check_existing(false).initiate().await;
-            } else {
-                has_declared |= may_declare;
             }
             self.report_gauges();
             self.sleep(SURVEY_EVERY).await;

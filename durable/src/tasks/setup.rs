@@ -36,7 +36,6 @@ pub(crate) struct Setup {
     pub(crate) sizes: Sizes,
     pub(crate) observer: Option<Arc<dyn Observer>>,
     pub(crate) skips_audit: bool,
-    pub(crate) broken_rule: u8,
     /// Set before the hub opens, unless it has no durable kind.
     pub(super) state: OnceLock<Arc<State>>,
 }
@@ -69,8 +68,7 @@ impl Extension for Setup {
     }
 
     fn before_leave(self: Arc<Self>, layer: Layer, until: Time) -> Option<Task<()>> {
-        let node =
-            DurableLayer::of(layer).filter(|it| it.has_activities() && !sabotaged!(it.state.config, LeaveAtOnce))?;
+        let node = DurableLayer::of(layer).filter(DurableLayer::has_activities)?;
         Some(Box::pin(node.finish_attempts(until)))
     }
 
@@ -160,7 +158,6 @@ impl Setup {
             sizes: self.sizes,
             is_observed: self.observer.is_some(),
             skips_audit: self.skips_audit,
-            broken_rule: self.broken_rule,
         };
         let (mut seed, mut caller) = ([0; 32], [0; 16]);
         layer.fill(&mut seed);

@@ -83,10 +83,7 @@ impl DurableLayer {
         let (hub, config, now) = (self.layer.hub(), &self.state.config, self.layer.now());
         let (identity, is_fit) = {
             let health = lock(&self.state.health);
-            (
-                health.identity(),
-                health.offers(now) && (health.has_lease(now) || sabotaged!(config, StandInWithoutLease)),
-            )
+            (health.identity(), health.offers(now) && health.has_lease(now))
         };
         let Some(identity) = identity else { return now + REVIEW_EVERY };
         let me = (is_fit && hub.is_alive()).then(|| Server::StandIn(hub.member().node.clone()));
@@ -103,7 +100,7 @@ impl DurableLayer {
                 if is_mine != post.is_mine {
                     self.input(Input::StandIn(kind, range.shards(), is_mine));
                 }
-                if server != post.server && !sabotaged!(config, SubscribeToShard) {
+                if server != post.server {
                     self.layer.redirect_subscriptions(&post.shard, server.node().cloned());
                 }
                 (post.is_failing, post.server, post.is_mine) = (view.fails(&server, &placed), server, is_mine);
@@ -121,7 +118,7 @@ impl DurableLayer {
         let is_spread = steering.nodes.keys().all(|node| speaks(node, Spread::SINCE));
         let seat = |(node, NodeSteering { weight, labels, cordoned, .. }): (&NodeId, &NodeSteering)| {
             let can_host = owning.contains(node) && has(labels, label);
-            let is_able = can_host && !cordoned && !sabotaged!(self.state.config, NoStandIn);
+            let is_able = can_host && !cordoned;
             let seat = Seat {
                 weight: if is_able { *weight } else { 0 },
                 share: if can_host && is_spread { *weight } else { 0 },
@@ -156,7 +153,7 @@ impl DurableLayer {
         let (steering, prefix) =
             (self.layer.hub().operator().steering(), label(lock(&self.state.health).identity()?, ""));
         let labelled = steering.nodes.iter().find(|(_, it)| it.labels.iter().any(|label| label.starts_with(&prefix)));
-        labelled.map(|(node, _)| node.clone()).filter(|_| !sabotaged!(self.state.config, OverlookStandIns))
+        labelled.map(|(node, _)| node.clone())
     }
 
     /// Rule 49: how long a maintenance waits for stand-ins that this node cannot see, and for their last calls. A quorum
@@ -170,8 +167,7 @@ impl DurableLayer {
         };
         let is_fenced = self.state.config.profile.has_fence && self.terms().mark >= Mark::Six;
         let may_exist = may_exist || purpose == Maintenance::Moved && !is_fenced;
-        let waits = may_exist && !sabotaged!(self.state.config, OverlookStandIns);
-        if waits { STAND_IN_LEASE + 2 * REVIEW_EVERY + LONGEST_ATTEMPT } else { Duration::ZERO }
+        if may_exist { STAND_IN_LEASE + 2 * REVIEW_EVERY + LONGEST_ATTEMPT } else { Duration::ZERO }
     }
 
     /// Fails unless each shard has a server that reaches the store.
@@ -192,7 +188,7 @@ impl DurableLayer {
     pub(super) async fn watch_contact(self) {
         let (hub, mut is_announced) = (self.layer.hub(), false);
         let Ok(test) = Controller::new(hub.id().as_str(), String::new()).map(|it| [it.read()]) else { return };
-        while hub.is_alive() && !sabotaged!(self.state.config, HideLostStore) {
+        while hub.is_alive() {
             let calls_wait = self.unanswered() > 0;
             let probe_fails = {
                 let health = lock(&self.state.health);

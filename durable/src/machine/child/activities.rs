@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use smol_str::format_smolstr;
 
 use super::draft::Draft;
 use super::queue::Needs;
@@ -98,7 +97,7 @@ impl Step<'_> {
 
     /// Rule 76: a node that leaves or drains begins no attempt.
     fn is_stopping(&self) -> bool {
-        self.shared.runners.stopping.contains(&self.address.kind) && !sabotaged!(self, AttemptWhileStopping)
+        self.shared.runners.stopping.contains(&self.address.kind)
     }
 }
 
@@ -114,7 +113,7 @@ impl Child {
             return;
         };
         // Rule 53: an attempt starts only after the write that holds it.
-        let stored = if sabotaged!(step, AttemptBeforeWrite) { u64::MAX } else { draft.stored.changes };
+        let stored = draft.stored.changes;
         // After a conflict, only the rows of spilled queues show whether that write has landed.
         let is_unread = draft.lacks_attempts();
         let must_read = is_unread && step.is_hosted;
@@ -138,7 +137,7 @@ impl Child {
 
     /// Stores the result of an attempt. The reply is empty if the activity is no longer pending.
     pub(super) fn settle(&mut self, call: Call, attempted: Attempted, step: &mut Step<'_>) {
-        let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
+        let Some(draft) = &mut self.draft else { return self.run_again(call) };
         let is_unstarted = attempted.is_unstarted();
         let Attempted { request, attempt, result, skips_pause, is_interrupted } = attempted;
         let is_open = |pending: &Pending| pending.key().is_some() && !matches!(pending.stage, Stage::Ended(Ok(_)));
@@ -162,9 +161,6 @@ impl Child {
                         pending.abandoned_ms = pending.abandoned_ms.max(pending.retry.at_ms);
                     }
                     pending.fail(error, skips_pause, step);
-                }
-                Err(error) if sabotaged!(step, CountOldFailure) && !pending.has_ended() => {
-                    pending.fail(error, skips_pause, step)
                 }
                 Err(_) => {}
             }
@@ -229,9 +225,7 @@ impl Pending {
         let is_due = self.retry.at_ms <= wall_ms;
         let Some(policy) = step.policy(&self.name) else {
             // Rule 63: another release may know the activity, so it stays as it is.
-            if is_due && sabotaged!(step, FailUndeclared) {
-                self.end(Err(FailureKind::Failed), wall_ms);
-            } else if is_due {
+            if is_due {
                 step.note(Note::Request(self.name.clone(), Mishap::Undeclared, String::new()));
                 self.postpone_undeclared(self.look_again_ms(wall_ms));
             }
@@ -242,7 +236,7 @@ impl Pending {
                 return None;
             }
             // Under overload this node's own result may be late. Another attempt would add to the load.
-            if step.permits().under_way.contains(&attempt) || sabotaged!(step, AwaitAttemptForEver) {
+            if step.permits().under_way.contains(&attempt) {
                 self.retry.at_ms = wall_ms + millis(GRACE);
                 return None;
             }
@@ -251,8 +245,9 @@ impl Pending {
             (self.perhaps, self.error) = (true, "its node has not reported a result in time".to_owned());
             self.add_notice(true, step);
         }
+        // Rule 60: a cancelled activity gets no further attempt.
         let end = [
-            (self.must_stop(step), FailureKind::Cancelled),
+            (self.is_cancelled, FailureKind::Cancelled),
             (self.retry.attempts >= policy.attempts, FailureKind::Failed),
             (wall_ms >= self.until_ms, FailureKind::TimedOut),
         ];
@@ -269,10 +264,10 @@ impl Pending {
     fn check_runner(&mut self, step: &mut Step<'_>) {
         let wall_ms = step.now.wall_ms;
         let Some(Runner { id, .. }) = self.runner.filter(|runner| runner.check_ms <= wall_ms) else { return };
-        let is_dead = !step.shared.runners.alive.contains(&id) || sabotaged!(step, AbandonLiveAttempt);
+        let is_dead = !step.shared.runners.alive.contains(&id);
         let policy = step.policy(&self.name);
         let is_last = policy.is_some_and(|policy| self.retry.attempts >= policy.attempts);
-        if is_last || self.must_stop(step) || wall_ms >= self.until_ms.min(self.retry.at_ms) {
+        if is_last || self.is_cancelled || wall_ms >= self.until_ms.min(self.retry.at_ms) {
             self.runner = None;
             return;
         }
@@ -286,9 +281,7 @@ impl Pending {
         }
         let key = self.key().cloned().unwrap_or_default();
         step.note(Note::Request(self.name.clone(), Mishap::RunnerLost, format!("its key is `{key}`")));
-        if !sabotaged!(step, FailBeforeAbandoned) {
-            self.abandoned_ms = self.retry.at_ms;
-        }
+        self.abandoned_ms = self.retry.at_ms;
         self.wait_until(wall_ms);
         (self.perhaps, self.error) = (true, "its node has ended or is cut off".to_owned());
         self.add_notice(true, step);
@@ -317,11 +310,6 @@ impl Pending {
         }
     }
 
-    /// Rule 60: a cancelled activity gets no further attempt.
-    fn must_stop(&self, step: &Step<'_>) -> bool {
-        self.is_cancelled && !sabotaged!(step, AttemptAfterCancel)
-    }
-
     /// The pause grows with the activity's age, so that a long backlog costs few writes.
     fn look_again_ms(&self, wall_ms: u64) -> u64 {
         wall_ms + wall_ms.saturating_sub(self.since_ms).clamp(LOOK_AGAIN_MS.0, LOOK_AGAIN_MS.1)
@@ -331,9 +319,9 @@ impl Pending {
     fn launch(&mut self, Claim { request, attempt, mut permit, .. }: Claim, step: &mut Step<'_>) -> bool {
         // Rule 62: an attempt must end by its deadline, since the child may then undo the activity.
         let ends_ms = step.policy(&self.name).map_or(u64::MAX, |policy| step.now.wall_ms + millis(policy.timeout));
-        let is_late = ends_ms > self.retry.at_ms && !sabotaged!(step, AttemptLate);
+        let is_late = ends_ms > self.retry.at_ms;
         let is_paused = step.permits().is_paused(permit.name());
-        if is_late || is_paused || self.must_stop(step) || !step.is_hosted || step.is_stopping() {
+        if is_late || is_paused || self.is_cancelled || !step.is_hosted || step.is_stopping() {
             self.wait_until(step.now.wall_ms);
             self.retry.attempts -= 1;
             Claim { request, attempt, permit, changes: 0 }.give_up(step);
@@ -341,7 +329,6 @@ impl Pending {
         }
         // Rule 64: all attempts have the key that was stored with the turn.
         let key = self.key().cloned().unwrap_or_default();
-        let key = if sabotaged!(step, KeyForEachAttempt) { format_smolstr!("{attempt}") } else { key };
         let (activity, number) = (self.request.clone(), self.retry.attempts);
         step.permits_mut().under_way.insert(attempt);
         step.permits_mut().spend(&mut permit);
@@ -361,14 +348,14 @@ impl Pending {
     /// Counts the failure of the latest attempt.
     fn fail(&mut self, error: ActivityError, skips_pause: bool, step: &mut Step<'_>) {
         // Rule 59: once an attempt may have taken effect, no later one can rule that out.
-        self.perhaps = error.perhaps || self.perhaps && !sabotaged!(step, ForgetDoubt);
+        self.perhaps |= error.perhaps;
         self.error = brief(&error.text);
         self.add_notice(error.perhaps, step);
         if let Some(kind) = error.end {
             return self.end(Err(kind), step.now.wall_ms);
         }
         // Rule 98: a pause that the error names holds even if the attempt's node is stopping.
-        if let Some(pause_ms) = error.pause_ms.filter(|_| !sabotaged!(step, IgnoreRetryAfter)) {
+        if let Some(pause_ms) = error.pause_ms {
             return self.wait_until(step.now.wall_ms.saturating_add(pause_ms).min(self.until_ms));
         }
         // Rule 77: the stop of a node is no reason to back off.

@@ -36,11 +36,9 @@ impl Draft {
     }
 
     /// Rule 65: the receiver forgets a reply when the next message arrives, so that waits until the result is stored.
-    fn ask_ended(&mut self, step: &Step<'_>) {
+    fn ask_ended(&mut self) {
         self.changes += 1;
-        if !sabotaged!(step, DeliverBeforeReplyStored) {
-            self.settled_at = self.changes;
-        }
+        self.settled_at = self.changes;
     }
 
     /// Takes the reply to a message. Returns false if the record has no room for it yet.
@@ -50,7 +48,7 @@ impl Draft {
         if fits {
             ask.end(Ok(reply), step.now.wall_ms);
             self.unwritten.0 += growth;
-            self.ask_ended(step);
+            self.ask_ended();
         }
         fits
     }
@@ -80,12 +78,11 @@ impl Draft {
             let Some(number) = ask.awaited_message() else { continue };
             ask.error = messages.get(&number).and_then(|sent| sent.error.clone()).unwrap_or_default();
             ask.time_out(wall_ms);
-            ask.perhaps &= !sabotaged!(step, TimeOutAsCertain);
             step.note(Note::Request(ask.name.clone(), Mishap::AskFailed, "it has timed out".to_owned()));
             has_ended = true;
         }
         if has_ended {
-            self.ask_ended(step);
+            self.ask_ended();
         }
     }
 }

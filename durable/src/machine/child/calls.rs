@@ -20,7 +20,7 @@ impl Child {
             let Some(call) = self.queue.pop_front() else { return };
             if call.deadline <= step.now.time {
                 step.refuse(&call, self.expiry());
-            } else if self.is_out_of_turn(&call, step) {
+            } else if self.is_out_of_turn(&call) {
                 step.refuse(&call, Refusal::new(Why::Overloaded, "its node must read the inbox again"));
             } else if let Some(call) = self.begin_call(call, step) {
                 // The read under way is likely to bring the row. If not, the next step gets here again.
@@ -37,8 +37,7 @@ impl Child {
         let Some(draft) = &mut self.draft else { return Some(call) };
         // Rule 5: when a call runs again after a write conflict, the call keys in the reloaded record show whether its
         // earlier write was stored after all.
-        let key = call.key().filter(|_| !(sabotaged!(step, RerunWithoutKeys) && call.has_run));
-        match key.map_or(Found::Known(Seen::New), |key| draft.find_key(&key, step)) {
+        match call.key().map_or(Found::Known(Seen::New), |key| draft.find_key(&key, step)) {
             Found::Unread => return Some(call),
             Found::Unreadable(refusal) => self.decline(call, refusal, step),
             Found::Known(Seen::Done(outcome, first)) => self.repeat(call, outcome, first, step),
@@ -76,9 +75,6 @@ impl Child {
                 return self.hold(call, answer, Needs::Write, step);
             }
             step.note(Note::KeyReused(name.clone()));
-        }
-        if sabotaged!(step, AnswerRepeatEarly) {
-            return step.answer(&call, Answer::Done(outcome));
         }
         self.conclude(call, outcome, step);
     }
@@ -166,7 +162,7 @@ impl Child {
     /// Applies a call to the in-memory record. The outcome is stored even if the call changes nothing (rule 7) or has
     /// failed (rule 11), because a repeat of the call could otherwise get a different outcome.
     pub(super) fn take_turn(&mut self, call: Call, key: &CallKey, turn: Turn, outcome: Outcome, step: &mut Step<'_>) {
-        let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
+        let Some(draft) = &mut self.draft else { return self.run_again(call) };
         let (claimant, outcome) = match (&call.op, outcome) {
             // The inbox counts the failure. Stored under the message's key, it would rule out a retry.
             (_, Outcome::Failed(text)) if call.post.is_some() => {
@@ -180,11 +176,6 @@ impl Child {
             (_, outcome) => (Claimant::Outside, outcome),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));
-        if sabotaged!(step, SkipUnchangedWrite) && turn.state == draft.record.state && turn.orders.is_empty()
-            || sabotaged!(step, ForgetFailure) && is_failure
-        {
-            return self.conclude(call, outcome, step);
-        }
         match (draft.check_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
             (Ok(()), Outcome::Failed(text)) if call.sender().is_some() && !is_rejection(&text) => {
                 self.message_failed(call, key, &text, step);

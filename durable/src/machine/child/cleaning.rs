@@ -65,7 +65,7 @@ impl Draft {
         // Rule 31: a row that has changed since the read left may have a later expiry.
         let is_changed = |key| self.layers.changes().any(|layer| layer.contains_key(key));
         let expired = page.entries.iter().filter(|entry| entry.expires_ms.is_some_and(|at_ms| at_ms <= now_ms));
-        let expired = expired.filter(|entry| !is_changed(&entry.key) || sabotaged!(step, CleanPastLayers));
+        let expired = expired.filter(|entry| !is_changed(&entry.key));
         let expired: Vec<_> = expired.map(|entry| entry.key.clone()).collect();
         expired.into_iter().for_each(|key| self.layers.remove(key));
         // If trimmed entries remain after this step's write, that write plans the next step.

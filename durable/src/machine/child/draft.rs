@@ -139,7 +139,6 @@ impl Draft {
             events: Vec::new(),
             turns: Vec::new(),
         };
-        draft.layers.ignores = (sabotaged!(step, ReadPastWrite), sabotaged!(step, ForgetLandedRows));
         draft.record.outbox.restore_attempts();
         draft.stamp_messages(0, step);
         draft.mark_asks(step);
@@ -173,12 +172,12 @@ impl Draft {
         let pending = self.pending_bytes() + self.window.changed_bytes;
         let has_room = pending == 0 || pending < step.sizes().unwritten && !step.is_over_budget;
         reached!(Unwritten, if !has_room);
-        !self.is_stale && self.rests_until.is_none() && (has_room || sabotaged!(step, UnboundedDraft))
+        !self.is_stale && self.rests_until.is_none() && has_room
     }
 
     /// The stored key of the row that may hold a call's key, if the head does not.
     pub(super) fn key_row(&self, key: &CallKey, step: &Step<'_>) -> Option<Bytes> {
-        let has_rows = self.record.rows.keys_until_ms > step.expiry_ms() && !sabotaged!(step, SkipKeyRows);
+        let has_rows = self.record.rows.keys_until_ms > step.expiry_ms();
         (has_rows && self.record.keys.find(key).is_none()).then(|| self.record.rows.key(&rows::call_key(key)))?
     }
 
@@ -219,11 +218,10 @@ impl Draft {
     /// With no room, these move too. Rule 29: the caller whose call may be running stays, since its entry is about to
     /// change.
     pub(super) fn move_keys_out(&mut self, room: usize, step: &mut Step<'_>) {
-        if !self.may_use_rows(step) || sabotaged!(step, KeepKeysInHead) {
+        if !self.may_use_rows(step) {
             return;
         }
-        let current = self.current.filter(|_| !sabotaged!(step, MoveRunningCaller));
-        let must_stay = |caller: &u128| current == Some(*caller) || room > 0 && self.recent.contains(caller);
+        let must_stay = |caller: &u128| self.current == Some(*caller) || room > 0 && self.recent.contains(caller);
         for entry in self.record.keys.move_out(room, must_stay) {
             let until_ms = &mut self.record.rows.keys_until_ms;
             *until_ms = entry.expires_ms.unwrap_or(0).max(*until_ms);
@@ -286,9 +284,6 @@ impl Draft {
         }
         self.record.alarms.remove(name);
         self.apply(turn, || Cause::Alarm(name.clone()), Some(Bytes::new()), step);
-        if sabotaged!(step, DropAlarmAfterRun) {
-            self.record.alarms.remove(name);
-        }
     }
 
     pub(super) fn apply(
@@ -314,7 +309,7 @@ impl Draft {
         let (is_observed, is_audited) = (step.shared.config.is_observed, step.shared.config.is_audited());
         let observed = (is_observed || is_audited).then(|| (bytes(&self.record), turn.orders.clone()));
         // Rules 71 and 72: an index ends with the state that it was derived from, even if the turn brings no other.
-        if deletes && !sabotaged!(step, DeleteKeepsIndex) || turn.state.is_some() && !sabotaged!(step, TurnKeepsIndex) {
+        if deletes || turn.state.is_some() {
             self.record.index = None;
         }
         if let Some(state) = turn.state {
@@ -355,20 +350,17 @@ impl Draft {
         if self.record.spilled.is_some() {
             self.count_rows(&order);
         }
-        let rows_before =
-            (order == Order::Delete && sabotaged!(step, DeleteKeepsRows)).then(|| self.record.rows.clone());
         let pending = if order == Order::Delete { std::mem::take(&mut self.record.pending) } else { <_>::default() };
         if order == Order::Delete {
             self.forget_spilled(step);
         }
         self.record.apply(order.clone(), step.now.wall_ms, || step.random());
         // Rule 61: a deletion ends all requests. Their results would revive the child, or reach its successor.
-        for (id, pending) in pending {
+        for pending in pending.into_values() {
             self.settled_at = self.changes;
             if let Some(key) = pending.key() {
                 step.note(Note::Request(pending.name.clone(), Mishap::Abandoned, format!("its key is `{key}`")));
             }
-            self.record.pending.extend((sabotaged!(step, DeleteKeepsRequests)).then_some((id, pending)));
         }
         match order {
             Order::Publish { event, .. } => {
@@ -390,14 +382,9 @@ impl Draft {
                 self.give_ask_up(number, "an operator has dropped its message", true, step);
                 self.settled_at = self.changes;
             }
-            Order::Send { .. } if sabotaged!(step, SendPostponesRetry) => {
-                let failed = self.record.outbox.messages.values_mut().filter(|sent| sent.retry.attempts > 0);
-                failed.for_each(|sent| sent.retry.at_ms = step.now.wall_ms + 5_000);
-            }
             Order::EraseKeys(names) => self.erase_key_rows(names, step),
             Order::Dismiss { .. } => self.settled_at = self.changes,
-            Order::Delete => rows_before.into_iter().for_each(|rows| self.record.rows = rows),
-            Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) | Order::Index(_) => {}
+            Order::Delete | Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) | Order::Index(_) => {}
             Order::Request(..) | Order::Cancel(_) | Order::Log { .. } | Order::Layout(..) | Order::Retry(_) => {}
         }
     }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use super::Step;
 use super::draft::Draft;
 use crate::record::rows::Name;
-use crate::record::{ENTRY, Keys, Order, erased_row};
+use crate::record::{ENTRY, Order, erased_row};
 use crate::store::Entry;
 use crate::wire::CallKey;
 
@@ -31,9 +31,6 @@ impl Draft {
     }
 
     pub(super) fn erase_key_rows(&mut self, names: Vec<Bytes>, step: &mut Step<'_>) {
-        if sabotaged!(step, EraseCallers) {
-            self.record.keys = Keys::default();
-        }
         for name in names {
             let Some(key) = self.record.rows.key(&name) else { continue };
             self.unwritten.0 += ENTRY + key.len();

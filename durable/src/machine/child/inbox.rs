@@ -17,20 +17,20 @@ pub(super) struct Taken {
 
 impl Taken {
     /// Rule 102: the write removes these messages, and loses if one of them is gone.
-    pub(super) fn begin_write(&mut self, step: &Step<'_>) -> Vec<u64> {
+    pub(super) fn begin_write(&mut self) -> Vec<u64> {
         self.written = std::mem::take(&mut self.open);
-        if sabotaged!(step, KeepTakenMessages) { Vec::new() } else { self.written.clone() }
+        self.written.clone()
     }
 }
 
 impl Child {
     /// Whether a call must not run until its node has read the inbox again.
-    pub(super) fn is_out_of_turn(&self, call: &Call, step: &Step<'_>) -> bool {
+    pub(super) fn is_out_of_turn(&self, call: &Call) -> bool {
         let (Some(Post { number, after }), Some(draft)) = (call.post, &self.draft) else { return false };
         let Taken { open, written, last_call } = &draft.taken;
         let is_unwritten = !draft.is_stored() && (open.contains(&number) || written.contains(&number));
         // Rule 103: the message before this one has not taken effect.
-        let would_pass = after.is_some() && after != *last_call && !sabotaged!(step, PassFailedMessage);
+        let would_pass = after.is_some() && after != *last_call;
         // A message that has run may be the cause of the conflict which has discarded its draft.
         call.has_run || is_unwritten || would_pass
     }
@@ -42,7 +42,7 @@ impl Child {
             let answer = call.refused(Refusal::new(Why::KeyReused, text));
             return self.hold(call, answer, Needs::Write, step);
         }
-        let Some(draft) = &mut self.draft else { return self.run_again(call, step) };
+        let Some(draft) = &mut self.draft else { return self.run_again(call) };
         invariant!(!draft.taken.open.contains(&post.number), "rule 102: message {} is taken twice", post.number);
         draft.taken.open.push(post.number);
         draft.taken.last_call = Some(call.id);

@@ -19,8 +19,6 @@ pub(super) struct Layers {
     cache_bytes: usize,
     /// The rows that the next call needs. They stay cached, since a read of one could otherwise evict another for ever.
     pub(super) pinned: Vec<Bytes>,
-    /// Deliberate defects: reads ignore the write under way, or the writes that have landed since they left.
-    pub(super) ignores: (bool, bool),
 }
 
 /// A read is under way. Rule 24: the store may answer it from before or after any write that was unconfirmed when the
@@ -53,8 +51,8 @@ impl Layers {
 
     /// The changes that a read under way may not see, the oldest first. Rule 23: they include the write under way.
     pub(super) fn changes(&self) -> impl DoubleEndedIterator<Item = &Changes> {
-        let landed = self.reading.iter().filter(|_| !self.ignores.1).map(|reading| &reading.landed);
-        let writing = self.writing.iter().filter(|_| !self.ignores.0).map(|(_, changes)| changes);
+        let landed = self.reading.iter().map(|reading| &reading.landed);
+        let writing = self.writing.iter().map(|(_, changes)| changes);
         landed.chain(writing).chain([&self.open])
     }
 
@@ -105,7 +103,7 @@ impl Layers {
     pub(super) fn cache(&mut self, rows: Changes, room: usize) {
         self.trim(room);
         for (key, row) in rows {
-            let landed = self.reading.as_ref().filter(|_| !self.ignores.1).and_then(|it| it.landed.get(&key)).cloned();
+            let landed = self.reading.as_ref().and_then(|it| it.landed.get(&key)).cloned();
             self.remember(key, landed.unwrap_or(row));
         }
     }

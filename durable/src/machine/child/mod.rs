@@ -163,7 +163,7 @@ impl Child {
     }
 
     pub(super) fn step(&mut self, event: Event, step: &mut Step<'_>) {
-        let event = self.hold_back(event, step);
+        let event = self.hold_back(event);
         self.handle_audited(event, step);
         if let Some(ran) = self.release(step) {
             step.turns.clear();
@@ -192,7 +192,7 @@ impl Child {
             Event::Call(call) => self.accept(call, step),
             Event::Wake(permit) => {
                 self.claims.granted.extend(permit);
-                self.begin_wake(step);
+                self.begin_wake();
             }
             Event::Room(bytes) => self.begin_load(bytes, step),
             Event::Lookup(lookup) => self.look_up(lookup, step),
@@ -207,7 +207,7 @@ impl Child {
                 self.repeat_fetch(step);
             }
         }
-        self.discard_stale_draft(step);
+        self.discard_stale_draft();
         // Handle a due alarm before the queued calls, so that a busy child cannot starve its alarms.
         self.advance_wake(step);
         self.run_calls(step);
@@ -225,7 +225,7 @@ impl Child {
     fn ran(&mut self, ran: Ran, step: &mut Step<'_>) {
         self.drop_lookups(step);
         match self.running.take() {
-            Some(Running { call: Some(call), is_outdated: true, .. }) => self.run_again(call, step),
+            Some(Running { call: Some(call), is_outdated: true, .. }) => self.run_again(call),
             Some(Running { call: Some(call), began, .. }) => {
                 self.measure(step.now.time.since(began));
                 self.call_ran(call, ran, step);

@@ -12,7 +12,7 @@ impl Pending {
     /// Rule 99: the notice is stored in the write that counts the attempt's failure.
     pub(super) fn add_notice(&mut self, perhaps: bool, step: &Step<'_>) {
         let is_wanted = step.policy(&self.name).is_some_and(|policy| policy.has_notices);
-        if is_wanted && step.shared.settings.mark >= Mark::Six && !sabotaged!(step, SkipNotice) {
+        if is_wanted && step.shared.settings.mark >= Mark::Six {
             let retry = Schedule { at_ms: step.now.wall_ms, attempts: 0 };
             self.notice = Some(Notice { number: self.retry.attempts, perhaps, retry });
         }

@@ -190,17 +190,13 @@ impl Child {
     }
 
     /// Puts a call back whose effects are discarded. Rule 36: a delivery starts again from its first message.
-    pub(super) fn run_again(&mut self, call: Call, step: &Step<'_>) {
-        let applied =
-            if sabotaged!(step, ResumeBatchAfterConflict) && call.later_message().is_some() { call.applied } else { 0 };
-        self.run_next(Call { applied, ..call });
+    pub(super) fn run_again(&mut self, call: Call) {
+        self.run_next(Call { applied: 0, ..call });
     }
 
     pub(super) fn hold(&mut self, call: Call, answer: Answer, needs: Needs, step: &mut Step<'_>) {
-        let changes =
-            self.draft.as_ref().filter(|_| !sabotaged!(step, ReplyBeforeWrite)).map_or(0, |draft| draft.changes);
-        let trip =
-            if needs == Needs::Proof { call.arrived + u64::from(!sabotaged!(step, AnswerStaleQuery)) } else { 0 };
+        let changes = self.draft.as_ref().map_or(0, |draft| draft.changes);
+        let trip = if needs == Needs::Proof { call.arrived + 1 } else { 0 };
         if self.draft.as_ref().is_some_and(|draft| changes <= draft.stored.changes) && trip <= self.verified {
             return step.answer(&call, answer);
         }

@@ -196,13 +196,12 @@ impl Child {
             return;
         };
         match result {
-            Err(_) if sabotaged!(step, AbsentOnFailedRead) => self.use_rows(&fetch, Vec::new(), step),
             // Rule 26: a failed read never reaches a callback, and never passes for an absent row.
             Err(error) => {
                 fetch.retry.failed(error, step);
                 self.fetch = Some(fetch);
             }
-            Ok(page) if draft.layers.accepts(page.version) || sabotaged!(step, AcceptAnyVersion) => {
+            Ok(page) if draft.layers.accepts(page.version) => {
                 self.use_rows(&fetch, page.entries, step);
             }
             // Rule 25: the rows belong to another node's write, so they do not match the draft.

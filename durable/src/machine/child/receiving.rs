@@ -20,7 +20,6 @@ impl Call {
     /// whatever `KEEP_KEYS` is.
     pub(super) fn expires_ms(&self, step: &Step<'_>) -> u64 {
         let keep_ms = match (self.sender(), &self.batch) {
-            _ if sabotaged!(step, ForgetSenderEarly) => 0,
             (Some(_), Some(batch)) => batch.keep_ms,
             (Some(_), None) => millis(SENDER_KEPT),
             (None, _) => 0,

@@ -51,7 +51,7 @@ fn ending<const N: usize>(key: &[u8]) -> [u8; N] {
 
 impl Child {
     /// Keeps the result of a callback back, if it changes items that memory does not know.
-    pub(super) fn hold_back(&mut self, event: Event, step: &Step<'_>) -> Event {
+    pub(super) fn hold_back(&mut self, event: Event) -> Event {
         let draft = self.draft.as_ref().filter(|draft| draft.record.spilled.is_some());
         let (Some(draft), Some(running)) = (draft, &mut self.running) else { return event };
         let Event::Ran(ran) = event else { return event };
@@ -69,7 +69,7 @@ impl Child {
         }
         let unread = keys.iter().map(|key| key_names(key)).collect();
         let held = Held { ran, names, keys, unread, bytes: 0 };
-        if held.is_ready(draft) || sabotaged!(step, TurnWithoutItems) {
+        if held.is_ready(draft) {
             return Event::Ran(held.ran);
         }
         reached!(Held);

@@ -26,7 +26,6 @@ impl Claimant {
     pub(super) fn limit(self, step: &Step<'_>) -> usize {
         let record = step.sizes().record;
         match self {
-            _ if sabotaged!(step, NoReserve) => record,
             Self::Outside => record,
             Self::Inside => record / 4 * 6,
             Self::Explanation => record / 8 * 13,
@@ -106,8 +105,7 @@ impl Draft {
     /// The sizes of the earlier requests and messages that remain after a turn.
     fn work_after(&self, turn: &Turn, call: Option<(&CallKey, &Outcome)>, step: &Step<'_>) -> (usize, usize) {
         let pending = if turn.orders.contains(&Order::Delete) { 0 } else { self.record.pending_size() };
-        let applied =
-            call.and_then(|(key, outcome)| self.own_message(key, outcome)).filter(|_| !sabotaged!(step, NoReserve));
+        let applied = call.and_then(|(key, outcome)| self.own_message(key, outcome));
         let dropped =
             turn.orders.iter().filter_map(|it| if let Order::DropMessage(it) = it { Some(*it) } else { None });
         let Outbox { messages, parked, .. } = &self.record.outbox;

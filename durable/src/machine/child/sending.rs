@@ -33,7 +33,7 @@ impl Child {
             return;
         }
         // Rule 45: a message is parked before its receiver may forget that it has applied it.
-        let expiry_ms = Some(step.expiry_ms()).filter(|_| draft.may_extend(step) && !sabotaged!(step, DeliverForEver));
+        let expiry_ms = Some(step.expiry_ms()).filter(|_| draft.may_extend(step));
         let is_over = |sent: &Sent| Some(sent.until_ms) <= expiry_ms;
         if draft.record.outbox.messages.values().any(is_over) {
             let firsts = draft.queues(&self.deliveries).into_iter().map(|queue| queue[0]);
@@ -43,7 +43,7 @@ impl Child {
             }
         }
         // Rule 33: a receiver takes a message as the sender's word that all earlier ones are settled.
-        if draft.stored.changes < draft.settled_at && !sabotaged!(step, DeliverBeforeParked) {
+        if draft.stored.changes < draft.settled_at {
             return;
         }
         let (mut queues, asks) = (draft.queues(&self.deliveries), draft.asks());
@@ -163,9 +163,6 @@ impl Draft {
         reached!(Explained, if has_many);
         let is_explained = !has_many && self.has_room_for(&error, step);
         let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.outbox);
-        if stop == Stop::Failed && sabotaged!(step, DropFailedMessage) {
-            outbox.messages.remove(&number);
-        }
         let Some(sent) = outbox.messages.get_mut(&number) else { return };
         let age_ms = wall_ms.saturating_sub(sent.since_ms);
         let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);

@@ -115,7 +115,7 @@ impl Deliveries {
     fn has_room(&self, is_retry: bool, step: &Step<'_>) -> bool {
         let (slots, most_bytes) = (step.sizes().deliveries, RECORDS * step.sizes().record);
         let fits = |load: Load, parts: usize| load.count < slots * PER_SLOT / parts && load.bytes < most_bytes / parts;
-        let has_memory = self.all.count < slots || !step.is_over_budget && !sabotaged!(step, KeepSilentSlots);
+        let has_memory = self.all.count < slots || !step.is_over_budget;
         has_memory && fits(self.all, 1) && (!is_retry || fits(self.retries, 2))
     }
 

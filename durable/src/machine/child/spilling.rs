@@ -61,7 +61,7 @@ impl Draft {
 
     /// Whether the next write finds the queues in rows, or moves them there.
     pub(super) fn spills(&self, step: &Step<'_>) -> bool {
-        let is_long = || self.record.queues_size() > step.sizes().queues && !sabotaged!(step, KeepQueuesInHead);
+        let is_long = || self.record.queues_size() > step.sizes().queues;
         self.record.spilled.is_some() || self.may_spill(step) && is_long()
     }
 

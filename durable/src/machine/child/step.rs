@@ -11,7 +11,6 @@ use crate::machine::batcher::Batcher;
 use crate::machine::permits::Permits;
 use crate::machine::{Address, Config, Effect, KindConfig, Note, Now, Runners, Settings};
 use crate::record::millis;
-use crate::sabotage::Sabotage;
 use crate::simulation::{Applied, Sizes};
 use crate::store::{Read, RowRead, RowWrite};
 use crate::wire::{Answer, Refusal};
@@ -59,10 +58,6 @@ impl<'a> Step<'a> {
         Permits::at(self.permits, self.now.time)
     }
 
-    pub(super) fn is_sabotaged(&self, by: Sabotage) -> bool {
-        self.shared.config.is_sabotaged(by)
-    }
-
     pub(super) fn kind(&self) -> &KindConfig {
         &self.shared.config.kinds[self.address.kind]
     }
@@ -73,7 +68,7 @@ impl<'a> Step<'a> {
 
     /// See [`Settings::expiry_ms`].
     pub(super) fn expiry_ms(&self) -> u64 {
-        if sabotaged!(self, TrustWallClock) { self.now.wall_ms } else { self.shared.settings.expiry_ms(self.now) }
+        self.shared.settings.expiry_ms(self.now)
     }
 
     /// How far expiry is behind the wall clock.

@@ -8,13 +8,13 @@ use driver::core::Time;
 
 use super::draft::{Draft, Stored};
 use super::slots::Deliveries;
-use super::{Call, Child, Step};
+use super::{Child, Step};
 use crate::index::Index;
 use crate::machine::{Effect, Note};
 use crate::record::rows::{Area, RowIndex};
-use crate::record::{Keys, Record, Schedule};
+use crate::record::{Record, Schedule};
 use crate::store::{Loaded, Read, Row, RowWrite, StoreError, Version, Write, Written};
-use crate::wire::{Answer, CallKey, Op, Refusal, Why};
+use crate::wire::{Op, Refusal, Why};
 
 const FIRST_RETRY: Duration = Duration::from_millis(25);
 const LONGEST_RETRY: Duration = Duration::from_secs(1);
@@ -140,7 +140,7 @@ impl Child {
             Some(true) => trip.send(step),
             Some(false) => {
                 (self.trip, self.reserved) = (None, 0);
-                self.discard_draft(step);
+                self.discard_draft();
                 self.wake = None;
             }
             None => {}
@@ -158,13 +158,12 @@ impl Child {
             Ok(Loaded::Found(version, body)) => (Some(version), Some(body)),
             Ok(Loaded::Absent) => (None, None),
             Ok(Loaded::Unchanged) => (self.draft.as_ref().and_then(|draft| draft.stored.version), None),
-            Err(_) if sabotaged!(step, DefaultOnFailedLoad) => (None, None),
             // Rule 10: a failed read never gives the default state. Only `Loaded::Absent` does.
             Err(error) => return self.trip_failed(error, step),
         };
         (self.trip, self.reserved) = (None, 0);
         if self.draft.as_ref().is_none_or(|draft| draft.stored.version != version) {
-            self.discard_draft(step);
+            self.discard_draft();
             let Some(record) = self.read_record(body, step) else { return };
             self.draft.insert(Draft::new(record, version, step)).stored.publish(Vec::new(), step);
             self.deliveries.look_again();
@@ -213,22 +212,13 @@ impl Child {
 
     pub(super) fn written(&mut self, result: Written, step: &mut Step<'_>) {
         match result {
-            Written::Unknown(_) if sabotaged!(step, RefuseUnknownWrite) => {
-                let refusal = Refusal::new(Why::Full, "the write has failed");
-                let is_numbered = |call: &Call| matches!(call.op.key(), Some(CallKey::Numbered { .. }));
-                for waiting in self.waiting.extract_if(.., |waiting| is_numbered(&waiting.call)) {
-                    step.answer(&waiting.call, Answer::Refused { refusal: refusal.clone(), perhaps: false });
-                }
-                self.trip = None;
-                self.discard_draft(step);
-            }
             Written::Unknown(error) => self.trip_failed(error, step),
-            Written::Conflict if !sabotaged!(step, IgnoreConflict) => {
+            Written::Conflict => {
                 step.note(Note::Conflict);
                 (self.trip, self.conflicts) = (None, self.conflicts + 1);
-                self.discard_draft(step);
+                self.discard_draft();
             }
-            Written::Done | Written::Conflict => {
+            Written::Done => {
                 if let (Some(Trip { request: Request::Write(write), .. }), Some(draft)) =
                     (self.trip.take(), &mut self.draft)
                 {
@@ -247,15 +237,15 @@ impl Child {
     }
 
     /// Discards a draft that a read of rows has shown to be stale, once its write has settled.
-    pub(super) fn discard_stale_draft(&mut self, step: &mut Step<'_>) {
+    pub(super) fn discard_stale_draft(&mut self) {
         if self.trip.is_none() && self.draft.as_ref().is_some_and(|draft| draft.is_stale) {
-            self.discard_draft(step);
+            self.discard_draft();
         }
     }
 
     /// Discards the in-memory record and everything that was computed from it, so that the calls run again on the
     /// stored record (rule 5).
-    fn discard_draft(&mut self, step: &Step<'_>) {
+    fn discard_draft(&mut self) {
         if self.draft.take().is_none() {
             return;
         }
@@ -264,7 +254,7 @@ impl Child {
         }
         let (waiting, queued) = (std::mem::take(&mut self.waiting), std::mem::take(&mut self.queue));
         for call in waiting.into_iter().map(|waiting| waiting.call).chain(queued).rev() {
-            self.run_again(call, step);
+            self.run_again(call);
         }
         self.abandon_fetch();
         self.claims.draft_discarded();
@@ -304,7 +294,9 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     draft.weigh(spilled_head.as_ref(), step);
     let record = spilled_head.as_ref().unwrap_or(&draft.record);
     let (version, expected) = (Version(step.random().to_le_bytes()), draft.stored.version);
-    let row = match row(record, draft.may_extend(step), step) {
+    // The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one row, so they are
+    // written together.
+    let row = match record.row(draft.may_extend(step), step.lag_ms()) {
         // An empty record is normally removed. The store cannot remove a record that it does not have, so in that case
         // write the record marked as deleted.
         None if expected.is_none() => Some(Row { body: record.encode(false), due_ms: None, is_deleted: true }),
@@ -314,26 +306,11 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
     let stored = Stored::of(record, row.is_some().then_some(version), draft.changes, step);
-    if sabotaged!(step, PublishBeforeWrite) {
-        stored.publish(std::mem::take(&mut draft.events), step);
-    }
     let (puts, removals) = draft.layers.begin_write(stored.version);
     (draft.unwritten, draft.has_acknowledged) = ((0, draft.unwritten.0), false);
     // Rule 70: the index changes in the same write as the state.
-    let index = Index::change(&draft.stored.index, &draft.record.index)
-        .filter(|_| !(sabotaged!(step, IndexOnlyOnce) && expected.is_some()));
+    let index = Index::change(&draft.stored.index, &draft.record.index);
     let head = Write { key: step.shared.config.key(step.address), expected, version, row };
-    let write = RowWrite { head, puts, removals, index, taken: draft.taken.begin_write(step) };
+    let write = RowWrite { head, puts, removals, index, taken: draft.taken.begin_write() };
     Request::Write(Box::new((write, stored, std::mem::take(&mut draft.events))))
-}
-
-/// Builds the row to store. The state, the call keys (rules 3 and 9), the alarms and their due time (rule 13) share one
-/// row, so they are written together.
-fn row(record: &Record, may_extend: bool, step: &Step<'_>) -> Option<Row> {
-    let lag_ms = step.lag_ms();
-    if sabotaged!(step, WriteWithoutKeys) || sabotaged!(step, DeleteWithoutTombstone) && record.state.is_none() {
-        return Record { keys: Keys::default(), ..record.clone() }.row(may_extend, lag_ms);
-    }
-    let row = record.row(may_extend, lag_ms)?;
-    Some(Row { due_ms: row.due_ms.filter(|_| !sabotaged!(step, WriteWithoutDueTime)), ..row })
 }

@@ -66,10 +66,9 @@ impl Draft {
     }
 
     fn result_handled(&mut self, id: RequestId, mut pending: Pending, turn: Result<Turn, String>, step: &mut Step<'_>) {
-        let stays = match turn {
+        match turn {
             Ok(turn) => {
-                self.apply(turn, || Cause::Result(id, Box::new(pending.clone())), Some(Bytes::new()), step);
-                sabotaged!(step, KeepHandledResult)
+                self.apply(turn, || Cause::Result(id, Box::new(pending)), Some(Bytes::new()), step);
             }
             // Rule 57: the result stays, and only its handler is retried.
             Err(problem) => {
@@ -84,10 +83,9 @@ impl Draft {
                     pending.retry.postpone(step.now.wall_ms);
                 }
                 self.changes += 1;
-                !sabotaged!(step, DropFailedResult)
+                self.record.pending.insert(id, pending);
             }
-        };
-        self.record.pending.extend(stays.then_some((id, pending)));
+        }
     }
 
     /// Whether a task is the first try at a result that has arrived on this node. Its handler has no outside effect, and
@@ -124,10 +122,10 @@ impl Draft {
 }
 
 impl Child {
-    pub(super) fn begin_wake(&mut self, step: &Step<'_>) {
+    pub(super) fn begin_wake(&mut self) {
         // Rule 15: the in-memory record may be stale and lack the alarm. So note the current request count: only a
         // later store request can show that nothing is due.
-        self.wake.get_or_insert(Wake::Asked(if sabotaged!(step, WakeWithoutCheck) { 0 } else { self.trips }));
+        self.wake.get_or_insert(Wake::Asked(self.trips));
     }
 
     pub(super) fn restart_wake(&mut self) {
@@ -160,8 +158,9 @@ impl Child {
     /// Rule 50: a stand-in may be cut off from a live host. It gives that host a head start, and then lets its callback
     /// finish. The two would otherwise keep discarding each other's results.
     fn defers(&mut self, step: &Step<'_>) -> bool {
-        let yields = step.stands_in && !sabotaged!(step, RetryRunningAlarm);
-        let Some(draft) = self.draft.as_mut().filter(|draft| yields && draft.changes == 0) else { return false };
+        let Some(draft) = self.draft.as_mut().filter(|draft| step.stands_in && draft.changes == 0) else {
+            return false;
+        };
         let is_past = |at_ms: &u64| *at_ms <= step.now.wall_ms;
         let first = draft.first_due(step).flatten().and_then(|task| draft.schedule(&task).copied());
         let tried = draft.record.alarms.values().chain(&first).filter_map(|it| it.tried_at_ms());
@@ -199,9 +198,6 @@ impl Child {
         draft.changes += 1;
         let Some(Some(task)) = due else { return Some(Wake::Ending(draft.changes)) };
         draft.schedule(&task)?.postpone(wall_ms);
-        if let (Task::Alarm(name), true) = (&task, sabotaged!(step, DropAlarmBeforeRun)) {
-            draft.record.alarms.remove(name);
-        }
         let schedule = draft.schedule(&task).copied();
         Some(Wake::Claimed(task, schedule, draft.changes))
     }

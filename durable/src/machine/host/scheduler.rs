@@ -162,7 +162,7 @@ impl Scheduler {
     pub(super) fn deadline(&self, host: &Host, now: Now) -> Option<Time> {
         let timer = self.next_timer(&host.config).map(|(at_ms, _)| now.reaches(at_ms));
         let scan = |kind: &Kind| {
-            kind.scanner.deadline(now).filter(|at| *at > now.time || self.may_scan(now, kind, &host.config))
+            kind.scanner.deadline(now).filter(|at| *at > now.time || Self::may_scan(now, kind, &host.config))
         };
         let (scan, permit) = (self.kinds.iter().filter_map(scan).min(), lock(&host.permits).deadline());
         self.ticks.iter().chain(&self.idle).copied().chain([timer, scan, permit]).flatten().min()
@@ -218,7 +218,7 @@ impl Scheduler {
     }
 
     pub(super) fn apply_settings(&mut self, settings: Settings, cx: &Context<'_>) {
-        cx.permits().apply_settings(&settings, &cx.host.config);
+        cx.permits().apply_settings(&settings);
         cx.host.stripes.iter().for_each(|stripe| lock(stripe).shared.settings.clone_from(&settings));
         self.settings = Arc::new(settings);
     }
@@ -386,11 +386,8 @@ impl Scheduler {
     /// While more than a page of a kind's children are due, its scan pauses, which limits the size of its timers. Rule
     /// 38: it still reads the records that are older than all of these, since repeating alarms can keep the timers
     /// full for ever.
-    fn may_scan(&self, now: Now, kind: &Kind, config: &Config) -> bool {
+    fn may_scan(now: Now, kind: &Kind, config: &Config) -> bool {
         let has_backlog = |kind: &Kind| kind.timers.nth(config.sizes.page).is_some_and(|at_ms| at_ms <= now.wall_ms);
-        if sabotaged!(config, PauseScans) {
-            return !self.kinds.iter().any(has_backlog);
-        }
         reached!(DueTimers, if has_backlog(kind));
         kind.timers.first().is_none_or(|first_ms| kind.scanner.may_find_before(first_ms)) || !has_backlog(kind)
     }
@@ -400,7 +397,7 @@ impl Scheduler {
         for index in 0..self.kinds.len() {
             self.kinds[index].scanner.check_clock(now);
             let kind = &self.kinds[index];
-            if kind.scanner.deadline(now).is_none_or(|at| at > now.time) || !self.may_scan(now, kind, config) {
+            if kind.scanner.deadline(now).is_none_or(|at| at > now.time) || !Self::may_scan(now, kind, config) {
                 continue;
             }
             let Some((until_ms, after)) = self.kinds[index].scanner.ask(now, config) else { continue };

@@ -178,7 +178,7 @@ impl Stripe {
         }
         let deadline = child.deadline();
         self.ticks.set(address, &mut child.ticks_at, deadline);
-        let is_idle = child.is_idle() || sabotaged!(config, EvictBusyChild) && !is_hosted;
+        let is_idle = child.is_idle();
         let is_kept = is_hosted && child.is_loaded() && !child.is_brief;
         let stays = if is_kept { config.kinds[address.kind].idle } else { Duration::ZERO };
         self.idle.set(address, &mut child.sleeps_at, is_idle.then(|| now.time + stays));

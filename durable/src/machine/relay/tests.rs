@@ -21,7 +21,7 @@ fn relay(page: usize) -> Relay {
     };
     let (kinds, sizes) = (vec![kind("j", Some(2)), kind("k", None)], Sizes { page, ..Sizes::REAL });
     let (budget, profile) = (Budget::default(), Profile::default());
-    Relay::new(Config { kinds, budget, profile, sizes, is_observed: false, skips_audit: false, broken_rule: 0 })
+    Relay::new(Config { kinds, budget, profile, sizes, is_observed: false, skips_audit: false })
 }
 
 fn first(kind: &str, id: &str, bytes: usize, retry_ms: u64) -> First {

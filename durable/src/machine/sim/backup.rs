@@ -71,7 +71,6 @@ impl World {
             has_rows: settings.has_rows,
             keeps_events: false,
             sizes: config.sizes,
-            broken_rule: config.broken_rule,
         }
     }
 

@@ -54,7 +54,7 @@ pub(super) struct Weather {
 }
 
 impl Setting {
-    pub(super) fn draw(random: &mut ChaCha12Rng, has_indexes: bool, has_requests: bool, broken_rule: u8) -> Self {
+    pub(super) fn draw(random: &mut ChaCha12Rng, has_indexes: bool, has_requests: bool) -> Self {
         let (has_rows, has_wrong_clocks) = (random.random_bool(0.8), random.random_bool(0.3));
         let is_held_back = random.random_bool(0.25);
         let mut pick = |choices: &[usize]| choices[random.random_range(..choices.len())];
@@ -105,7 +105,7 @@ impl Setting {
         let profile = Profile { batches: pick(&[1, 2]), batch_len: pick(&[1, 4, 256]), ..Profile::default() };
         let address = |index| Address::new(index % kinds.len(), ChildId::new(format!("c{index}")).unwrap());
         let children = (0..pick(&[3, 8, 20])).map(address).collect();
-        let config = Config { kinds, budget, profile, sizes, is_observed: true, skips_audit: false, broken_rule };
+        let config = Config { kinds, budget, profile, sizes, is_observed: true, skips_audit: false };
         Self {
             config,
             children,

@@ -81,20 +81,17 @@ pub(super) struct World {
 }
 
 impl World {
-    pub(super) fn new(seed: u64, broken_rule: u8, has_requests: bool) -> Self {
+    pub(super) fn new(seed: u64, has_requests: bool) -> Self {
         let mut random = ChaCha12Rng::seed_from_u64(seed);
-        let mut setting = Setting::draw(&mut random, seed % 4 == 3, has_requests, broken_rule);
-        // The known seeds of the defects are for one stripe, and have no rejections.
-        if broken_rule == 0 {
-            setting.config.sizes.stripes = [4, 1, 2][(seed % 3) as usize];
-        }
+        let mut setting = Setting::draw(&mut random, seed % 4 == 3, has_requests);
+        setting.config.sizes.stripes = [4, 1, 2][(seed % 3) as usize];
         Self {
             now: 0,
             random,
             agenda: BTreeMap::new(),
             events: 0,
             is_traced: std::env::var_os("SIM_TRACE").is_some(),
-            has_rejections: broken_rule == 0 && matches!(seed % 5, 1 | 3),
+            has_rejections: matches!(seed % 5, 1 | 3),
             has_erasures: matches!(seed % 16, 11 | 14),
             gathers_replies: has_requests && setting.has_rows && setting.children.len() >= 8 && seed % 8 >= 6,
             busy_until: 0,
@@ -242,7 +239,7 @@ impl World {
             self.write_control(boot, |control| control.raise(mark));
         }
         let (controller, config) = (&self.nodes[&boot].controller, &self.setting.config);
-        let must_stop = controller.maintenance(now).is_some() && !(sabotaged!(config, HostInMaintenance));
+        let must_stop = controller.maintenance(now).is_some();
         self.input(boot, Input::Settings(controller.settings(config, self.setting.has_rows).unwrap()));
         self.review_paces(boot);
         self.show_runners(boot);
