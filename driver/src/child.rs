@@ -88,7 +88,7 @@ pub trait Child: Sized + Send + 'static {
         None
     }
 
-    /// Starts an instance. It serves, and lookups find it, as soon as this returns.
+    /// Starts an instance. In a hot swap its predecessor still serves, so open connections in [`Child::begin_serving`].
     ///
     /// # Errors
     /// Any error fails the start, and is returned to the caller that awaits the start.
@@ -102,6 +102,14 @@ pub trait Child: Sized + Send + 'static {
     /// Default: none.
     fn needs() -> Needs {
         Needs::default()
+    }
+
+    /// Called before the instance's first message: after [`Child::start`], and in a move after
+    /// [`Child::accept_handover`]. Called again when the instance resumes after an aborted move. Open connections here,
+    /// with [`Context::attach_stream`] or [`Context::attach_task`]. A passive replica gets this call too.
+    fn begin_serving(&mut self, cause: ServeCause, ctx: &mut Context<Self>) -> impl Future<Output = ()> + Send {
+        let _ = (cause, ctx);
+        NothingToBegin
     }
 
     /// Called when the instance's role (active or passive) changes. Also called at its start, if the `signal` option of
@@ -194,6 +202,37 @@ pub(crate) fn has_handover<C: Child>() -> bool {
         TypeId::of::<F>()
     }
     future_of(C::prepare_handover) != TypeId::of::<NoState>()
+}
+
+/// The future of the default [`Child::begin_serving`].
+struct NothingToBegin;
+
+impl Future for NothingToBegin {
+    type Output = ();
+
+    fn poll(self: Pin<&mut Self>, _: &mut task::Context<'_>) -> Poll<()> {
+        Poll::Ready(())
+    }
+}
+
+/// Whether a kind overrides [`Child::begin_serving`].
+pub(crate) fn has_begin_serving<C: Child>() -> bool {
+    fn future_of<C: Child, F: 'static>(
+        _: impl FnOnce(&'static mut C, ServeCause, &'static mut Context<C>) -> F,
+    ) -> TypeId {
+        TypeId::of::<F>()
+    }
+    future_of(C::begin_serving) != TypeId::of::<NothingToBegin>()
+}
+
+/// Why an instance begins to serve.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ServeCause {
+    /// The instance serves for the first time. [`Context::start_cause`] has the reason for its start.
+    Started,
+    /// The instance's move was aborted. Its attached streams and tasks are gone, and its token may be new.
+    Resumed,
 }
 
 /// Why an instance starts, judging by the part of the child's history that this node has seen.

@@ -10,7 +10,8 @@ use process_hub_core::id::{ChildId, Pid, Token};
 use process_hub_core::spec::{ChildSpec, Metadata, Restart, Role};
 use process_hub_core::{ExitReason, Time};
 
-use crate::child::{Child, ChildError, StartCause, StopCause};
+use crate::child::{Child, ChildError, ServeCause, StartCause, StopCause};
+use crate::clock::Clock;
 use crate::instance::background::{Background, Event, SelfSender, Tasks};
 use crate::instance::reply::{Deferred, Responder};
 use crate::instance::timers::TimerKey;
@@ -25,6 +26,8 @@ pub struct Context<C: Child> {
     token: Token,
     role: Role,
     cause: StartCause,
+    /// The cause for the next [`Child::begin_serving`]; `None` while the instance serves.
+    pub(crate) next_serve: Option<ServeCause>,
     end: Option<Box<StopCause>>,
     // Boxed, because most children have no timers, tasks or deferred replies.
     pub(crate) background: Option<Box<Background<C>>>,
@@ -39,7 +42,17 @@ impl<C: Child> Context<C> {
         role: Role,
         cause: StartCause,
     ) -> Self {
-        Self { spec, hub, sequence, token, role, cause, end: None, background: None }
+        Self {
+            spec,
+            hub,
+            sequence,
+            token,
+            role,
+            cause,
+            next_serve: Some(ServeCause::Started),
+            end: None,
+            background: None,
+        }
     }
 
     /// The child's name.
@@ -114,6 +127,12 @@ impl<C: Child> Context<C> {
         UNIX_EPOCH + Duration::from_millis(self.hub.runtime().wall_clock_ms())
     }
 
+    /// The same clocks as a value that a task or a stream can own, for its timeouts and back-offs.
+    #[must_use]
+    pub fn clock(&self) -> Clock {
+        Clock(self.hub.runtime().clone())
+    }
+
     /// Waits for `span`. No message is handled meanwhile: to be called back instead, use [`Context::send_after`].
     pub fn sleep(&self, span: Duration) -> impl Future<Output = ()> + Send + 'static + use<C> {
         let runtime = self.hub.runtime();
@@ -165,7 +184,8 @@ impl<C: Child> Context<C> {
     /// Results arrive in the order in which their tasks finish.
     ///
     /// The task is dropped when the instance ends, before the hub learns that the instance has ended. A panic in the
-    /// task fails the instance.
+    /// task fails the instance. The task also runs in a standby and during a handover, and a result that comes after
+    /// the snapshot is lost. For a connection, use [`Context::attach_stream`] or [`Context::attach_task`].
     pub fn spawn<T: Send + 'static>(
         &mut self,
         work: impl Future<Output = T> + Send + 'static,
@@ -188,12 +208,12 @@ impl<C: Child> Context<C> {
     }
 
     /// Returns a handle through which a task can send closures to run on this instance. Use it for a task with many
-    /// results, such as the reader of a socket.
+    /// results. The reader of a socket belongs in [`Context::attach_stream`], which loses no item in a handover.
     pub fn self_sender(&mut self) -> SelfSender<C> {
         self.tasks().sender()
     }
 
-    fn tasks(&mut self) -> &Tasks<C> {
+    pub(crate) fn tasks(&mut self) -> &Tasks<C> {
         let capacity = self.hub.shared().node.mailbox_capacity;
         self.background.get_or_insert_default().tasks.get_or_insert_with(|| Tasks::new(capacity))
     }
@@ -241,6 +261,10 @@ impl<C: Child> Context<C> {
         self.sequence
     }
 
+    pub(crate) fn is_ending(&self) -> bool {
+        self.end.is_some()
+    }
+
     pub(crate) fn take_end(&mut self) -> Option<StopCause> {
         self.end.take().map(|cause| *cause)
     }
@@ -276,7 +300,7 @@ impl<C: Child> Context<C> {
     }
 
     pub(crate) fn tasks_ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
-        self.background.as_ref()?.tasks.as_ref()?.ended()
+        self.background.as_ref()?.tasks.as_ref()?.running.ended()
     }
 
     /// Polls for a timer that is due, or the result of a spawned task.

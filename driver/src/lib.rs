@@ -58,6 +58,7 @@ extern crate self as driver;
 mod blocks;
 mod checkup;
 mod child;
+mod clock;
 mod codec;
 mod compat;
 #[cfg(feature = "conformance")]
@@ -94,8 +95,7 @@ mod stats;
 mod strategy_guard;
 #[cfg(feature = "streams")]
 mod streams;
-#[cfg(test)]
-mod testing;
+pub mod testing;
 mod timing;
 mod transport;
 mod view;
@@ -106,7 +106,8 @@ mod watch;
 mod witness;
 
 pub use checkup::{Checkup, HubCheckup};
-pub use child::{Child, ChildError, StartCause, StopCause};
+pub use child::{Child, ChildError, ServeCause, StartCause, StopCause};
+pub use clock::Clock;
 pub use codec::{CodecError, Encoding, OldArgs};
 #[doc(hidden)]
 #[allow(deprecated, reason = "existing programs import it")]
@@ -130,6 +131,7 @@ pub use handle::{
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
 pub use instance::reply::Responder;
+pub use instance::sources::TaskKey;
 pub use instance::timers::TimerKey;
 pub use log_backoff::Trouble;
 pub use messages::MessageFor;
@@ -180,7 +182,7 @@ pub use process_hub_core::steering::SteerError as SteerRefusal;
 pub mod prelude {
     pub use crate::{
         CallError, CallRefusal, Child, ChildError, ChildId, ChildRef, ChildSpec, Context, Hub, HubConfig, HubId,
-        Migration, Needs, Responder, SpecExt, StartCause, State, StopCause,
+        Migration, Needs, Responder, Role, ServeCause, SpecExt, StartCause, State, StopCause,
     };
     #[cfg(feature = "streams")]
     pub use crate::{Publisher, Streamed, Update};

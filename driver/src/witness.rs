@@ -21,6 +21,11 @@ pub trait Witness: Debug + Send + Sync {
         let _ = (hub, sequence, payload);
     }
 
+    /// An instance ends, and drops `count` results and closures of its tasks unhandled.
+    fn results_dropped(&self, hub: &HubId, sequence: u64, count: usize) {
+        let _ = (hub, sequence, count);
+    }
+
     /// A strategy has answered. A node with a witness asks each question twice.
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug);
 

@@ -4,6 +4,7 @@
 
 extern crate process_hub as driver;
 
+mod attached;
 mod background;
 mod before_action;
 mod blocked;

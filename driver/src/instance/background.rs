@@ -2,7 +2,7 @@
 
 use std::fmt;
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::task::{self, Poll};
 
@@ -15,6 +15,7 @@ use crate::instance::caught;
 use crate::instance::deferral::Deferral;
 use crate::instance::mailbox::Freeze;
 use crate::instance::reply::Deferred;
+use crate::instance::sources::Sources;
 use crate::instance::timers::Timers;
 use crate::runtime::{AnyRuntime, BoxFuture};
 use crate::wait::unless;
@@ -32,13 +33,15 @@ pub(crate) enum Event<C: Child> {
 pub(crate) struct Background<C: Child> {
     pub(crate) timers: Timers<Event<C>>,
     pub(crate) tasks: Option<Tasks<C>>,
+    pub(crate) sources: Option<Box<Sources<Event<C>>>>,
     pub(crate) deferred: Option<Arc<Deferred<C>>>,
     /// A handover that waits for deferred replies, and the timer that limits the wait.
     pub(crate) handover: Option<Box<(Freeze, BoxFuture<()>)>>,
-    pub(crate) deferral: Option<Deferral>,
+    pub(crate) deferral: Option<Box<Deferral>>,
     #[cfg(feature = "streams")]
     pub(crate) publishing: Option<crate::streams::Publishing>,
     timers_next: bool,
+    sources_next: bool,
 }
 
 impl<C: Child> Default for Background<C> {
@@ -46,19 +49,37 @@ impl<C: Child> Default for Background<C> {
         Self {
             timers: Timers::default(),
             tasks: None,
+            sources: None,
             deferred: None,
             handover: None,
             deferral: None,
             #[cfg(feature = "streams")]
             publishing: None,
             timers_next: false,
+            sources_next: false,
         }
     }
 }
 
 impl<C: Child> Background<C> {
-    /// Polls for the next event from a timer or a spawned task. When both have events ready, they alternate.
+    /// Polls for the next event. The sources alternate with the timers and the spawned tasks.
     pub(crate) fn poll_event(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
+        for is_for_sources in [self.sources_next, !self.sources_next] {
+            let polled = match &mut self.sources {
+                None => return self.poll_timers_and_tasks(runtime, cx),
+                Some(sources) if is_for_sources => sources.poll_event(runtime, cx),
+                Some(_) => self.poll_timers_and_tasks(runtime, cx),
+            };
+            if polled.is_ready() {
+                self.sources_next = !is_for_sources;
+                return polled;
+            }
+        }
+        Poll::Pending
+    }
+
+    /// Polls for the next event from a timer or a spawned task. When both have events ready, they alternate.
+    fn poll_timers_and_tasks(&mut self, runtime: &AnyRuntime, cx: &mut task::Context<'_>) -> Poll<Event<C>> {
         let Some(tasks) = &mut self.tasks else { return self.timers.poll_due(runtime, cx) };
         for timers in [self.timers_next, !self.timers_next] {
             let polled = if timers { self.timers.poll_due(runtime, cx).map(Some) } else { tasks.events.poll_recv(cx) };
@@ -82,15 +103,14 @@ impl<C: Child> Background<C> {
 /// The tasks that an instance has spawned. Dropping this cancels them.
 pub(crate) struct Tasks<C: Child> {
     sender: mpsc::Sender<Event<C>>,
-    events: mpsc::Receiver<Event<C>>,
-    /// Counts the running tasks: each holds a receiver of this channel until it has dropped its future.
-    running: watch::Sender<()>,
+    pub(super) events: mpsc::Receiver<Event<C>>,
+    pub(crate) running: Running,
 }
 
 impl<C: Child> Tasks<C> {
     pub(crate) fn new(capacity: usize) -> Self {
         let (sender, events) = mpsc::channel(capacity.min(tokio::sync::Semaphore::MAX_PERMITS));
-        Self { sender, events, running: watch::Sender::new(()) }
+        Self { sender, events, running: Running::default() }
     }
 
     pub(crate) fn sender(&self) -> SelfSender<C> {
@@ -99,13 +119,10 @@ impl<C: Child> Tasks<C> {
 
     /// A task that runs `work` and sends its result to the instance.
     pub(crate) fn task(&self, work: impl Future<Output = Event<C>> + Send + 'static) -> BoxFuture<()> {
-        let (sender, running) = (self.sender.clone(), self.running.subscribe());
+        let (sender, running) = (self.sender.clone(), self.running.enter());
         Box::pin(async move {
             let mut work = pin!(Some(work));
-            let polled = poll_fn(|cx| {
-                let step = caught(|| work.as_mut().as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx)));
-                step.unwrap_or_else(|text| Poll::Ready(Event::Panicked(text)))
-            });
+            let polled = poll_fn(|cx| poll_caught(work.as_mut(), cx));
             let unsent = match unless(sender.closed(), polled).await {
                 Ok(event) => sender.send(event).await.err(),
                 Err(()) => None,
@@ -117,10 +134,39 @@ impl<C: Child> Tasks<C> {
             drop(running);
         })
     }
+}
 
-    /// A future that completes when all spawned tasks have ended; `None` if no task is running.
-    pub(crate) fn ended(&self) -> Option<impl Future<Output = ()> + Send + use<C>> {
-        let running = self.running.clone();
+/// Runs `work` until `cancelled` completes, and drops `work` before it returns. A panic becomes an event.
+pub(super) async fn cancellable<C: Child>(
+    cancelled: impl Future,
+    work: impl Future<Output = Event<C>>,
+) -> Option<Event<C>> {
+    let mut work = pin!(Some(work));
+    let event = unless(cancelled, poll_fn(|cx| poll_caught(work.as_mut(), cx))).await.ok();
+    caught(|| work.set(None)).err().map(Event::Panicked).or(event)
+}
+
+fn poll_caught<C: Child>(
+    work: Pin<&mut Option<impl Future<Output = Event<C>>>>,
+    cx: &mut task::Context<'_>,
+) -> Poll<Event<C>> {
+    let step = caught(|| work.as_pin_mut().map_or(Poll::Pending, |work| work.poll(cx)));
+    step.unwrap_or_else(|text| Poll::Ready(Event::Panicked(text)))
+}
+
+/// Counts running tasks.
+#[derive(Default)]
+pub(crate) struct Running(watch::Sender<()>);
+
+impl Running {
+    /// A task holds this value until it has dropped its future.
+    pub(super) fn enter(&self) -> watch::Receiver<()> {
+        self.0.subscribe()
+    }
+
+    /// A future that completes when all tasks have ended; `None` if no task is running.
+    pub(crate) fn ended(&self) -> Option<impl Future<Output = ()> + Send + use<>> {
+        let running = self.0.clone();
         (!running.is_closed()).then_some(async move { running.closed().await })
     }
 }

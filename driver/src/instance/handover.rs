@@ -11,7 +11,7 @@ use smol_str::SmolStr;
 use crate::child::{Child, ChildError};
 use crate::context::Context;
 use crate::instance::mailbox::{Freeze, Mailbox, Take};
-use crate::instance::{Cut, Outcome, guarded_until, outcome, report, yield_now};
+use crate::instance::{Cut, Outcome, guarded_until, outcome, report, serving, yield_now};
 use crate::state::State;
 
 /// Delays a handover until the child has sent its deferred replies. Returns `freeze` if there is no need to wait.
@@ -25,7 +25,7 @@ pub(super) fn wait_for_replies<C: Child>(ctx: &mut Context<C>, freeze: Freeze) -
     None
 }
 
-/// Calls [`Child::prepare_handover`] and reports the resulting state to the driver. The driver then attaches the
+/// Ends the attached work, calls [`Child::prepare_handover`], and reports the state. The driver then attaches the
 /// messages left in the mailbox to that report, and delivers no more messages to this instance.
 pub(super) async fn prepare<C: Child>(
     child: &mut C,
@@ -33,8 +33,24 @@ pub(super) async fn prepare<C: Child>(
     mailbox: &Mailbox,
     freeze: Freeze,
 ) -> Outcome {
-    let until = ctx.hub().runtime().sleep_until(freeze.until);
-    let prepared = guarded_until(mailbox, until, async { child.prepare_handover(ctx).await }).await;
+    let mut until = ctx.hub().runtime().sleep_until(freeze.until);
+    let prepared = match guarded_until(mailbox, &mut until, serving::detach(ctx)).await {
+        Ok(Some(())) => {
+            // The deadline does not cut these handlers short, because the instance may yet resume.
+            if ctx.used_sources().is_some()
+                && let Some(ended) = Box::pin(serving::drain(child, ctx, mailbox)).await
+            {
+                return ended;
+            }
+            let snapshot = async {
+                // The last handlers may have attached more, such as the socket that a task has just opened.
+                serving::detach(ctx).await;
+                child.prepare_handover(ctx).await
+            };
+            guarded_until(mailbox, until, snapshot).await
+        }
+        unfinished => unfinished.map(|_| None),
+    };
     let (state, cut) = split_result(prepared);
     if matches!(cut, Some(Cut::Killed { .. })) {
         return outcome(ctx, cut);

@@ -6,6 +6,8 @@ mod handover;
 pub(crate) mod mailbox;
 mod progress;
 pub(crate) mod reply;
+mod serving;
+pub(crate) mod sources;
 mod spans;
 #[cfg(test)]
 mod tests;
@@ -68,7 +70,23 @@ pub(crate) const KILLED_EARLY: SmolStr = SmolStr::new_static("was stopped while 
 /// completes. With a hundred thousand children, the size of an idle child dominates memory use.
 pub(crate) fn run<C: Child>(job: Job) -> impl Future<Output = ()> + Send {
     let scope = spans::root::<C>(&job.hub, &job.spec.id, Callback::Start);
-    let beginning = spans::within(scope, Box::pin(begin::<C>(job)));
+    run_after(spans::within(scope, Box::pin(begin::<C>(job))))
+}
+
+/// Like [`run`], and shows a unit test the context of the started instance.
+pub(crate) fn run_observed<C: Child>(
+    job: Job,
+    observe: impl FnOnce(&mut Context<C>) + Send + 'static,
+) -> impl Future<Output = ()> + Send {
+    run_after(Box::pin(async {
+        let mut alive = begin::<C>(job).await?;
+        observe(&mut alive.ctx);
+        Some(alive)
+    }))
+}
+
+#[expect(clippy::manual_async_fn, reason = "an `async fn` would store its argument twice")]
+fn run_after<C: Child>(beginning: spans::Boxed<'static, Option<Alive<C>>>) -> impl Future<Output = ()> + Send {
     async move {
         let mut alive = beginning.await;
         let Some(here) = &mut alive else { return };
@@ -116,7 +134,14 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
     let mut ctx = Context::<C>::new(hub, spec, sequence, token, role, cause);
     let started = match args {
         Ok(Ok(args)) => {
-            let start = async { C::start(args, &mut ctx).await.inspect(|child| ctx.note_deferral(child)) };
+            let start = async {
+                let mut child = C::start(args, &mut ctx).await?;
+                if !standby {
+                    serving::begin(&mut child, &mut ctx).await;
+                }
+                ctx.note_deferral(&child);
+                Ok(child)
+            };
             guarded(&mailbox, start).await
         }
         Ok(Err(error)) => Ok(Err(ChildError::new(format!("its arguments do not fit: {error}")))),
@@ -155,6 +180,7 @@ async fn begin<C: Child>(job: Job) -> Option<Alive<C>> {
 /// Drops an instance and its timers, and only then reports its end: a successor may need the resources that they hold.
 fn end<C: Child>(alive: Option<Alive<C>>, reason: ExitReason) {
     let Some(Alive { child, mut ctx, .. }) = alive else { return };
+    serving::report_dropped_results(&mut ctx);
     let (hub, sequence, tasks) = (ctx.hub().clone(), ctx.sequence(), ctx.tasks_ended());
     // Drop the deferred calls first, so that their callers get `Gone` rather than an error about a dropped responder.
     drop_guarded(&hub, ctx.background.as_mut().and_then(|background| background.deferred.take()));
@@ -306,7 +332,10 @@ impl<C: Child> Alive<C> {
                 if let Some(background) = &mut ctx.background {
                     background.handover = None;
                 }
-                Box::pin(ready(Outcome::Done))
+                Box::pin(async move {
+                    let cut = guarded(mailbox, serving::begin(child, ctx)).await.err();
+                    outcome(ctx, cut)
+                })
             }
             Todo::Inbox(Next::Stop(why)) => Box::pin(stop(child, ctx, mailbox, StopCause::Told(why))),
             Todo::Inbox(Next::Killed) => Box::pin(ready(Outcome::Ended(ExitReason::Killed))),
@@ -322,7 +351,11 @@ async fn stop<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox, 
         StopCause::Done => ExitReason::Normal,
         StopCause::Failed(error) => ExitReason::Error(error.clone().into_text()),
     };
-    let cut = guarded(mailbox, async { child.stop(cause, ctx).await }).await.err();
+    let last = async {
+        serving::detach(ctx).await;
+        child.stop(cause, ctx).await;
+    };
+    let cut = guarded(mailbox, last).await.err();
     match outcome(ctx, cut) {
         Outcome::Done => Outcome::Ended(reason),
         // A panic in `stop` does not turn a requested stop into a failure: the child may be continuing elsewhere.

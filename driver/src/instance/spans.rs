@@ -7,7 +7,7 @@ use process_hub_core::StateUse;
 use process_hub_core::driver::Trace;
 use process_hub_core::id::ChildId;
 
-use crate::child::Child;
+use crate::child::{Child, has_begin_serving};
 use crate::instance::background::Event;
 use crate::instance::mailbox::{Next, Take};
 use crate::instance::{Alive, Outcome, Todo};
@@ -46,6 +46,7 @@ impl<C: Child> Alive<C> {
             Todo::Inbox(Next::Message(letter)) => (Callback::Handle, letter.take_trace()),
             Todo::Own(Event::Message(_)) => (Callback::Handle, None),
             Todo::Own(Event::Run(_)) => (Callback::Run, None),
+            Todo::Inbox(Next::Serve(_)) if has_begin_serving::<C>() => (Callback::Run, None),
             Todo::Inbox(Next::Role(..)) => (Callback::RoleChanged, None),
             // `Freeze` calls `prepare_handover` directly only if there are no deferred replies. Otherwise it first
             // waits for them, and the callback runs later, as `Todo::Prepare`.

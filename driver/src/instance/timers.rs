@@ -23,16 +23,24 @@ enum Due<M> {
     Every(Duration, Make<M>),
 }
 
+/// The most timers that a cancellation scans.
+const SCANNED: usize = 16;
+
+/// The due time of each timer, by its number.
+struct Index(BTreeMap<u64, Time>);
+
 /// An instance's timers, ordered by due time, then by the order in which they were set.
 pub(crate) struct Timers<M> {
     due: BTreeMap<(Time, u64), Due<M>>,
+    /// Built when one of more than [`SCANNED`] timers is cancelled, so that other children need no memory for an index.
+    index: Option<Box<Index>>,
     next: u64,
     sleep: Option<(Time, BoxFuture<()>)>,
 }
 
 impl<M> Default for Timers<M> {
     fn default() -> Self {
-        Self { due: BTreeMap::new(), next: 0, sleep: None }
+        Self { due: BTreeMap::new(), index: None, next: 0, sleep: None }
     }
 }
 
@@ -48,12 +56,25 @@ impl<M> Timers<M> {
     fn insert(&mut self, at: Time, due: Due<M>) -> TimerKey {
         let number = self.next;
         self.next += 1;
-        self.due.insert((at, number), due);
+        self.schedule(at, number, due);
         TimerKey { number }
     }
 
+    fn schedule(&mut self, at: Time, number: u64, due: Due<M>) {
+        self.due.insert((at, number), due);
+        if let Some(index) = &mut self.index {
+            index.0.insert(number, at);
+        }
+    }
+
     pub(crate) fn cancel(&mut self, timer: TimerKey) {
-        self.due.retain(|(_, number), _| *number != timer.number);
+        if self.index.is_none() && self.due.len() <= SCANNED {
+            return self.due.retain(|(_, number), _| *number != timer.number);
+        }
+        let build = || Box::new(Index(self.due.keys().map(|(at, number)| (*number, *at)).collect()));
+        if let Some(at) = self.index.get_or_insert_with(build).0.remove(&timer.number) {
+            self.due.remove(&(at, timer.number));
+        }
     }
 
     /// Returns the message of the first due timer. If none is due, wakes the task when the next one is.
@@ -81,6 +102,9 @@ impl<M> Timers<M> {
     #[expect(clippy::expect_used, reason = "the caller has just seen a first entry")]
     fn fire(&mut self, now: Time) -> M {
         let ((at, number), due) = self.due.pop_first().expect("a timer is due");
+        if let Some(index) = &mut self.index {
+            index.0.remove(&number);
+        }
         match due {
             Due::Once(message) => message,
             Due::Every(period, mut make) => {
@@ -89,7 +113,7 @@ impl<M> Timers<M> {
                 // skipped.
                 let missed = now.since(at).as_micros() / period.as_micros();
                 let ahead = u32::try_from(missed + 1).unwrap_or(u32::MAX);
-                self.due.insert((at + period.saturating_mul(ahead), number), Due::Every(period, make));
+                self.schedule(at + period.saturating_mul(ahead), number, Due::Every(period, make));
                 message
             }
         }

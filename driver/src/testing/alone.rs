@@ -1,41 +1,31 @@
 //! A hub without a driver, for unit tests of instances and other parts that need a hub.
 
-#[path = "../tests/support/mod.rs"]
+#[path = "../../tests/support/mod.rs"]
 pub(crate) mod support;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::task::Waker;
 
 use process_hub_core::StopReason;
 use process_hub_core::config::HubConfig;
 use process_hub_core::driver::ChildEvent;
-use process_hub_core::id::{Addr, Boot, HubId, Member, NodeId, Token};
+use process_hub_core::id::{HubId, NodeId};
 use process_hub_core::spec::{ChildSpec, Role};
-use smol_str::SmolStr;
 use tokio::sync::{broadcast, mpsc};
 
 pub(crate) use self::support::TestRuntime;
+use super::{member, node_without_driver, token};
 use crate::child::{Child, StartCause};
 use crate::hooks::Hooks;
 use crate::instance::Job;
 use crate::instance::mailbox::{Envelope, Mailbox};
 use crate::kinds::Kinds;
-use crate::runtime::{AnyRuntime, Runtime};
-use crate::shared::{ChildReport, Command, Hub, HubShared, NodeShared, Report};
+use crate::runtime::Runtime;
+use crate::shared::{ChildReport, Command, Hub, HubShared, Report};
 use crate::spec::SpecExt;
-use crate::stats::Stats;
 use crate::timing::Timing;
 use crate::view::ReadView;
 use crate::watch;
-
-pub(crate) fn member(name: &str, boot: u64) -> Member {
-    Member { node: NodeId::new(name).unwrap(), boot: Boot(boot) }
-}
-
-pub(crate) fn token(counter: u64) -> Token {
-    Token { lineage: 0, counter, node: NodeId::new("n1").unwrap(), boot: Boot(1) }
-}
 
 /// A hub on node `n1` (incarnation 1), with the receiving ends of the channels that its driver would read.
 pub(crate) struct Alone {
@@ -46,31 +36,7 @@ pub(crate) struct Alone {
 
 impl Alone {
     pub(crate) fn new() -> Self {
-        let (commands, from_handles) = mpsc::channel(8);
-        let (reports, from_children) = mpsc::unbounded_channel();
-        let node = Arc::new(NodeShared {
-            member: member("n1", 1),
-            boot: AtomicU64::new(1),
-            cluster: SmolStr::new("default"),
-            listens_at: Addr::new("here"),
-            advertises: Addr::new("here"),
-            started: process_hub_core::Time::ZERO,
-            has_cancelled: Default::default(),
-            is_recall_asked: Default::default(),
-            failure: Default::default(),
-            map_seed: 7,
-            mailbox_capacity: 4,
-            has_store: false,
-            witness: None,
-            stall_guard: Default::default(),
-            urgent: Default::default(),
-            runtime: AnyRuntime::new(TestRuntime::current()),
-            commands,
-            reports,
-            members: watch::Sender::new(Arc::new([])),
-            hubs: Default::default(),
-            stats: Stats::default(),
-        });
+        let (node, from_handles, from_children) = node_without_driver(TestRuntime::current(), 4);
         let hub = Hub(Arc::new(HubShared {
             #[cfg(feature = "streams")]
             streams: crate::streams::Streams::new(&Default::default()),

@@ -1,0 +1,163 @@
+//! The work that runs only while an instance serves. The core decides when that is: from a start or `Effect::Serve`
+//! until `Effect::TakeState` or `Effect::Stop`.
+
+use std::future::ready;
+
+use futures_util::stream::{self, Stream, StreamExt};
+use tokio::sync::oneshot;
+
+use crate::child::{Child, ServeCause, has_begin_serving};
+use crate::context::Context;
+use crate::instance::background::{Event, cancellable};
+use crate::instance::mailbox::Mailbox;
+use crate::instance::sources::{Source, Sources, Task, TaskKey};
+use crate::instance::{Cut, Outcome, answer, caught, outcome};
+
+impl<C: Child> Context<C> {
+    /// Reads `stream` while this instance serves, and runs `then` on the child with each item, and with `None` if the
+    /// stream ends by itself. Call this in [`Child::begin_serving`].
+    ///
+    /// The stream is polled only between callbacks, and each item is handled before the next is taken. The stream is
+    /// dropped before [`Child::prepare_handover`] and [`Child::stop`]. A panic in the stream fails the instance.
+    pub fn attach_stream<T: Send + 'static>(
+        &mut self,
+        stream: impl Stream<Item = T> + Send + 'static,
+        then: impl Fn(&mut C, Option<T>, &mut Self) + Clone + Send + 'static,
+    ) -> TaskKey {
+        let events = stream.map(Some).chain(stream::once(ready(None))).map(move |item| run(item, then.clone()));
+        self.sources().insert(Source::Stream(Box::pin(events)))
+    }
+
+    /// [`Context::attach_stream`] for items whose handling must `await`: each is a message for [`Child::handle`]. To
+    /// learn of the stream's end, chain a last message to the stream.
+    pub fn attach_messages(&mut self, stream: impl Stream<Item = C::Message> + Send + 'static) -> TaskKey {
+        self.sources().insert(Source::Stream(Box::pin(stream.map(Event::Message))))
+    }
+
+    /// Like [`Context::spawn`], but `work` runs only while this instance serves, and begins after the current callback.
+    /// Call this in [`Child::begin_serving`].
+    ///
+    /// The task is dropped before [`Child::prepare_handover`] and [`Child::stop`]. A handover first runs the closures
+    /// that the task has queued, and `then` if the task has finished.
+    pub fn attach_task<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
+    ) -> TaskKey {
+        self.keyed_task(async { run(work.await, then) }, true)
+    }
+
+    /// Like [`Context::spawn`], and returns a key for [`Context::cancel_task`]. Results arrive in no certain order.
+    pub fn spawn_cancellable<T: Send + 'static>(
+        &mut self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(&mut C, T, &mut Self) + Send + 'static,
+    ) -> TaskKey {
+        self.keyed_task(async { run(work.await, then) }, false)
+    }
+
+    /// Drops a stream at once, or a task at its current `await`. Its `then` runs no more, even if the task has finished.
+    /// Does nothing if the stream or the task is gone.
+    pub fn cancel_task(&mut self, key: TaskKey) {
+        if let Some(sources) = self.used_sources() {
+            sources.cancel(key);
+        }
+    }
+
+    fn keyed_task(&mut self, work: impl Future<Output = Event<C>> + Send + 'static, is_attached: bool) -> TaskKey {
+        let ((keep, cancelled), (finish, result)) = (oneshot::channel(), oneshot::channel());
+        let counted = (self.tasks().running.enter(), is_attached.then(|| self.sources().attached_tasks.enter()));
+        let body = Box::pin(async move {
+            if let Some(event) = cancellable(cancelled, work).await {
+                let _ = caught(|| drop(finish.send(event)));
+            }
+            drop(counted);
+        });
+        let mut task = Task { unspawned: None, keep: Some(keep), result, is_attached };
+        if is_attached {
+            task.unspawned = Some(body);
+        } else {
+            self.hub().runtime().spawn(body);
+        }
+        self.sources().insert(Source::Task(task))
+    }
+
+    fn sources(&mut self) -> &mut Sources<Event<C>> {
+        self.background.get_or_insert_default().sources.get_or_insert_default()
+    }
+
+    pub(super) fn used_sources(&mut self) -> Option<&mut Sources<Event<C>>> {
+        self.background.as_mut()?.sources.as_deref_mut()
+    }
+
+    fn queued_results(&self) -> usize {
+        self.background.as_ref().and_then(|it| it.tasks.as_ref()).map_or(0, |tasks| tasks.events.len())
+    }
+}
+
+fn run<C: Child, T: Send + 'static>(
+    value: T,
+    then: impl FnOnce(&mut C, T, &mut Context<C>) + Send + 'static,
+) -> Event<C> {
+    Event::Run(Box::new(|child, ctx| then(child, value, ctx)))
+}
+
+/// Runs [`Child::begin_serving`], unless the instance has never ceased to serve: a move can be aborted that early.
+pub(super) async fn begin<C: Child>(child: &mut C, ctx: &mut Context<C>) {
+    let Some(cause) = ctx.next_serve.take() else { return };
+    if !has_begin_serving::<C>() && ctx.used_sources().is_some_and(|it| std::mem::take(&mut it.has_detached)) {
+        tracing::warn!(
+            hub = %ctx.hub().id(), id = %ctx.id(),
+            "a child resumes after an aborted move without its attached streams and tasks: attach them in `begin_serving`"
+        );
+    }
+    if !ctx.is_ending() {
+        child.begin_serving(cause, ctx).await;
+    }
+}
+
+/// Drops the attached streams and tasks, and waits until the tasks have released their resources.
+pub(super) async fn detach<C: Child>(ctx: &mut Context<C>) {
+    ctx.next_serve.get_or_insert(ServeCause::Resumed);
+    let Some(sources) = ctx.used_sources() else { return };
+    sources.detach();
+    if let Some(ended) = sources.attached_tasks.ended() {
+        Box::pin(ended).await;
+    }
+}
+
+/// Handles the closures and results that wait at this moment. Returns an outcome if one of them ends the instance.
+pub(super) async fn drain<C: Child>(child: &mut C, ctx: &mut Context<C>, mailbox: &Mailbox) -> Option<Outcome> {
+    let finished: Vec<_> = ctx.used_sources()?.finished().map(Some).collect();
+    // A task has sent its closures before it has finished.
+    for task in std::iter::repeat_n(None, ctx.queued_results()).chain(finished) {
+        let event = match task {
+            Some(key) => ctx.used_sources()?.take_result(key),
+            None => ctx.background.as_mut()?.tasks.as_mut()?.events.try_recv().ok(),
+        };
+        let handled = match event {
+            _ if mailbox.is_killed() => outcome(ctx, Some(Cut::Killed { panicked: false })),
+            Some(Event::Message(message)) => answer(child, ctx, mailbox, message, None).await,
+            Some(Event::Run(run)) => {
+                let cut = caught(|| run(child, ctx)).err().map(Cut::Panicked);
+                outcome(ctx, cut)
+            }
+            Some(Event::Panicked(text)) => outcome(ctx, Some(Cut::Panicked(text))),
+            None => Outcome::Done,
+        };
+        if ctx.is_ending() || matches!(handled, Outcome::Ended(_)) {
+            return Some(handled);
+        }
+    }
+    None
+}
+
+/// Reports the closures and results of tasks that an ending instance has not handled.
+pub(super) fn report_dropped_results<C: Child>(ctx: &mut Context<C>) {
+    let count = ctx.queued_results() + ctx.used_sources().map_or(0, |sources| sources.finished().count());
+    if count > 0 {
+        let hub = ctx.hub();
+        tracing::debug!(hub = %hub.id(), id = %ctx.id(), count, "results of tasks are dropped, because their instance ends");
+        hub.shared().node.witness.iter().for_each(|witness| witness.results_dropped(hub.id(), ctx.sequence(), count));
+    }
+}
