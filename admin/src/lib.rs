@@ -37,8 +37,6 @@ mod inbox;
 mod instances;
 mod large;
 mod leave_hub;
-#[cfg(feature = "signals")]
-mod leaving;
 mod listing;
 mod messages;
 mod page;
@@ -70,10 +68,10 @@ use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
 use connections::Protocol;
+#[cfg(feature = "signals")]
+pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use guard::MIN_SECRET_BYTES;
 use guard::{Guard, TokenSource, is_loopback};
-#[cfg(feature = "signals")]
-pub use leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use places::MAX_CONNECTIONS;
 use places::{LOBBY, Lobby};
 pub use probe::Probes;

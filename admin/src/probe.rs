@@ -62,6 +62,17 @@ impl Probes {
     }
 }
 
+#[cfg(feature = "signals")]
+impl driver::leaving::Probed for Probes {
+    fn leave(&self) -> bool {
+        Probes::leave(self)
+    }
+
+    fn stay(&self) {
+        Probes::stay(self);
+    }
+}
+
 /// Marks a probe request that failed the guard's checks. Its response omits node and hub names.
 #[derive(Clone, Copy, Debug)]
 struct Unauthenticated;

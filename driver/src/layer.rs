@@ -64,6 +64,17 @@ pub trait Extension: Any + Send + Sync {
         None
     }
 
+    /// Prepares a leave that has no deadline. The extension begins no work until the returned guard is dropped, and the
+    /// task waits for the running work.
+    fn wind_down(&self, _hub: &Hub) -> Option<(Box<dyn Any + Send + Sync>, Task<()>)> {
+        None
+    }
+
+    /// The name of the extension's longest work, and the shortest deadline of a leave that does not interrupt that work.
+    fn needed_deadline(&self, _hub: &Hub) -> Option<(&'static str, Duration)> {
+        None
+    }
+
     /// Runs once for each finished task of [`Extension::before_leave`] whose leave was refused.
     fn stay(self: Arc<Self>, _layer: Layer) {}
 

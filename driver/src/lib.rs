@@ -77,6 +77,8 @@ mod hooks;
 mod instance;
 mod kinds;
 pub mod layer;
+#[cfg(feature = "signals")]
+pub mod leaving;
 mod log_backoff;
 mod messages;
 mod options;

@@ -31,7 +31,7 @@ pub mod durable {
 }
 
 /// Runs nodes on tokio and TCP: begin with [`Node::builder`](tcp::Node::builder). Needs the feature `tcp`. The feature
-/// `tls` adds mutual TLS between nodes, and `signals` adds `leave_on_signal`.
+/// `tls` adds mutual TLS between nodes, and `leave-on-signal` adds `leave_on_signal`.
 #[cfg(feature = "tcp")]
 pub mod tcp {
     pub use process_hub_tcp::*;

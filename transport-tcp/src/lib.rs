@@ -43,7 +43,8 @@
 //! |---|---|
 //! | `tls` | `NodeBuilder::tls`: mutual TLS between nodes |
 //! | `admin` | the module `admin`: the HTTP API for probes, metrics and the command `process-hub` |
-//! | `signals` | `leave_on_signal`, which moves the children away on SIGTERM or ctrl-c |
+//! | `leave-on-signal` | `leave_on_signal`, which moves the children away on SIGTERM or ctrl-c |
+//! | `signals` | `leave-on-signal` and `admin` |
 //!
 //! The manual is the directory `docs` of the project's source. `docs/operate/running.md` has a whole `main` for production.
 
@@ -65,9 +66,9 @@ mod tls;
 mod transport;
 
 pub use data::{DataDir, DataDirError};
+#[cfg(feature = "leave-on-signal")]
+pub use driver::leaving::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use node::{DEVELOPMENT_COOKIE, Node, NodeBuilder, StartError};
-#[cfg(feature = "signals")]
-pub use process_hub_admin::{LeaveOnSignal, SignalLeaveError, Signals, leave_on_signal};
 pub use record::RecordFiles;
 pub use runtime::Tokio;
 #[cfg(feature = "tls")]

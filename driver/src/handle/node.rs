@@ -26,6 +26,11 @@ impl NodeHandle {
         Self(shared)
     }
 
+    #[cfg(feature = "signals")]
+    pub(crate) fn clock(&self) -> crate::Clock {
+        crate::Clock(self.0.runtime.clone())
+    }
+
     /// The node's name and boot (incarnation number), as they appear in its children's pids. If the cluster already
     /// knew a later incarnation of that name when this node joined, other nodes know this node by a higher boot: see
     /// [`NodeHandle::members`].

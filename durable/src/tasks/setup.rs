@@ -72,6 +72,15 @@ impl Extension for Setup {
         Some(Box::pin(node.finish_attempts(until)))
     }
 
+    fn wind_down(&self, hub: &driver::Hub) -> Option<(Box<dyn std::any::Any + Send + Sync>, Task<()>)> {
+        let stopping = Arc::new(crate::Stopping::begin(hub)?);
+        Some((Box::new(stopping.clone()), Box::pin(async move { stopping.attempts_end().await })))
+    }
+
+    fn needed_deadline(&self, hub: &driver::Hub) -> Option<(&'static str, std::time::Duration)> {
+        crate::Stopping::needed_deadline(hub)
+    }
+
     fn stay(self: Arc<Self>, layer: Layer) {
         DurableLayer::of(layer).iter().for_each(DurableLayer::stay);
     }

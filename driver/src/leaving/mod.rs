@@ -1,19 +1,24 @@
-//! Leaving the cluster when the process is asked to stop.
+//! Leaving the cluster when the process is asked to stop. Programs get these items from `process_hub::tcp`.
 
 mod procedure;
 mod signals;
 
 use std::fmt;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use driver::{HubId, NodeFailure, NodeHandle};
-
-use crate::Probes;
+use crate::runtime::BoxFuture;
+use crate::{HubId, NodeFailure, NodeHandle};
 pub use signals::Signals;
 
-type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+/// The readiness that load balancers poll. Only for the `Probes` of `process-hub-admin`.
+pub trait Probed: Send + Sync + 'static {
+    /// Reports the node as leaving. Returns whether a load balancer polls.
+    fn leave(&self) -> bool;
+
+    /// Undoes [`Probed::leave`].
+    fn stay(&self);
+}
 
 /// Runs until ctrl-c, SIGTERM or SIGHUP, then leaves the cluster as `process-hub node` does.
 ///
@@ -25,8 +30,8 @@ type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 /// signal interrupts them, and forces the leave.
 ///
 /// ```no_run
-/// # async fn example(node: driver::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
-/// # use process_hub_admin::leave_on_signal;
+/// # async fn example(node: process_hub::NodeHandle) -> Result<(), Box<dyn std::error::Error>> {
+/// # use process_hub::leaving::leave_on_signal;
 /// leave_on_signal(&node).await?;
 /// # Ok(())
 /// # }
@@ -58,7 +63,7 @@ struct Options {
     /// The timeout's name in log lines.
     timeout_name: &'static str,
     delay: Duration,
-    probes: Option<Arc<Probes>>,
+    probes: Option<Arc<dyn Probed>>,
     on_change: Box<dyn Fn(bool) + Send + Sync>,
 }
 
@@ -116,8 +121,8 @@ impl LeaveOnSignal {
         self
     }
 
-    /// Makes `/v1/ready` fail before the node leaves. Pass [`Admin::probes`](crate::Admin::probes).
-    pub fn probes(mut self, probes: Arc<Probes>) -> Self {
+    /// Makes `/v1/ready` fail before the node leaves. Pass `Admin::probes`.
+    pub fn probes(mut self, probes: Arc<impl Probed>) -> Self {
         self.options.probes = Some(probes);
         self
     }

@@ -40,29 +40,26 @@ impl Signals {
 
     /// Waits for the next signal and returns its name: `interrupt`, `SIGTERM` or `SIGHUP`.
     pub async fn next(&mut self) -> &'static str {
-        tokio::select! {
-            () = received(&mut self.interrupt) => "interrupt",
-            () = received(&mut self.terminate) => "SIGTERM",
-            () = received(&mut self.hangup) => "SIGHUP",
-        }
+        let Self { interrupt, terminate, hangup } = self;
+        first_of([(interrupt, "interrupt"), (terminate, "SIGTERM"), (hangup, "SIGHUP")]).await
     }
 
     /// Waits for a signal that can force an immediate stop. SIGHUP is excluded because it arrives as a duplicate: both
     /// the shell and the kernel send it when a terminal closes, and service managers send it after SIGTERM.
     pub(super) async fn urgent(&mut self) -> &'static str {
-        tokio::select! {
-            () = received(&mut self.interrupt) => "interrupt",
-            () = received(&mut self.terminate) => "SIGTERM",
-        }
+        first_of([(&mut self.interrupt, "interrupt"), (&mut self.terminate, "SIGTERM")]).await
     }
 }
 
 #[cfg(unix)]
-async fn received(signal: &mut Option<Signal>) {
-    match signal {
-        Some(signal) => drop(signal.recv().await),
-        None => std::future::pending().await,
-    }
+async fn first_of<const N: usize>(mut signals: [(&mut Option<Signal>, &'static str); N]) -> &'static str {
+    use std::task::Poll;
+    std::future::poll_fn(|cx| {
+        let received =
+            signals.iter_mut().find_map(|(signal, name)| signal.as_mut()?.poll_recv(cx).is_ready().then_some(*name));
+        received.map_or(Poll::Pending, Poll::Ready)
+    })
+    .await
 }
 
 /// Whether this process ignores SIGHUP, as under `nohup`. Also true if that cannot be found out: no handler is installed

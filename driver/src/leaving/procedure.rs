@@ -2,15 +2,18 @@
 //! take its children, it keeps serving. A second signal or the deadline forces it to leave, and the children still run
 //! their `stop` callback.
 
-use std::time::{Duration, Instant};
+use std::any::Any;
+use std::time::Duration;
 
-use driver::layer::Layer;
-use driver::{Hub, HubId, LeaveError, NodeHandle, NotReady};
 use futures_util::future::join_all;
-use process_hub_core::{LastCopies, NotTaking};
-use process_hub_durable::Stopping;
+use process_hub_core::{LastCopies, NotTaking, Time};
 
 use super::{LeaveOnSignal, Options, SignalLeaveError, names};
+use crate::layer::{Extension, Layer};
+use crate::wait::unless;
+use crate::{Clock, Hub, HubId, LeaveError, NodeHandle, NotReady};
+
+const LOG: &str = "process_hub_admin::leaving::procedure";
 
 type Outcome = Result<(), SignalLeaveError>;
 
@@ -25,44 +28,48 @@ const OVERRUN: Duration = Duration::from_secs(2);
 struct Leave<'a> {
     node: &'a NodeHandle,
     options: &'a Options,
+    clock: Clock,
     /// The instant from which the timeout is counted: the time of the request to leave. The delay for load balancers is
     /// added once it has elapsed, so it does not count against the timeout. Nor does the default wait for attempts.
-    began: Instant,
+    began: Time,
     is_announced: bool,
     has_delayed: bool,
-    stopping: Vec<Stopping>,
+    /// The guards of [`Extension::wind_down`].
+    stopping: Vec<Box<dyn Any + Send + Sync>>,
     /// Since when the node has waited for attempts. A second signal can end that wait.
-    paused_at: Option<Instant>,
+    paused_at: Option<Time>,
 }
 
 /// Runs the node until it has been asked to leave and has left.
 pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
     let LeaveOnSignal { options, mut signals, mut forced } = leave;
     let node = &options.node;
-    for (activity, needed) in node.hubs().iter().filter_map(Stopping::needed_deadline) {
+    for (activity, needed) in ask_extensions(node, |extension, hub| extension.needed_deadline(hub)) {
         if options.is_limited && options.timeout < needed {
             let name = options.timeout_name;
-            tracing::warn!(activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
+            tracing::warn!(target: LOG, activity, "{name} can interrupt this activity: raise it to {needed:?}, or set none");
         } else if !options.is_limited {
             // Attempts get two thirds of a deadline.
             let grace = needed / 3 * 2 + options.timeout + options.delay;
             tracing::info!(
+                target: LOG,
                 activity,
                 ?grace,
                 "a leave waits for this activity: give the process this grace period, or set a timeout"
             );
         }
     }
-    let (why, is_forced) = tokio::select! {
-        why = signals.next() => (why, false),
-        why = &mut forced => (why, true),
-        () = node.closed() => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
+    let (why, is_forced) = match unless(unless(&mut forced, signals.next()), node.closed()).await {
+        Err(Ok(signal)) => (signal, false),
+        Err(Err(reason)) => (reason, true),
+        Ok(()) => return Err(node.failure().map_or(SignalLeaveError::Closed, SignalLeaveError::Failed)),
     };
-    tracing::info!(why, "leaving: children move to other nodes, or end");
+    tracing::info!(target: LOG, why, "leaving: children move to other nodes, or end");
     let mut leave = Leave {
         node,
         options: &options,
-        began: Instant::now(),
+        clock: node.clock(),
+        began: node.clock().now(),
         is_announced: false,
         has_delayed: false,
         stopping: Vec::new(),
@@ -74,8 +81,8 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
         leave.announce().await;
     } else {
         let too_late = format!("{} allows no longer wait", options.timeout_name);
-        let why = tokio::select! {
-            left = leave.without_loss() => match left {
+        let why = match unless(leave.without_loss(), unless(&mut forced, signals.urgent())).await {
+            Err(left) => match left {
                 Err(LeaveError::Quorum(needed)) => {
                     broken.extend(needed.iter().map(|needed| needed.hub.clone()));
                     too_late.as_str()
@@ -85,7 +92,7 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
             },
             // `urgent` ignores SIGHUP, which may follow the first signal automatically and so must not force the node
             // to leave.
-            again = signals.urgent() => {
+            Ok(Ok(again)) => {
                 // Children that still wait for a taker get their `stop`.
                 if has_begun(node) && node.last_copies().await.unwrap_or_default().is_empty() {
                     return at_once(node, again).await;
@@ -94,24 +101,29 @@ pub(super) async fn until_left(leave: LeaveOnSignal) -> Outcome {
                 node.hubs().iter().for_each(|hub| Layer::of(hub).hurry_leave());
                 again
             }
-            why = &mut forced => why,
+            Ok(Err(reason)) => reason,
         };
-        tracing::warn!(why, "the leave is forced");
+        tracing::warn!(target: LOG, why, "the leave is forced");
         leave.resume_timeout();
         leave.report_leaving();
     }
     // Waiting for activities and then for a quorum can use up part of the reserve.
     let deadline = leave.reserve().clamp(leave.remaining(), leave.remaining().saturating_add(OVERRUN));
-    tokio::select! {
-        left = node.leave(deadline) => outcome(left.map_err(Into::into), &broken),
-        again = signals.urgent() => at_once(node, again).await,
+    match unless(node.leave(deadline), signals.urgent()).await {
+        Err(left) => outcome(left.map_err(Into::into), &broken),
+        Ok(again) => at_once(node, again).await,
     }
+}
+
+/// The answers of the extensions of all hubs.
+fn ask_extensions<T>(node: &NodeHandle, ask: impl Fn(&dyn Extension, &Hub) -> Option<T>) -> Vec<T> {
+    node.hubs().iter().flat_map(|hub| hub.shared().extensions.iter().filter_map(|it| ask(it.as_ref(), hub))).collect()
 }
 
 impl Leave<'_> {
     /// The time until the deadline.
     fn remaining(&self) -> Duration {
-        self.options.timeout.saturating_sub(self.began.elapsed())
+        self.options.timeout.saturating_sub(self.clock.now().since(self.began))
     }
 
     /// The last third of the timeout, which is reserved for the children to move or stop. The node stops waiting for a
@@ -134,7 +146,7 @@ impl Leave<'_> {
                 left => return left,
             };
             let wait = self.remaining().saturating_sub(self.reserve()).min(RETRY_INTERVAL);
-            let is_early = self.began.elapsed() < JOIN_GRACE && last.iter().any(may_join);
+            let is_early = self.clock.now().since(self.began) < JOIN_GRACE && last.iter().any(may_join);
             if (wait.is_zero() || !is_early) && !std::mem::replace(&mut is_logged, true) {
                 last.iter().for_each(|last| log(last, self.options.timeout_name));
             }
@@ -146,22 +158,24 @@ impl Leave<'_> {
                 self.options.probes.iter().for_each(|probes| probes.stay());
                 (self.options.on_change)(false);
             }
-            tokio::time::sleep(wait).await;
+            self.clock.sleep(wait).await;
         }
     }
 
     /// Gives the running attempts their declared time, unless the program has limited the leave.
     async fn finish_attempts(&mut self) {
         if !self.options.is_limited {
-            self.stopping = self.node.hubs().iter().filter_map(Stopping::begin).collect();
-            self.paused_at = Some(Instant::now());
-            join_all(self.stopping.iter().map(Stopping::attempts_end)).await;
+            let attempts: Vec<_>;
+            (self.stopping, attempts) =
+                ask_extensions(self.node, |extension, hub| extension.wind_down(hub)).into_iter().unzip();
+            self.paused_at = Some(self.clock.now());
+            join_all(attempts).await;
             self.resume_timeout();
         }
     }
 
     fn resume_timeout(&mut self) {
-        self.began += self.paused_at.take().map_or(Duration::ZERO, |at| at.elapsed());
+        self.began = self.began + self.paused_at.take().map_or(Duration::ZERO, |at| self.clock.now().since(at));
     }
 
     /// Reports the node as leaving. Returns whether a load balancer polls its readiness.
@@ -176,8 +190,8 @@ impl Leave<'_> {
     async fn announce(&mut self) {
         if self.report_leaving() && !std::mem::replace(&mut self.has_delayed, true) {
             let delay = self.options.delay;
-            tokio::time::sleep(delay).await;
-            self.began += delay;
+            self.clock.sleep(delay).await;
+            self.began = self.began + delay;
         }
     }
 }
@@ -189,13 +203,13 @@ fn has_begun(node: &NodeHandle) -> bool {
 
 /// Whether the hub would lose its quorum if this node left now.
 fn is_needed(hub: &Hub) -> bool {
-    let ends = |margin: driver::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
+    let ends = |margin: crate::Margin| margin.counting.len() > 1 && margin.spare_without(&hub.member().node) < 0;
     hub.readiness() == Err(NotReady::NeededForQuorum) || (!hub.is_locked() && hub.operator().margin().is_some_and(ends))
 }
 
 /// Ends the node without its children's `stop`, because a signal has interrupted its leave.
 async fn at_once(node: &NodeHandle, why: &str) -> Outcome {
-    tracing::warn!(why, "leaving at once");
+    tracing::warn!(target: LOG, why, "leaving at once");
     // A shutdown still saves the most recent starts and stops.
     node.shutdown().await;
     Ok(())
@@ -207,19 +221,19 @@ fn outcome(left: Result<u64, LeaveError>, broken: &[HubId]) -> Outcome {
     match left {
         Ok(children) if !broken.is_empty() => {
             let hubs = names(broken);
-            tracing::error!(hubs, children, "left, and ended a quorum: the other nodes stop their children too");
+            tracing::error!(target: LOG, hubs, children, "left, and ended a quorum: the other nodes stop their children too");
             Err(SignalLeaveError::QuorumEnded(broken.to_vec()))
         }
         Ok(0) => {
-            tracing::info!("left");
+            tracing::info!(target: LOG, "left");
             Ok(())
         }
         Ok(children) => {
-            tracing::error!(children, "left; these children had not moved in time, or no other node took them");
+            tracing::error!(target: LOG, children, "left; these children had not moved in time, or no other node took them");
             Err(SignalLeaveError::ChildrenEnded(children))
         }
         Err(error) => {
-            tracing::warn!(error = error.to_string(), "left without finishing the handover");
+            tracing::warn!(target: LOG, error = error.to_string(), "left without finishing the handover");
             Ok(())
         }
     }
@@ -232,6 +246,7 @@ fn may_join(last: &LastCopies) -> bool {
 
 fn log(last: &LastCopies, timeout_name: &str) {
     tracing::error!(
+        target: LOG,
         hub = %last.hub, children = last.children,
         "not leaving: {last}. The node keeps running for two thirds of {timeout_name}. Give the other nodes the same \
          settings, or undo what keeps them from taking children; a second signal forces it to leave now"
