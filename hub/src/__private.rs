@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
-use driver::ChildError;
+use driver::{ChildError, State};
 pub use serde;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -41,6 +41,28 @@ impl<T: Default + Serialize + DeserializeOwned> Stored for T {}
 #[must_use]
 pub const fn check_state<T: Stored>() -> usize {
     0
+}
+
+#[diagnostic::on_unimplemented(
+    message = "the option `handover` cannot move `{Self}`, because serde cannot write and read it",
+    note = "derive `Serialize` and `Deserialize` for it, or move one field with `handover(only(FIELD))`"
+)]
+pub trait Moved: Sized {
+    fn save(&self) -> Result<State, ChildError>;
+
+    /// Returns the replaced value.
+    fn replace(&mut self, state: &State) -> Result<Self, ChildError>;
+}
+
+#[diagnostic::do_not_recommend]
+impl<T: Serialize + DeserializeOwned> Moved for T {
+    fn save(&self) -> Result<State, ChildError> {
+        State::of(self)
+    }
+
+    fn replace(&mut self, state: &State) -> Result<Self, ChildError> {
+        Ok(std::mem::replace(self, state.read()?))
+    }
 }
 
 pub trait Same<T> {

@@ -78,6 +78,39 @@ fn an_attribute_that_changes_an_argument_on_its_way_gets_a_warning() {
 }
 
 #[test]
+fn half_a_handover_or_a_misspelt_callback_gets_a_warning() {
+    for (methods, words) in [
+        ("fn prepare_handover(&mut self) {}", Some("without `accept_handover`")),
+        ("fn accept_handover(&mut self, state: State) {}", Some("without `prepare_handover`")),
+        ("fn prepare_handoff(&mut self) {}", Some("name it `prepare_handover`")),
+        ("fn prepare_handover(&mut self) {} fn accept_handover(&mut self, state: State) {}", None),
+        ("fn role_change(&self) {} #[call] fn begin_service(&self) { self.role_change() }", None),
+    ] {
+        let item = format!("impl Game {{ {methods} }}").parse().unwrap();
+        let code = crate::expand(Sort::Child, quote!(kind = "game"), item).to_string();
+        assert_eq!(code.contains(words.unwrap_or("CALLBACK")), words.is_some(), "{methods}");
+    }
+}
+
+#[test]
+fn a_wrong_handover_option_gets_one_error() {
+    for (option, methods, words) in [
+        ("handover", "fn prepare_handover(&mut self) {}", "remove the method or the option"),
+        ("handover(skip(a))", "", "`keep`, `only`"),
+        ("handover(only(a, b))", "", "takes one field"),
+        ("handover(keep(a, a))", "", "each field once"),
+        ("handover(only(a), keep(b))", "", "one `keep` or one `only`"),
+    ] {
+        assert_refused(
+            Sort::Child,
+            &format!(r#"kind = "game", {option}"#),
+            &format!("impl Game {{ {methods} }}"),
+            words,
+        );
+    }
+}
+
+#[test]
 fn a_wrong_item_or_option_gets_one_error() {
     let (name, block) = (r#"kind = "cart""#, "impl Cart {}");
     for (options, item, words) in [

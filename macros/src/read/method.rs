@@ -322,7 +322,7 @@ fn parameters(signature: &Signature) -> impl Iterator<Item = &PatType> {
 }
 
 /// For a reference to one of the contexts: the name of that context, and whether the reference is mutable.
-fn context_name(parameter: &PatType) -> Option<(&'static str, bool)> {
+pub(super) fn context_name(parameter: &PatType) -> Option<(&'static str, bool)> {
     let Type::Reference(reference) = types::ungrouped(&parameter.ty) else { return None };
     let written = &types::last_segment(&reference.elem)?.ident;
     Some((["Turn", "Context", "Rows"].into_iter().find(|name| written == name)?, reference.mutability.is_some()))

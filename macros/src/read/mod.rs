@@ -1,6 +1,7 @@
 //! Reads the user's `impl` block into a [`Kind`], and finds the mistakes that need no knowledge of types.
 
 mod attributes;
+mod callbacks;
 mod clashes;
 mod method;
 mod options;
@@ -15,6 +16,7 @@ use syn::{Attribute, Error, ImplItem, Item, ItemImpl};
 
 pub(crate) use self::attributes::SerdeOptions;
 pub(crate) use self::method::{Argument, Form, Method, Role};
+pub(crate) use self::options::Handover;
 use self::options::KindOptions;
 
 /// Which of the two macros runs.
@@ -30,7 +32,7 @@ impl Sort {
         let names = match self {
             Self::Child => {
                 "ENCODING RESTART REPLY_GRACE migrate_args needs role_changed defer_move prepare_handover \
-                 accept_handover merge stop"
+                 accept_handover merge stop begin_serving"
             }
             Self::Durable => {
                 "VERSION READS IDLE KEEP_KEYS TURN_TIMEOUT ROWS INDEX_VERSION INDEX_NAMES AUTO_REINDEX KEEP_EVENTS \
@@ -123,6 +125,7 @@ impl Kind {
         items.into_iter().for_each(|item| kind.place(item, mistakes));
         kind.check_pairs(mistakes);
         kind.check_overrides(mistakes);
+        kind.complete_callbacks(mistakes);
         Ok(kind)
     }
 

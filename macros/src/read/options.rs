@@ -3,8 +3,8 @@
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{ToTokens, quote};
 use syn::meta::ParseNestedMeta;
-use syn::parse::Parser;
-use syn::{Attribute, Error, Expr, ExprLit, Lit, LitStr, Meta, Type};
+use syn::parse::{Parse, Parser};
+use syn::{Attribute, Error, Expr, ExprLit, Lit, LitStr, Member, Meta, Token, Type};
 
 use super::{Form, Mistakes, Role, Sort};
 
@@ -34,9 +34,43 @@ impl Case {
     }
 }
 
+/// The part of a child that the option `handover` moves.
+pub(crate) enum Handover {
+    /// The successor keeps its own values of these fields.
+    Whole {
+        kept: Vec<Member>,
+    },
+    Only(Member),
+}
+
+impl Handover {
+    fn read(option: &ParseNestedMeta<'_>) -> syn::Result<Self> {
+        let mut chosen = None;
+        if !option.input.is_empty() && !option.input.peek(Token![,]) {
+            option.parse_nested_meta(|choice| {
+                let list;
+                let name = name_among(&choice, &["keep", "only"])?;
+                syn::parenthesized!(list in choice.input);
+                let fields = Vec::from_iter(list.parse_terminated(Member::parse, Token![,])?);
+                let is_repeated = |(at, field): (usize, &Member)| fields[..at].contains(field);
+                chosen = Some(match (name, &fields[..]) {
+                    _ if chosen.is_some() => return Err(choice.error("write one `keep` or one `only`")),
+                    _ if fields.iter().enumerate().any(is_repeated) => return Err(choice.error("name each field once")),
+                    ("keep", _) => Self::Whole { kept: fields },
+                    (_, [field]) => Self::Only(field.clone()),
+                    _ => return Err(choice.error("`only` takes one field: put the fields that move into a struct")),
+                });
+                Ok(())
+            })?;
+        }
+        Ok(chosen.unwrap_or(Self::Whole { kept: Vec::new() }))
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct KindOptions {
     pub(crate) kind: TokenStream,
+    pub(crate) handover: Option<Handover>,
     pub(super) case: Case,
     /// The reply type of all methods.
     pub(crate) reply: Option<TokenStream>,
@@ -62,11 +96,12 @@ impl KindOptions {
 
     fn set(&mut self, sort: Sort, option: &ParseNestedMeta<'_>) -> syn::Result<()> {
         let known: &[_] = match sort {
-            Sort::Child => &["kind", "rename_all", "reply", "messages", "replies", "derive"],
+            Sort::Child => &["kind", "handover", "rename_all", "reply", "messages", "replies", "derive"],
             Sort::Durable => &["kind", "rename_all", "reply", "messages", "queries", "replies", "derive"],
         };
         match name_among(option, known)? {
             "kind" => self.kind = kind_name(sort, &option.value()?.parse()?)?,
+            "handover" => self.handover = Some(Handover::read(option)?),
             "rename_all" => self.case = case(&option.value()?.parse()?)?,
             "reply" => self.reply = Some(option.value()?.parse::<Type>()?.into_token_stream()),
             "messages" => self.messages = Some(option.value()?.parse()?),

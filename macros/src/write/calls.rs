@@ -46,7 +46,12 @@ pub(super) fn traits(kind: &Kind, enums: &Enums<'_>) -> Vec<(TokenStream, TokenS
     let ty = kind.ty();
     if kind.sort == Sort::Child {
         let methods = callable(kind).map(|method| on_child_ref(enums, method));
-        return vec![extension(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods)];
+        // A streamed reply needs a node.
+        let tests = callable(kind).filter(|it| it.streamed.is_none()).map(|method| on_test_child(kind, enums, method));
+        return vec![
+            extension(kind, "Calls", &quote!(::process_hub::ChildRef<#ty>), methods),
+            extension(kind, "TestCalls", &quote!(::process_hub::testing::TestChild<#ty>), tests),
+        ];
     }
     let calls = callable(kind).flat_map(|it| variants(kind, it).map(|is_once| on_durable_ref(enums, it, is_once)));
     let tests = callable(kind).map(|method| on_test_child(kind, enums, method));

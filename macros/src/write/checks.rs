@@ -47,7 +47,7 @@ pub(super) fn aliases(kind: &Kind) -> TokenStream {
     all
 }
 
-/// Each of these attributes also has correct uses, so none is an error. A macro can warn only through `deprecated`.
+/// Each of these forms also has correct uses, so none is an error. A macro can warn only through `deprecated`.
 pub(super) fn warnings(kind: &Kind) -> TokenStream {
     let mut all = TokenStream::new();
     for method in &kind.methods {
@@ -65,6 +65,11 @@ pub(super) fn warnings(kind: &Kind) -> TokenStream {
                 const _: () = { #[deprecated = #text] const #item: () = (); #item };
             });
         }
+    }
+    for (function, text) in kind.doubtful_callbacks() {
+        let attributes = function.attrs.iter().filter(|it| it.path().is_ident("cfg") || it.path().is_ident("allow"));
+        let item = Ident::new("CALLBACK", function.sig.ident.span());
+        all.extend(quote!(#(#attributes)* const _: () = { #[deprecated = #text] const #item: () = (); #item };));
     }
     all
 }

@@ -22,6 +22,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
         }
         None => quote_spanned!(ty.span()=> <#ty as ::process_hub::__private::StartsByDefault>::start()),
     };
+    let handover = super::handover::callbacks(kind);
     let arms = enums.messages.methods.iter().map(|method| arm(enums, method));
     quote! {
         impl ::process_hub::Child for #ty {
@@ -48,6 +49,7 @@ pub(super) fn implementation(kind: &Kind, enums: &Enums<'_>) -> TokenStream {
                 match __message { #(#arms)* }
             }
 
+            #handover
             #(#overrides)*
         }
     }

@@ -8,6 +8,7 @@ mod child;
 mod durable;
 mod enums;
 mod gateway;
+mod handover;
 
 use proc_macro2::{Ident, Span, TokenStream};
 use quote::{quote, quote_spanned};

@@ -4,6 +4,7 @@ mod alarms;
 mod attributes;
 mod durable;
 mod gateway;
+mod handover;
 mod ordinary;
 mod rejections;
 

@@ -1,0 +1,82 @@
+//! The optional callbacks of an ordinary child.
+
+use proc_macro2::Ident;
+use quote::ToTokens;
+use syn::{FnArg, ImplItem, ImplItemFn, ReturnType, Signature, Type, Visibility, parse_quote, parse_quote_spanned};
+
+use super::method::context_name;
+use super::{Kind, Mistakes, Sort, types};
+
+/// The callbacks that return a future, each with the number of its parameters before the context.
+const CALLBACKS: [(&str, usize); 6] = [
+    ("begin_serving", 2),
+    ("role_changed", 2),
+    ("prepare_handover", 1),
+    ("accept_handover", 2),
+    ("merge", 2),
+    ("stop", 2),
+];
+const PAIR: [&str; 2] = ["prepare_handover", "accept_handover"];
+
+impl Kind {
+    /// Gives each callback the signature that the trait has.
+    pub(super) fn complete_callbacks(&mut self, mistakes: &mut Mistakes) {
+        if let Some(own) = PAIR.iter().find_map(|name| self.overridden(name)).cloned()
+            && self.options.handover.take().is_some()
+        {
+            mistakes.add(own, "the option `handover` writes this method: remove the method or the option");
+        }
+        for item in &mut self.overrides {
+            if let ImplItem::Fn(function) = item {
+                complete(&mut function.sig);
+            }
+        }
+    }
+
+    /// The methods that compile, but probably do not work as their author expects, each with a warning.
+    pub(crate) fn doubtful_callbacks(&self) -> Vec<(&ImplItemFn, String)> {
+        let items = self.overrides.iter().chain(&self.block.items).filter(|_| self.sort == Sort::Child);
+        let functions = items.filter_map(|item| if let ImplItem::Fn(function) = item { Some(function) } else { None });
+        functions.filter_map(|it| Some((it, self.half_pair(&it.sig.ident).or_else(|| self.misspelling(it))?))).collect()
+    }
+
+    fn half_pair(&self, name: &Ident) -> Option<String> {
+        let text = match PAIR.map(|name| self.overridden(name)) {
+            [Some(own), None] if own == name => "without `accept_handover`, the successor refuses this state",
+            [None, Some(own)] if own == name => "without `prepare_handover`, this release hands no state over",
+            _ => return None,
+        };
+        Some(format!("{text}: add that method, or replace both by the option `handover`"))
+    }
+
+    /// Finds a private method that the block never calls, and whose name differs from a callback's only at the end.
+    fn misspelling(&self, function: &ImplItemFn) -> Option<String> {
+        let name = function.sig.ident.to_string();
+        let is_like = |callback: &&str| callback.contains('_') && name.starts_with(&callback[..callback.len() - 3]);
+        let meant = CALLBACKS.into_iter().map(|(callback, _)| callback).find(is_like)?;
+        let items = self.block.items.iter().chain(&self.overrides);
+        let mentions: usize = items.map(|item| item.to_token_stream().to_string().matches(&name).count()).sum();
+        let is_marked = self.methods.iter().any(|method| method.ident == name);
+        let is_used = mentions > 1 || is_marked || !matches!(function.vis, Visibility::Inherited);
+        (!is_used && self.overridden(meant).is_none())
+            .then(|| format!("the hub never calls `{name}`: name it `{meant}`"))
+    }
+}
+
+fn complete(signature: &mut Signature) {
+    let Some((_, parameters)) = CALLBACKS.into_iter().find(|(name, _)| signature.ident == name) else { return };
+    // Any other return type may be a future.
+    let is_plain = match &signature.output {
+        ReturnType::Default => true,
+        ReturnType::Type(_, ty) => {
+            matches!(**ty, Type::Tuple(_)) || types::last_segment(ty).is_some_and(|it| it.ident == "Result")
+        }
+    };
+    if is_plain && signature.asyncness.is_none() {
+        signature.asyncness = Some(parse_quote_spanned!(signature.ident.span()=> async));
+    }
+    let has_context = matches!(signature.inputs.last(), Some(FnArg::Typed(last)) if context_name(last).is_some());
+    if !has_context && signature.inputs.len() == parameters {
+        signature.inputs.push(parse_quote!(_: &mut ::process_hub::Context<Self>));
+    }
+}
