@@ -227,7 +227,7 @@ pub fn without_audit(hub: HubBuilder) -> HubBuilder {
 /// How many calls the hub's shards on this node have accepted and not answered. `None` if it has no durable kind.
 #[must_use]
 pub fn unanswered(hub: &Hub) -> Option<usize> {
-    DurableLayer::of(Layer::of(hub)).map(|node| node.unanswered())
+    DurableLayer::of(Layer::of(hub)).map(|node| node.state.waiters.unanswered())
 }
 
 /// How many durable children of the hub are awake on this node.

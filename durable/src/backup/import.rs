@@ -7,14 +7,14 @@ use driver::ChildId;
 
 use super::{Archive, Found, INBOX, Maintenance, invalid, refused};
 use crate::error::{DurableError, ErrorKind};
-use crate::handle::{BATCH, Imported};
+use crate::handle::{BATCH, Imported, newer_index};
 use crate::machine::space;
 use crate::record::Record;
 use crate::record::export::{End, Mark, Part, area_of, unseal};
 use crate::record::import::{Present, Step, data};
 use crate::record::rows::Area;
 use crate::store::{RowWrite, StateStore, Version, Write, Written};
-use crate::tasks::{lock, one_each};
+use crate::tasks::one_each;
 
 /// The writes that one child still needs, and the version that the next expects.
 struct Writes {
@@ -100,7 +100,7 @@ impl Archive {
     }
 
     fn is_restoring(&self) -> bool {
-        self.node().is_some_and(|node| lock(&node.state.health).maintenance == Some(Maintenance::Restore))
+        self.node().is_some_and(|node| node.state.condition.maintenance() == Some(Maintenance::Restore))
     }
 
     async fn parts(
@@ -142,7 +142,7 @@ impl Archive {
             let End::Head(head, _) = &mut part.end else { continue };
             // A state that this release cannot index is imported as it is, and searches report it.
             if let Some((node, kind)) = known
-                && let Ok(Some(index)) = node.newer_index(kind, head).await
+                && let Ok(Some(index)) = newer_index(node, kind, head).await
             {
                 head.index = Some(index);
             }

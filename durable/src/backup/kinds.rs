@@ -7,7 +7,7 @@ use driver::{ChildId, Hub};
 
 use super::{Archive, INBOX, Maintenance, invalid};
 use crate::error::{DurableError, ErrorKind};
-use crate::handle::{BATCH, DurableHub, Erasure, require_own_store};
+use crate::handle::{BATCH, DurableHub, Erasure, erase_inbox, require_own_store};
 use crate::index::Index;
 use crate::machine::{Control, Mark, space};
 use crate::record::Record;
@@ -49,7 +49,7 @@ impl Archive {
         require_known_kinds(node).await?;
         if after.is_none() {
             let all = Erasure { confirmed: true, ..Erasure::default() };
-            node.erase_inbox(kind, &all).await?;
+            erase_inbox(node, kind, &all).await?;
         }
         let (archive, mut after, is_late) = (self.clone().with_any_kind(), after.cloned(), self.timer());
         loop {
@@ -130,7 +130,7 @@ impl Archive {
                 let removals = page.entries.into_iter().map(|entry| entry.key).collect();
                 writes.push(RowWrite { removals, index: index.clone(), ..head.into() });
             }
-            for written in node.write(writes).await {
+            for written in node.state.storage.write(&node.layer, writes).await {
                 match written {
                     Written::Done => {}
                     Written::Unknown(error) => return Err(error.into()),

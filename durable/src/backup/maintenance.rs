@@ -12,7 +12,9 @@ use crate::error::{DurableError, ErrorKind};
 use crate::handle::{Durables, require_own_store};
 use crate::machine::{LEASE, Mark};
 use crate::record::encode_value;
-use crate::tasks::{DurableLayer, is_shard, lock};
+use crate::tasks::moving::finish_attempts_for_move;
+use crate::tasks::standing_in::{possible_stand_in, wait_for_unseen};
+use crate::tasks::{DurableLayer, is_shard};
 
 /// How long the nodes may take to stop their shards. One that cannot reach the store needs 30 s.
 const STOPPING: Duration = Duration::from_secs(50);
@@ -69,7 +71,7 @@ impl Durables {
     /// Why no node hosts durable children, as this node has last read it. `None` in ordinary operation.
     #[must_use]
     pub fn maintenance(&self) -> Option<Maintenance> {
-        lock(&self.node()?.state.health).maintenance
+        self.node()?.state.condition.maintenance()
     }
 
     /// Prepares a move: keeps all nodes from beginning attempts of activities for 30 s, and waits for the running ones.
@@ -80,7 +82,7 @@ impl Durables {
         let node = self.open_node()?;
         require_own_store(node)?;
         if node.has_activities() || declared_kinds(node).len() > node.state.names.len() {
-            node.finish_attempts_for_move().await?;
+            finish_attempts_for_move(node).await?;
         }
         Ok(())
     }
@@ -117,8 +119,8 @@ impl Durables {
         }
         let (began, mut renewed) = (node.layer.now(), node.layer.now());
         loop {
-            let host = shard_host(node).or_else(|| node.possible_stand_in());
-            if host.is_none() && node.layer.now().since(began) >= node.wait_for_unseen(purpose) {
+            let host = shard_host(node).or_else(|| possible_stand_in(node));
+            if host.is_none() && node.layer.now().since(began) >= wait_for_unseen(node, purpose) {
                 let kinds = Archive::of(node).kinds_with(&control).await?;
                 let declared = declared_kinds(node);
                 let retired =

@@ -67,7 +67,7 @@ type Found = Option<(Version, Bytes)>;
 
 impl Archive {
     pub(crate) fn of(node: &DurableLayer) -> Self {
-        let (store, hub) = (node.state.store.clone(), node.layer.hub().id().to_string());
+        let (store, hub) = (node.state.storage.heads().clone(), node.layer.hub().id().to_string());
         Self { store, hub, via: Via::Node(node.clone()), takes_any_kind: false, keeps_events: false }
     }
 
@@ -76,7 +76,7 @@ impl Archive {
     #[must_use]
     pub fn identity(&self) -> Option<StoreId> {
         let node = self.node().filter(|node| node.terms().mark >= Mark::Six)?;
-        lock(&node.state.health).identity()
+        node.state.condition.identity()
     }
 
     fn node(&self) -> Option<&DurableLayer> {

@@ -15,7 +15,7 @@ use crate::record::import::Terms;
 use crate::record::{decode_value, millis};
 use crate::simulation::Sizes;
 use crate::store::{AnyStore, StateStore, StoreId, Version, Write, Written};
-use crate::tasks::{DurableLayer, lock, one_each};
+use crate::tasks::{DurableLayer, one_each};
 
 /// The content of [`Pause::origin`](super::Pause::origin).
 #[derive(Serialize, Deserialize)]
@@ -28,7 +28,7 @@ pub(super) struct Origin {
 
 impl Origin {
     pub(super) fn new(node: &DurableLayer, control: Control) -> Self {
-        let store = lock(&node.state.health).identity().map_or(0, |identity| identity.0);
+        let store = node.state.condition.identity().map_or(0, |identity| identity.0);
         Self { cluster: node.layer.cluster().to_owned(), hub: node.layer.hub().id().to_string(), store, control }
     }
 }

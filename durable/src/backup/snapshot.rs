@@ -4,6 +4,7 @@ use super::{Archive, Maintenance, RecordPage};
 use crate::error::DurableError;
 use crate::handle::require_own_store;
 use crate::store::StateStore;
+use crate::tasks::keeper::require_store_of_all_shards;
 
 /// A hub's children as they were at one moment. Returned by [`Archive::snapshot`].
 ///
@@ -24,7 +25,7 @@ impl Archive {
     pub async fn snapshot(&self) -> Result<Option<Snapshot>, DurableError> {
         if let Some(node) = self.node() {
             require_own_store(node)?;
-            node.require_store_of_all_shards()?;
+            require_store_of_all_shards(node)?;
         }
         // Rule 80: all state between children is in the store, so one read transaction is a consistent cut.
         let snapshot = self.ask(self.store.snapshot()).await?;

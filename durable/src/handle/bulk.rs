@@ -9,6 +9,7 @@ use serde_json::{Map, Value};
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
+use super::prefixes::{bodies, ids_under};
 use crate::any_json;
 use crate::error::{DurableError, ErrorKind};
 use crate::machine::Address;
@@ -102,10 +103,10 @@ impl Durables {
     ) -> Result<Lines<ChildId>, DurableError> {
         let (node, _) = self.with_store(kind)?;
         require_own_store(node)?;
-        let ListPage { ids, next } = node.ids_under(kind, prefix, after, false).await?;
+        let ListPage { ids, next } = ids_under(node, kind, prefix, after, false).await?;
         let (mut lines, mut bytes) = (Vec::new(), 0);
         for ids in ids.chunks(BATCH) {
-            let bodies = node.bodies(kind, ids).await?;
+            let bodies = bodies(node, kind, ids).await?;
             for (id, body) in ids.iter().zip(bodies) {
                 let Some(body) = body else { continue };
                 lines.extend(state_line(id, &body));
@@ -181,7 +182,7 @@ impl Durables {
         // Each child's line so far, and whether the child gets a request.
         let (mut lines, mut requests) = (Vec::<(Vec<Field>, bool)>::new(), Vec::new());
         for ids in ids.chunks(BATCH) {
-            let bodies = node.bodies(kind, ids).await?;
+            let bodies = bodies(node, kind, ids).await?;
             for (id, body) in ids.iter().zip(bodies) {
                 let (field, is_asked) = match body.map(|body| read_head(&body)) {
                     None => (Some(failure(&format!("{kind} `{id}` has no record: correct the id"))), false),

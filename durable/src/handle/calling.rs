@@ -115,7 +115,7 @@ impl DurableLayer {
         Extras { principal, must_exist, is_brief }: Extras,
     ) -> Result<Bytes, DurableError> {
         let about = |error: DurableError| error.about(self.state.names[address.kind], address.id.as_str());
-        let (mut metered, mut awaited) = (self.meter(address), None);
+        let (mut metered, mut awaited) = (self.state.reporter.meter(&self.layer, address), None);
         let mut numbered = || {
             let (guard, key) = Awaited::new(self, address);
             awaited = Some(guard);
@@ -193,16 +193,20 @@ impl DurableLayer {
     ) -> Result<Answer, DurableError> {
         let (op, is_send) = (&request.op, request.batch.is_some());
         let is_named = matches!(op.key(), Some(CallKey::Named(_)));
-        let keep_keys = if is_named { self.keep_keys(kind) } else { self.state.config.kinds[kind].keep_keys };
+        let keep_keys = if is_named {
+            self.state.condition.keep_keys(&self.state.config, kind)
+        } else {
+            self.state.config.kinds[kind].keep_keys
+        };
         let deadline = self.layer.now() + timeout.min(keep_keys / 2);
         let (mut pause, mut perhaps, mut cause) = (FIRST_PAUSE, false, None::<DurableError>);
         let mut longest = LONGEST_ATTEMPT;
         loop {
-            if let Some(error) = self.state.other_store.map(DurableError::clone) {
+            if let Some(error) = self.state.condition.other_store() {
                 return Err(error.perhaps(perhaps));
             }
             // A delivery ends at once, so that it cannot reach its receiver after a restore.
-            if let Some(reason) = self.state.maintenance.map(|reason| *reason) {
+            if let Some(reason) = self.state.condition.maintenance() {
                 if is_send || self.layer.now() + MAINTENANCE_PAUSE >= deadline {
                     return Err(reason.error().perhaps(perhaps));
                 }
@@ -223,7 +227,7 @@ impl DurableLayer {
                 Err(error) => unanswered(&error),
             };
             perhaps |= error.may_have_taken_effect() && op.key().is_some();
-            if is_final || is_send && error.kind() == ErrorKind::Overloaded && self.has_many_senders() {
+            if is_final || is_send && error.kind() == ErrorKind::Overloaded && self.state.host.has_many_senders() {
                 return Err(error.perhaps(perhaps));
             }
             // Prefer an earlier error to a timeout: attempts near the deadline are short, and their timeouts must not
@@ -253,7 +257,10 @@ impl DurableLayer {
         if error.kind() != ErrorKind::Invalid || !self.state.kinds[address.kind].can_read(payload, bytes) {
             return error;
         }
-        self.other_release(address, payload, &error.to_string()).perhaps(error.may_have_taken_effect())
+        self.state
+            .reporter
+            .other_release(self.layer.now(), address, payload, &error.to_string())
+            .perhaps(error.may_have_taken_effect())
     }
 
     /// The error for a reply that the caller cannot decode. Only the caller's own type can be its mistake.
@@ -263,7 +270,7 @@ impl DurableLayer {
         } else if self.state.kinds[address.kind].can_read(Payload::Reply, reply) {
             DurableError::new(ErrorKind::Invalid, problem)
         } else {
-            self.other_release(address, Payload::Reply, problem)
+            self.state.reporter.other_release(self.layer.now(), address, Payload::Reply, problem)
         };
         error.about(self.state.names[address.kind], address.id.as_str())
     }
@@ -271,7 +278,7 @@ impl DurableLayer {
     /// Replaces a timeout with this node's store failure or the hub's maintenance. That is the likely cause, since
     /// no node may be hosting shards.
     fn explain(&self, error: DurableError) -> DurableError {
-        let health = lock(&self.state.health);
+        let health = self.state.condition.health();
         let cause = health.failure().cloned().map(DurableError::from).or(health.maintenance.map(Maintenance::error));
         cause.filter(|_| error.kind() == ErrorKind::Timeout).unwrap_or(error)
     }

@@ -14,7 +14,7 @@ use crate::machine::Address;
 use crate::record::spill::{Agenda, Names, names_from, request_name};
 use crate::record::{Record, RecordInfo, decode_value, millis};
 use crate::store::{Key, ListPage, Listing, Loaded, Read, StateStore, StoreError, Version};
-use crate::tasks::{DurableLayer, SHORTEST_KEYS, lock, one_each};
+use crate::tasks::{DurableLayer, SHORTEST_KEYS, keeper};
 use crate::wire::{Refusal, Why};
 
 /// The maximum number of ids that one listing returns.
@@ -73,7 +73,8 @@ impl Durables {
             return Err(DurableError::new(ErrorKind::Closed, "this node leaves the hub: ask another node"));
         }
         require_own_store(node)?;
-        self.maintenance().map_or_else(|| node.require_servers(), |reason| Err(reason.error()))
+        self.maintenance()
+            .map_or_else(|| node.state.stand_ins.require_servers(&node.state.condition), |reason| Err(reason.error()))
     }
 
     /// The kinds that are registered on this node.
@@ -86,25 +87,25 @@ impl Durables {
     /// probe succeeded, or the hub has no store.
     #[must_use]
     pub fn store_failure(&self) -> Option<StoreError> {
-        lock(&self.0.as_ref()?.state.health).failure().cloned()
+        self.0.as_ref()?.state.condition.health().failure().cloned()
     }
 
     /// See [`StateStore::lost_writes`].
     #[must_use]
     pub fn lost_writes(&self) -> Option<StoreError> {
-        self.0.as_ref()?.state.store.lost_writes()
+        self.0.as_ref()?.state.storage.heads().lost_writes()
     }
 
     #[doc(hidden)]
     #[must_use]
     pub fn store_risks(&self) -> Vec<driver::layer::Symptom> {
-        self.0.as_ref().map(|node| node.state.store.risks()).unwrap_or_default()
+        self.0.as_ref().map(|node| node.state.storage.heads().risks()).unwrap_or_default()
     }
 
     /// See [`StateStore::bloat`].
     #[must_use]
     pub fn store_bloat(&self) -> Option<StoreError> {
-        self.0.as_ref()?.state.store.bloat()
+        self.0.as_ref()?.state.storage.heads().bloat()
     }
 
     /// Whether the hub's store is open, but format 3 of records is not enabled. Children then get no rows, and park no
@@ -153,7 +154,7 @@ impl Durables {
         let (mut listing, mut ids) = (Listing { space, after: after.cloned(), limit, with_deleted: false }, Vec::new());
         // Each page has a timeout of its own, since a store may have to pass over any number of deleted children.
         loop {
-            let ListPage { ids: more, next } = node.ask_store(node.state.store.list_page(&listing)).await?;
+            let ListPage { ids: more, next } = node.ask_store(node.state.storage.heads().list_page(&listing)).await?;
             ids.extend(more);
             (listing.after, listing.limit) = (next, limit.saturating_sub(ids.len()));
             if listing.after.is_none() || listing.limit == 0 {
@@ -232,7 +233,7 @@ impl Durables {
     /// # Errors
     /// When a member still has the former store, or the shards cannot be stopped.
     pub async fn adopt_store(&self) -> Result<usize, DurableError> {
-        self.open_node()?.adopt_store().await
+        keeper::adopt_store(self.open_node()?).await
     }
 
     /// The node, if its store is open.
@@ -299,13 +300,13 @@ impl fmt::Debug for Durables {
 }
 
 fn require_open(node: &DurableLayer) -> Result<(), DurableError> {
-    let health = lock(&node.state.health);
+    let health = node.state.condition.health();
     health.failure().filter(|_| health.identity().is_none()).map_or(Ok(()), |error| Err(error.clone().into()))
 }
 
 /// Fails if this node's store is not the hub's. Reading that store would show the hub's children as absent.
 pub(crate) fn require_own_store(node: &DurableLayer) -> Result<(), DurableError> {
-    node.state.other_store.map(DurableError::clone).map_or(Ok(()), Err)
+    node.state.condition.other_store().map_or(Ok(()), Err)
 }
 
 /// Decodes a stored head. One that is being imported does not describe its child yet.
@@ -334,5 +335,5 @@ pub(super) async fn load(
         Loaded::Found(version, body) => Some((version, body)),
         Loaded::Absent | Loaded::Unchanged => None,
     };
-    Ok(one_each(node.ask_store(node.state.store.load(&reads)).await?, reads.len())?.into_iter().map(found).collect())
+    Ok(node.state.storage.load(&node.layer, &reads).await?.into_iter().map(found).collect())
 }

@@ -12,6 +12,7 @@ use serde::de::DeserializeOwned;
 
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
+use super::subscribing::subscribe;
 use crate::error::{DurableError, ErrorKind};
 use crate::kind::Durable;
 use crate::machine::{Address, Mark};
@@ -150,7 +151,7 @@ impl<D: Durable> DurableRef<D> {
     where
         D: Publisher,
     {
-        self.node.subscribe(&self.address, None, self.timeout).await
+        subscribe(&self.node, &self.address, None, self.timeout).await
     }
 
     /// Like [`DurableRef::subscribe`], but begins after an earlier event: the result of
@@ -163,7 +164,7 @@ impl<D: Durable> DurableRef<D> {
     where
         D: Publisher,
     {
-        self.node.subscribe(&self.address, Some(event.into()), self.timeout).await
+        subscribe(&self.node, &self.address, Some(event.into()), self.timeout).await
     }
 
     /// Waits for an outcome: repeats a query after each of the child's events, until `is_done` accepts the reply. So the

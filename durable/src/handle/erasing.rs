@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize};
 use super::Durables;
 use super::calling::{Ask, Extras, TIMEOUT};
 use super::catalog::{BATCH, read_head, require_own_store};
+use super::inbox::erase_inbox;
+use super::prefixes::{bodies, ids_under};
 use super::requests::require_protocol_6;
 use crate::backup::INBOX;
 use crate::error::{DurableError, ErrorKind};
@@ -145,19 +147,19 @@ impl Durables {
         let mut page = ErasurePage::default();
         // Rule 113: the inbox comes first, so that the list has each child that a message has created meanwhile.
         if erasure.after.is_none() && (kind == INBOX || node.kind(kind).is_ok()) {
-            page.inbox = node.erase_inbox(kind, erasure).await?;
+            page.inbox = erase_inbox(node, kind, erasure).await?;
         }
         if kind == INBOX {
             return Ok(page);
         }
         let ListPage { mut ids, mut next } =
-            node.ids_under(kind, &erasure.prefix, erasure.after.as_ref(), true).await?;
+            ids_under(node, kind, &erasure.prefix, erasure.after.as_ref(), true).await?;
         if erasure.exact {
             ids.retain(|id| id.as_str() == erasure.prefix);
             next = None;
         }
         for ids in ids.chunks(BATCH) {
-            let (bodies, mut visits) = (node.bodies(kind, ids).await?, Vec::new());
+            let (bodies, mut visits) = (bodies(node, kind, ids).await?, Vec::new());
             for (id, body) in ids.iter().zip(bodies) {
                 visits.push(self.visit(node, kind, id, body, erasure.confirmed));
             }
@@ -195,14 +197,14 @@ impl Durables {
         };
         // The child's host removes garbage by itself.
         let has_garbage = head.rows.garbage().is_some();
-        let needs_step = !is_erased || !has_garbage && node.has_events(&address, &head).await?;
+        let needs_step = !is_erased || !has_garbage && has_events(node, &address, &head).await?;
         if needs_step && erases {
-            node.erase_step(&address, Vec::new()).await?;
+            erase_step(node, &address, Vec::new()).await?;
             if head.spilled.is_some() || head.outbox.parked_rows > 0 {
                 self.drop_messages(kind, id.as_str()).await?;
             }
         }
-        let has_keys = (erases || !needs_step) && node.find_key_rows(&address, &head, erases).await?;
+        let has_keys = (erases || !needs_step) && find_key_rows(node, &address, &head, erases).await?;
         Ok(if needs_step || has_garbage || has_keys { found } else { ErasurePage::default() })
     }
 
@@ -220,34 +222,37 @@ impl Durables {
     }
 }
 
-impl DurableLayer {
-    async fn erase_step(&self, address: &Address, rows: Vec<Bytes>) -> Result<(), DurableError> {
-        self.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF).await.map(drop)
-    }
+async fn erase_step(node: &DurableLayer, address: &Address, rows: Vec<Bytes>) -> Result<(), DurableError> {
+    node.request_with(address, Ask::Erase(rows), TIMEOUT, Extras::BRIEF).await.map(drop)
+}
 
-    /// Whether a deleted child has stored events, as after a deletion under protocol 5.
-    async fn has_events(&self, address: &Address, head: &Record) -> Result<bool, DurableError> {
-        let names = [0, u64::MAX].map(|number| event_key(Position { number, ..head.position() }));
-        let Some(select) = head.published.and_then(|_| head.select(&names.into())) else { return Ok(false) };
-        Ok(!self.read_rows(address, select, 1).await?.entries.is_empty())
-    }
+/// Whether a deleted child has stored events, as after a deletion under protocol 5.
+async fn has_events(node: &DurableLayer, address: &Address, head: &Record) -> Result<bool, DurableError> {
+    let names = [0, u64::MAX].map(|number| event_key(Position { number, ..head.position() }));
+    let Some(select) = head.published.and_then(|_| head.select(&names.into())) else { return Ok(false) };
+    Ok(!node.read_rows(address, select, 1).await?.entries.is_empty())
+}
 
-    /// Whether rows hold named keys or replies. Erases these if `erases` is set.
-    async fn find_key_rows(&self, address: &Address, head: &Record, erases: bool) -> Result<bool, DurableError> {
-        let mut is_found = false;
-        for (from, to) in [("c", "d"), ("n", "o")] {
-            let mut rest = head.select(&(from.into(), to.into()));
-            while let Some(select) = rest.take().filter(|_| erases || !is_found) {
-                let mut rows = self.read_rows(address, select.clone(), KEY_ROWS).await?.entries;
-                rest = Page { entries: Vec::new(), last: rows.last().map(|row| row.key.clone()) }.rest(select);
-                rows.retain(|row| erased_row(&row.key[PREFIX..], &row.value).as_ref() != Some(&row.value));
-                let names: Vec<_> = rows.into_iter().map(|row| row.key.slice(PREFIX..)).collect();
-                is_found |= !names.is_empty();
-                if erases && !names.is_empty() {
-                    self.erase_step(address, names).await?;
-                }
+/// Whether rows hold named keys or replies. Erases these if `erases` is set.
+async fn find_key_rows(
+    node: &DurableLayer,
+    address: &Address,
+    head: &Record,
+    erases: bool,
+) -> Result<bool, DurableError> {
+    let mut is_found = false;
+    for (from, to) in [("c", "d"), ("n", "o")] {
+        let mut rest = head.select(&(from.into(), to.into()));
+        while let Some(select) = rest.take().filter(|_| erases || !is_found) {
+            let mut rows = node.read_rows(address, select.clone(), KEY_ROWS).await?.entries;
+            rest = Page { entries: Vec::new(), last: rows.last().map(|row| row.key.clone()) }.rest(select);
+            rows.retain(|row| erased_row(&row.key[PREFIX..], &row.value).as_ref() != Some(&row.value));
+            let names: Vec<_> = rows.into_iter().map(|row| row.key.slice(PREFIX..)).collect();
+            is_found |= !names.is_empty();
+            if erases && !names.is_empty() {
+                erase_step(node, address, names).await?;
             }
         }
-        Ok(is_found)
     }
+    Ok(is_found)
 }

@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::Durables;
 use super::calling::{Ask, TIMEOUT};
+use super::subscribing::stored_events;
 use crate::any_json;
 use crate::error::{DurableError, ErrorKind};
 use crate::record::{RecordInfo, encode_value, request_digest};
@@ -81,7 +82,7 @@ impl Durables {
         let head = self.record(kind, id).await?.unwrap_or_default().position();
         let mut after = Position { number: head.number.saturating_sub(limit.into()), ..head };
         while after.number < head.number {
-            let (before, events) = node.stored_events(&address, after).await?;
+            let (before, events) = stored_events(&node, &address, after).await?;
             if events.is_empty() {
                 break;
             }

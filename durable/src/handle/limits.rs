@@ -7,6 +7,7 @@ use super::catalog::require_own_store;
 use super::requests::require_protocol_6;
 use crate::error::{DurableError, ErrorKind};
 use crate::requests::{Limits, Rate};
+use crate::tasks::Workload;
 
 /// The limits of one activity, as this node has last read them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +29,7 @@ impl Durables {
         let policies = node.state.config.kinds.iter().flat_map(|kind| &kind.activities);
         let own: BTreeMap<_, _> = policies.map(|policy| (policy.name, policy.limits)).collect();
         let info = |(name, own): (&'static str, Limits)| {
-            let overrides = node.overrides(name);
+            let overrides = node.state.host.settings().overrides(name);
             ActivityInfo { name, limits: overrides.or(own), overrides }
         };
         own.into_iter().map(info).collect()
@@ -56,8 +57,17 @@ impl Durables {
         }
         require_protocol_6(node)?;
         node.change_control(|control| control.change_limits(activity, &change)).await?;
-        let (hub, limits) = (node.layer.hub().id(), node.overrides(activity));
+        let (hub, limits) = (node.layer.hub().id(), node.state.host.settings().overrides(activity));
         tracing::info!(%hub, activity, ?limits, "an operator has changed the limits of an activity");
         Ok(())
+    }
+
+    /// The work that this node has done lately, or that waits here.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn workloads(&self) -> Vec<Workload> {
+        self.node()
+            .map(|node| node.state.work.workloads(node.now(), &node.state.host, &node.state.names))
+            .unwrap_or_default()
     }
 }

@@ -70,7 +70,9 @@ impl Durables {
         require_own_store(node)?;
         let until_ms = node.layer.wall_clock_ms().saturating_add(millis(REMIND_EVERY + REMIND_EVERY / 4));
         let (space, shards) = (node.state.config.kinds[kind].space.clone(), (0..=u8::MAX).collect());
-        let due = node.ask_store(node.state.store.due(&Scan { space, shards, until_ms, after, limit: PAGE })).await?;
+        let due = node
+            .ask_store(node.state.storage.heads().due(&Scan { space, shards, until_ms, after, limit: PAGE }))
+            .await?;
         let mut page = SenderPage { next: due.last().filter(|_| due.len() == PAGE).cloned(), ..SenderPage::default() };
         for ids in due.into_iter().map(|Due(_, id)| id).collect::<Vec<_>>().chunks(BATCH) {
             let found = ids.iter().zip(load(node, kind, ids).await?);

@@ -27,9 +27,11 @@ pub use child_ref::DurableRef;
 use driver::layer::Layer;
 use driver::{Hub, HubBuilder};
 pub use erasing::{Erasure, ErasurePage};
+pub(crate) use inbox::erase_inbox;
 pub use limits::ActivityInfo;
 pub use messages::{MessageBacklog, SenderPage};
 pub use searching::Reindexed;
+pub(crate) use searching::newer_index;
 
 use crate::error::DurableError;
 use crate::kind::Durable;

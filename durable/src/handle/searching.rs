@@ -12,8 +12,8 @@ use crate::error::{DurableError, ErrorKind};
 use crate::index::{Index, IndexVersions, Search, SearchPage};
 use crate::machine::{Address, Maintenance};
 use crate::record::Record;
-use crate::store::{IndexStore, RowWrite, StoreError, StoreTrouble, Write, Written};
-use crate::tasks::{DurableLayer, stored_control};
+use crate::store::{RowWrite, Write, Written};
+use crate::tasks::DurableLayer;
 
 /// How many children one step of a reindex looks at.
 const PAGE: usize = 1_024;
@@ -49,16 +49,16 @@ impl Durables {
         let mut read = read.map_err(|problem| DurableError::new(ErrorKind::Invalid, problem))?;
         let busy =
             || DurableError::new(ErrorKind::Overloaded, "too many searches wait on this node: send fewer at once");
-        let _permit = node.layer.within(TIMEOUT / 3, node.state.searches.acquire()).await.ok_or_else(busy)?;
+        let _permit = node.layer.within(TIMEOUT / 3, node.state.side_reads.permit_search()).await.ok_or_else(busy)?;
         let (name, declared) = (node.state.names[kind], node.state.kinds[kind].declared_index());
         read.versions = IndexVersions::default().alike(name, declared, &read.name);
-        let mut found = node.ask_store(node.index_store()?.search(&read)).await?;
+        let mut found = node.ask_store(node.state.storage.index()?.search(&read)).await?;
         if found.is_partial {
             // Rule 88: a later release may have left this name unchanged.
-            let control = node.ask_store(stored_control(&node.state.store, node.layer.hub().id().as_str())).await?;
+            let control = node.state.storage.control(&node.layer).await?;
             let alike = control.unwrap_or_default().indexes.alike(name, declared, &read.name);
             if std::mem::replace(&mut read.versions, alike) != read.versions {
-                found = node.ask_store(node.index_store()?.search(&read)).await?;
+                found = node.ask_store(node.state.storage.index()?.search(&read)).await?;
             }
         }
         search.page(found, config, kind)
@@ -83,7 +83,7 @@ impl Durables {
         let (ids, began, mut step) = (self.list(kind, after, PAGE).await?, node.layer.now(), Reindexed::default());
         for batch in ids.chunks(BATCH) {
             self.maintenance().map_or(Ok(()), |reason| Err(reason.error()))?;
-            node.reindex(number, batch.to_vec(), &mut step).await?;
+            reindex(node, number, batch.to_vec(), &mut step).await?;
             if node.layer.now().since(began).as_secs() >= 2 {
                 return Ok(Reindexed { next: batch.last().cloned(), ..step });
             }
@@ -102,63 +102,54 @@ impl Durables {
     }
 }
 
-impl DurableLayer {
-    fn index_store(&self) -> Result<&dyn IndexStore, StoreError> {
-        let lacks = || StoreError::new(StoreTrouble::Misconfigured, "`RowStore::index` gives no index");
-        self.state.rows.as_ref().and_then(|rows| rows.index()).ok_or_else(lacks)
-    }
+/// This node's index of a head's state, if the head has another. Even one of the same version can differ, after a
+/// migration of the state.
+pub(crate) async fn newer_index(node: &DurableLayer, kind: usize, head: &Record) -> Result<Option<Arc<Index>>, String> {
+    let is_indexed = node.state.config.kinds[kind].index_version > 0;
+    let Some(state) = head.state.clone().filter(|_| is_indexed) else { return Ok(None) };
+    let index = node.layer.guard(TIMEOUT, async { node.state.kinds[kind].index(state) }).await;
+    Ok(index.map_err(|error| error.to_string())??.filter(|index| Some(index) != head.index.as_ref()))
+}
 
-    pub(crate) async fn prepare_indexes(&self) -> Result<(), StoreError> {
-        for kind in self.state.config.kinds.iter().filter(|kind| kind.index_version > 0) {
-            self.ask_store(self.index_store()?.prepare(&kind.space)).await?;
-        }
-        Ok(())
-    }
-
-    /// This node's index of a head's state, if the head has another. Even one of the same version can differ, after a
-    /// migration of the state.
-    pub(crate) async fn newer_index(&self, kind: usize, head: &Record) -> Result<Option<Arc<Index>>, String> {
-        let is_indexed = self.state.config.kinds[kind].index_version > 0;
-        let Some(state) = head.state.clone().filter(|_| is_indexed) else { return Ok(None) };
-        let index = self.layer.guard(TIMEOUT, async { self.state.kinds[kind].index(state) }).await;
-        Ok(index.map_err(|error| error.to_string())??.filter(|index| Some(index) != head.index.as_ref()))
-    }
-
-    /// Rewrites the heads that lack the index. To an awake child that is a conflict like any other (rules 2 and 5).
-    async fn reindex(&self, kind: usize, mut ids: Vec<ChildId>, step: &mut Reindexed) -> Result<(), DurableError> {
-        for _ in 0..ATTEMPTS {
-            let (found, terms, mut writes) = (load(self, kind, &ids).await?, self.terms(), Vec::new());
-            for (id, (expected, body)) in ids.drain(..).zip(found).filter_map(|(id, found)| Some((id, found?))) {
-                let indexed = async {
-                    let head = Record::decode(&body).map_err(|refusal| refusal.text)?;
-                    Ok(self.newer_index(kind, &head).await?.map(|index| Record { index: Some(index), ..head }))
-                };
-                match indexed.await {
-                    Ok(Some(record)) => {
-                        let key = self.state.config.key(&Address::new(kind, id));
-                        let row = record.row(true, terms.wall_ms - terms.expiry_ms);
-                        let head = Write { key, expected: Some(expected), version: self.new_version(), row };
-                        writes.push(RowWrite { index: record.index, ..head.into() });
-                    }
-                    Ok(None) => {}
-                    Err(problem) => step.failed.push((id, problem)),
+/// Rewrites the heads that lack the index. To an awake child that is a conflict like any other (rules 2 and 5).
+async fn reindex(
+    node: &DurableLayer,
+    kind: usize,
+    mut ids: Vec<ChildId>,
+    step: &mut Reindexed,
+) -> Result<(), DurableError> {
+    for _ in 0..ATTEMPTS {
+        let (found, terms, mut writes) = (load(node, kind, &ids).await?, node.terms(), Vec::new());
+        for (id, (expected, body)) in ids.drain(..).zip(found).filter_map(|(id, found)| Some((id, found?))) {
+            let indexed = async {
+                let head = Record::decode(&body).map_err(|refusal| refusal.text)?;
+                Ok(newer_index(node, kind, &head).await?.map(|index| Record { index: Some(index), ..head }))
+            };
+            match indexed.await {
+                Ok(Some(record)) => {
+                    let key = node.state.config.key(&Address::new(kind, id));
+                    let row = record.row(true, terms.wall_ms - terms.expiry_ms);
+                    let head = Write { key, expected: Some(expected), version: node.new_version(), row };
+                    writes.push(RowWrite { index: record.index, ..head.into() });
                 }
-            }
-            let tried = Vec::from_iter(writes.iter().map(|write| write.head.key.id.clone()));
-            let written = if writes.is_empty() { Vec::new() } else { self.write(writes).await };
-            for (id, written) in tried.into_iter().zip(written) {
-                match written {
-                    Written::Done => step.written += 1,
-                    Written::Conflict => ids.push(id),
-                    Written::Unknown(error) => return Err(error.into()),
-                }
-            }
-            if ids.is_empty() {
-                break;
+                Ok(None) => {}
+                Err(problem) => step.failed.push((id, problem)),
             }
         }
-        let problem = "a node with another version of the index keeps changing it: upgrade that node";
-        step.failed.extend(ids.into_iter().map(|id| (id, problem.to_owned())));
-        Ok(())
+        let tried = Vec::from_iter(writes.iter().map(|write| write.head.key.id.clone()));
+        let written = if writes.is_empty() { Vec::new() } else { node.state.storage.write(&node.layer, writes).await };
+        for (id, written) in tried.into_iter().zip(written) {
+            match written {
+                Written::Done => step.written += 1,
+                Written::Conflict => ids.push(id),
+                Written::Unknown(error) => return Err(error.into()),
+            }
+        }
+        if ids.is_empty() {
+            break;
+        }
     }
+    let problem = "a node with another version of the index keeps changing it: upgrade that node";
+    step.failed.extend(ids.into_iter().map(|id| (id, problem.to_owned())));
+    Ok(())
 }

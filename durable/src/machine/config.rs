@@ -55,6 +55,14 @@ impl Config {
         process_hub_core::CHECKS_INVARIANTS && !self.skips_audit
     }
 
+    pub(crate) fn kinds_with_activities(&self) -> impl Iterator<Item = usize> {
+        self.kinds.iter().enumerate().filter(|(_, kind)| !kind.activities.is_empty()).map(|(at, _)| at)
+    }
+
+    pub(crate) fn policies(&self) -> impl Iterator<Item = &Policy> {
+        self.kinds.iter().flat_map(|kind| &kind.activities)
+    }
+
     /// The stripe of a shard's children.
     pub(crate) fn stripe(&self, shard: u8) -> usize {
         scatter(shard) / self.shards_of_stripe()

@@ -1,19 +1,19 @@
-//! Drives the [`Relay`]: polls the inbox, passes its messages to this node's children, and reports its backlog.
+//! Drives the [`Relay`]: polls the inbox, and passes its messages to this node's children.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::layer::Symptom;
 use driver::{ChildId, Runtime};
 use tokio::sync::oneshot;
 
-use super::inbox_health::Surveyed;
-use super::{AnyKind, DurableLayer, STORE_TIMEOUT, Waiter, lock};
+use super::inbox_health::{report_inbox, report_refused_relay, survey_inbox};
+use super::state::storage::STORE_TIMEOUT;
+use super::{AnyKind, DurableLayer, Waiter, lock};
 use crate::machine::relay::{self, Fate, LONGEST_PAUSE, Recipient, Relay, SHORTEST_PAUSE};
 use crate::machine::{Address, CallId, Input, Mark, Note};
 use crate::record::Origin;
-use crate::store::inbox::{InboxBacklog, InboxChange, InboxMessage};
+use crate::store::inbox::{InboxChange, InboxMessage};
 use crate::store::{InboxStore, StoreError, StoreTrouble, shard_of};
 use crate::wire::{Answer, CallKey, Op, Post, Refusal, Request, Why};
 
@@ -25,10 +25,6 @@ const WAITS_MS: (u32, u32) = (15_000, 2_000);
 const REST: Duration = Duration::from_millis(500);
 /// The pause after the store has refused a request, for example because a privilege is missing.
 const REFUSED_PAUSE: Duration = Duration::from_secs(10);
-const SURVEY_EVERY: Duration = Duration::from_secs(15);
-const REPORT_LASTS: Duration = Duration::from_secs(30);
-/// A message that has waited for this long is reported.
-const OVERDUE_MS: u64 = 120_000;
 const IS_RESULT: &str = "the inbox takes no result of an activity or an ask: send a call instead";
 
 #[derive(Clone)]
@@ -50,77 +46,38 @@ fn decode(_: &dyn AnyKind, _: &str) -> Result<Bytes, String> {
     Err("its node lacks the feature `json`".to_owned())
 }
 
-impl DurableLayer {
-    pub(crate) fn inbox(&self) -> Result<&dyn InboxStore, StoreError> {
-        let lacks = || StoreError::new(StoreTrouble::Misconfigured, "it has no inbox, unlike SQLite and PostgreSQL");
-        self.state.rows.as_deref().and_then(|rows| rows.inbox()).ok_or_else(lacks)
-    }
+/// Rule 107: applications can send only under the mark of protocol 6, because an older node would neither take their
+/// messages nor copy them.
+pub(super) fn may_have_inbox(node: &DurableLayer) -> bool {
+    let (mark, has_rows) = (node.terms().mark, node.terms().has_rows);
+    cfg!(feature = "json") && mark >= Mark::Six && has_rows && node.state.storage.inbox().is_ok()
+}
 
-    pub(crate) async fn change_inbox(&self, change: &InboxChange) -> Result<usize, StoreError> {
-        self.ask_store(self.inbox()?.change_inbox(self.layer.hub().id().as_str(), change)).await
+/// Returns whether the relay has started.
+pub(super) async fn start_relay(node: &DurableLayer) -> bool {
+    if !may_have_inbox(node) {
+        return false;
     }
-
-    /// Rule 107: applications can send only under the mark of protocol 6, because an older node would neither take their
-    /// messages nor copy them.
-    pub(super) fn may_have_inbox(&self) -> bool {
-        let (mark, has_rows) = (self.terms().mark, self.terms().has_rows);
-        cfg!(feature = "json") && mark >= Mark::Six && has_rows && self.inbox().is_ok()
-    }
-
-    /// Returns whether the relay has started.
-    pub(super) async fn start_relay(&self) -> bool {
-        if !self.may_have_inbox() {
-            return false;
-        }
-        let opened = self.change_inbox(&InboxChange::Open).await.map(drop);
-        let relay = Arc::new(Mutex::new(Relay::new(self.state.config.clone())));
-        let relaying = Relaying { node: self.clone(), relay, caller: u128::from_le_bytes(self.new_version().0) };
-        self.layer.spawn(relaying.run(opened));
-        self.layer.spawn(self.clone().survey_inbox());
-        true
-    }
-
-    /// One node reports for all kinds, also for those that no node has.
-    async fn survey_inbox(self) {
-        let (hub, mut last) = (self.layer.hub(), Surveyed::default());
-        self.check_inbox(&mut last, false).await;
-        while hub.is_alive() {
-            self.sleep(SURVEY_EVERY).await;
-            let kinds = self.check_inbox(&mut last, self.state.host.is_hosted(0, 0)).await;
-            // Senders choose the kinds, so the kinds must not add symptoms without a bound.
-            for InboxBacklog { kind, waiting, parked, oldest_ms } in kinds.into_iter().take(100) {
-                let waited_ms = oldest_ms.map_or(0, |at_ms| self.layer.wall_clock_ms().saturating_sub(at_ms));
-                if waited_ms > OVERDUE_MS {
-                    let problem = format!("has {waiting} messages for {kind}, the oldest for {} s", waited_ms / 1_000);
-                    self.report_inbox("inbox_waiting", &kind, &problem);
-                }
-                if parked > 0 {
-                    self.report_inbox("inbox_parked", &kind, &format!("has {parked} parked messages for {kind}"));
-                }
-            }
-        }
-    }
-
-    fn report_inbox(&self, check: &'static str, kind: &str, problem: &str) {
-        let remedy = format!("`process-hub durable inbox {kind}` shows the cause, and can retry or drop the messages");
-        let cause = if self.kind(kind).is_ok() { kind } else { "another kind" };
-        let symptom = Symptom::new(check, cause, &format!("the inbox {problem}"), &remedy);
-        self.layer.vitals().report(self.layer.now(), REPORT_LASTS, symptom);
-    }
+    let opened = node.state.storage.change_inbox(&node.layer, &InboxChange::Open).await.map(drop);
+    let relay = Arc::new(Mutex::new(Relay::new(node.state.config.clone())));
+    let relaying = Relaying { node: node.clone(), relay, caller: u128::from_le_bytes(node.new_version().0) };
+    node.layer.spawn(relaying.run(opened));
+    node.layer.spawn(survey_inbox(node.clone()));
+    true
 }
 
 impl Relaying {
     async fn run(self, mut last: Result<(), StoreError>) {
         let (node, mut is_logged) = (&self.node, false);
-        let Ok(inbox) = node.inbox() else { return };
+        let Ok(inbox) = node.state.storage.inbox() else { return };
         while node.layer.hub().is_alive() {
             if let Err(error) = &last {
                 let is_refusal = error.trouble() != StoreTrouble::Unreachable;
                 if is_refusal {
-                    node.report_refused_relay(error, std::mem::replace(&mut is_logged, true));
+                    report_refused_relay(node, error, std::mem::replace(&mut is_logged, true));
                 }
                 node.sleep(if is_refusal { REFUSED_PAUSE } else { LONGEST_PAUSE }).await;
-                last = node.change_inbox(&InboxChange::Open).await.map(drop);
+                last = node.state.storage.change_inbox(&node.layer, &InboxChange::Open).await.map(drop);
                 continue;
             }
             let (hint, began) = (inbox.hinted(), node.layer.now());
@@ -206,14 +163,15 @@ impl Relaying {
         }
         fates.extend(decoded.get(fates.len()).cloned().and_then(Result::err));
         if lock(&self.relay).begins_count(node.layer.now(), &fates) {
-            let backlog = node.ask_store(node.inbox().ok()?.backlog(node.layer.hub().id().as_str())).await;
+            let backlog =
+                node.ask_store(node.state.storage.inbox().ok()?.backlog(node.layer.hub().id().as_str())).await;
             if let Ok(backlog) = backlog {
                 lock(&self.relay).counted(node.layer.now(), &backlog);
             }
         }
         let failure = lock(&self.relay).judge(node.now(), kind, round, &fates);
         if let Some(failure) = failure
-            && node.change_inbox(&failure).await == Ok(1)
+            && node.state.storage.change_inbox(&node.layer, &failure).await == Ok(1)
         {
             self.report(child, &failure, &fates);
             return relay::passed(&fates, &failure);
@@ -229,7 +187,7 @@ impl Relaying {
         let (hub, name, now) = (node.layer.hub().id(), node.state.names[*kind], node.layer.now());
         match failure {
             InboxChange::Fail { number, parked: true, error, .. } => {
-                node.report_inbox("inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
+                report_inbox(node, "inbox_parked", name, &format!("has parked a message for {name} `{id}`: {error}"));
                 if let Some(times) = node.state.reporter.inbox_parked(now) {
                     tracing::error!(target: LOG, %hub, kind = name, id, number, error, times, "a message in the inbox is parked");
                 }

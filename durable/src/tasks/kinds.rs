@@ -5,7 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use driver::{CallError, ChildId, ChildSpec, CodecError, HubId, SpecError, SpecExt, layer};
+use driver::layer::{self, Layer};
+use driver::{CallError, ChildId, ChildSpec, CodecError, HubId, Runtime, SpecError, SpecExt};
 use futures_util::future::BoxFuture;
 #[cfg(feature = "json")]
 use serde_json::Value;
@@ -55,7 +56,7 @@ pub(crate) trait AnyKind: Send + Sync {
     /// Sends one attempt of a request to the shard that hosts the durable child.
     fn call<'a>(
         &self,
-        node: &'a DurableLayer,
+        layer: &'a Layer,
         shard: &'a ChildId,
         request: Request,
         timeout: Duration,
@@ -155,13 +156,13 @@ impl<D: Durable> AnyKind for Typed<D> {
 
     fn call<'a>(
         &self,
-        node: &'a DurableLayer,
+        layer: &'a Layer,
         shard: &'a ChildId,
         request: Request,
         timeout: Duration,
     ) -> BoxFuture<'a, Result<Answer, CallError>> {
         Box::pin(async move {
-            let shard = node.layer.hub().child(shard).typed::<Shard<D>>();
+            let shard = layer.hub().child(shard).typed::<Shard<D>>();
             shard.with_timeout(timeout).call(request).await
         })
     }
@@ -273,7 +274,7 @@ pub(crate) async fn run<D: Durable>(
     if let Some(part) = unknown.map(|part| format!("{part} of its state")).or(turn.rows.erased.take())
         && let (Env::Node(node), Ok(_), false) = (&turn.env, &reply, turn.orders.contains(&Order::Delete))
     {
-        node.report_erased(address, &part);
+        node.state.reporter.erased(node.layer.now(), address, &part);
     }
     turn.orders.extend(turn.rows.into_orders());
     let reply = reply.and_then(|reply| {

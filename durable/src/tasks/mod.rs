@@ -1,106 +1,60 @@
 //! Drives the state machines on a hub's runtime: feeds them inputs, and carries out their effects as tasks.
 //!
-//! The [`Host`] has no task of its own. Whichever task has an input runs the step, and several may do so at once.
+//! The `Host` has no task of its own. Whichever task has an input runs the step, and several may do so at once.
+//! `state` has the parts that the tasks share.
 
 mod activities;
-mod checks;
 mod control;
 mod inbox;
-mod inbox_health;
-mod keeper;
+pub(crate) mod inbox_health;
+pub(crate) mod keeper;
 mod kinds;
 pub(crate) mod leaving;
-mod moving;
-mod rare;
+pub(crate) mod moving;
 mod reader;
 mod reindexing;
-mod report;
-mod routing;
 mod setup;
 mod shard;
-mod standing_in;
-mod waiters;
-mod work;
+pub(crate) mod standing_in;
+mod state;
 
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
-pub(crate) use control::stored_control;
 use driver::layer::{Callback, Layer, Scope, current_trace};
-use driver::{ChildId, Responder, Runtime};
+use driver::{ChildId, IdError, Responder, Runtime};
+use futures_util::FutureExt;
 pub use keeper::is_shard;
 pub(crate) use keeper::{is_label_of, is_store_label};
 pub(crate) use kinds::{AnyKind, Payload, SHORTEST_KEYS, Typed, read_state, run};
 pub(crate) use reader::Reader;
 pub(crate) use setup::{Setup, is_name};
 pub(crate) use shard::Shard;
+pub(crate) use state::storage::one_each;
+#[cfg(feature = "json")]
+pub(crate) use state::storage::stored_control;
+pub use state::work::Workload;
 use tokio::sync::oneshot;
-pub use work::Workload;
 
-use self::checks::Checks;
-use self::control::Probing;
-use self::leaving::Leaving;
-use self::rare::Rare;
-use self::report::Reporter;
-use self::routing::Routes;
-use self::standing_in::StandIns;
-use self::waiters::{Waiter, Waiters};
-use self::work::{Sort, WorkMeters};
+use self::activities::{refer, run_activity};
+use self::shard::Range;
+use self::state::State;
+use self::state::routes::Route;
+use self::state::waiters::Waiter;
+use self::state::work::Sort;
 use crate::error::DurableError;
-use crate::handle::Numbers;
 use crate::locks::Stopwatch;
 pub(crate) use crate::locks::lock;
-use crate::machine::{
-    Address, Config, Contact, Effect, Gauges, Health, Host, Input, Job, Lookup, Maintenance, Note, Now, Page, Ran,
-    Settings, Work,
-};
-use crate::simulation::Observer;
-use crate::store::{
-    AnyStore, RowPage, RowRead, RowStore, RowWrite, Select, StateStore, StoreError, StoreTrouble, Written, shard_of,
-};
+use crate::machine::{Address, Control, Effect, Gauges, Input, Job, Lookup, Note, Now, Page, Ran, Work};
+use crate::record::import::Terms;
+use crate::store::{RowPage, RowRead, Select, StateStore, StoreError, Version, Written, shard_of};
 use crate::wire::{Answer, Request};
-
-/// How long one request to the store may take.
-const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The durable layer of one hub on this node.
 #[derive(Clone)]
 pub(crate) struct DurableLayer {
     pub(crate) layer: Layer,
     pub(crate) state: Arc<State>,
-}
-
-pub(crate) struct State {
-    pub(crate) config: Config,
-    /// The registered kinds. They and `names` are in the order of [`Config::kinds`].
-    pub(crate) kinds: Vec<Arc<dyn AnyKind>>,
-    pub(crate) names: Arc<[&'static str]>,
-    /// The fingerprint of each kind's messages, from its first call with a key.
-    pub(crate) fingerprints: Vec<OnceLock<u64>>,
-    pub(crate) store: AnyStore,
-    pub(crate) rows: Option<Arc<dyn RowStore>>,
-    pub(crate) observer: Option<Arc<dyn Observer>>,
-    /// The numbers of the calls to each stripe.
-    pub(crate) numbers: Vec<Mutex<Numbers>>,
-    pub(crate) health: Mutex<Health>,
-    /// Why calls are refused, while the hub's shards belong to another store.
-    pub(crate) other_store: Rare<DurableError>,
-    /// A copy of the maintenance in `health`, for calls.
-    pub(crate) maintenance: Rare<Maintenance>,
-    /// A copy of the host's settings, while an operator has set the retention of keys.
-    key_settings: Rare<Settings>,
-    probing: tokio::sync::Mutex<Probing>,
-    checks: Checks,
-    /// Limits the store's connections that searches take, so that they cannot crowd out calls.
-    pub(crate) searches: tokio::sync::Semaphore,
-    stand_ins: Mutex<StandIns>,
-    leaving: Leaving,
-    routes: Routes,
-    reporter: Reporter,
-    work: WorkMeters,
-    host: Host,
-    waiters: Vec<Mutex<Waiters>>,
-    contact: Mutex<Contact>,
 }
 
 impl DurableLayer {
@@ -120,22 +74,83 @@ impl DurableLayer {
         (0..self.state.kinds.len()).map(|kind| self.state.host.gauges(self.now(), kind))
     }
 
-    /// How long the children of a kind remember a named key.
-    pub(crate) fn keep_keys(&self, kind: usize) -> Duration {
-        let State { config, key_settings, .. } = &*self.state;
-        key_settings.map(|settings| settings.keep_keys(config, kind)).unwrap_or(config.kinds[kind].keep_keys)
-    }
-
-    pub(crate) fn has_many_senders(&self) -> bool {
-        self.state.host.has_many_senders()
-    }
-
     pub(crate) async fn sleep(&self, span: Duration) {
         self.layer.sleep_until(self.layer.now() + span).await;
     }
 
-    fn now(&self) -> Now {
+    pub(crate) fn now(&self) -> Now {
         Now { time: self.layer.now(), wall_ms: self.layer.wall_clock_ms() }
+    }
+
+    pub(crate) fn has_activities(&self) -> bool {
+        self.state.config.kinds_with_activities().next().is_some()
+    }
+
+    /// Waits until this node leaves or drains.
+    pub(crate) async fn stopping(&self, kind: usize) {
+        self.state.leaves.until(|| self.state.host.is_stopping(kind)).await;
+    }
+
+    /// The terms under which this node imports and exports children.
+    pub(crate) fn terms(&self) -> Terms {
+        let (settings, now, config) = (self.state.host.settings(), self.now(), &self.state.config);
+        Terms {
+            wall_ms: now.wall_ms,
+            expiry_ms: settings.expiry_ms(now),
+            mark: settings.mark,
+            has_rows: settings.has_rows,
+            keeps_events: false,
+            sizes: config.sizes,
+        }
+    }
+
+    pub(crate) fn new_version(&self) -> Version {
+        let mut version = Version([0; 16]);
+        self.layer.fill(&mut version.0);
+        version
+    }
+
+    /// The id of the ordinary child that hosts the durable child `id`.
+    pub(crate) fn shard_id(&self, kind: &str, id: &ChildId) -> Result<ChildId, IdError> {
+        Range::around(shard_of(id), self.state.config.sizes.shards_together).id(kind)
+    }
+
+    pub(crate) fn route(&self, kind: usize, id: &ChildId) -> Route<'_> {
+        self.state.routes.to(&self.layer, &self.state.config, kind, id)
+    }
+
+    /// Awaits a request to the store. A timeout or a panic counts as a failure of the store.
+    pub(crate) fn ask_store<T>(
+        &self,
+        request: impl Future<Output = Result<T, StoreError>>,
+    ) -> impl Future<Output = Result<T, StoreError>> {
+        state::storage::ask(&self.layer, request)
+    }
+
+    /// Reads a page of a child's rows from the store, without waking the child.
+    pub(crate) async fn read_rows(
+        &self,
+        address: &Address,
+        select: Select,
+        limit: usize,
+    ) -> Result<RowPage, StoreError> {
+        let (key, value_bytes) = (self.state.config.key(address), Some(self.state.config.sizes.record));
+        self.state.side_reads.rows(&self.layer, RowRead { key, select, limit, value_bytes }).await
+    }
+
+    /// Changes the control record, and returns it. Other nodes follow with their next probe.
+    pub(crate) async fn change_control(&self, change: impl Fn(&mut Control)) -> Result<Control, StoreError> {
+        self.state.probing.lock().await.change_control(self, change).await
+    }
+
+    pub(crate) async fn keep_control_if_joined(&self) {
+        if self.layer.hub().joined().now_or_never().is_some() {
+            self.state.probing.lock().await.keep_control(self).await;
+        }
+    }
+
+    fn register(&self, shard: u8, waiter: Waiter) -> u64 {
+        self.state.waiters.register(self.state.config.stripe(shard), waiter)
     }
 
     fn call(&self, kind: usize, request: Request, responder: Responder<Answer>) {
@@ -153,7 +168,7 @@ impl DurableLayer {
 
     /// The tracing span for a job's callback. Its parent is the caller's span.
     fn scope(&self, kind: &str, id: &ChildId, job: &Job) -> Scope {
-        let sender = job.call.and_then(|call| self.trace_of(call));
+        let sender = job.call.and_then(|call| self.state.waiters.trace_of(call));
         let callback = match job.work {
             Work::Handle(_) | Work::Receive { .. } | Work::Result(_) => Callback::Handle,
             Work::Query(_) => Callback::Query,
@@ -174,7 +189,7 @@ impl DurableLayer {
     /// remaining effects.
     fn step(&self, input: Input) -> Vec<Effect> {
         if input.shows_contact() {
-            lock(&self.state.contact).answered();
+            self.state.condition.answered();
         }
         // Without the child's lock, another thread could publish its next events first, which causes a gap.
         let publish = |effects: &mut [Effect]| {
@@ -189,8 +204,8 @@ impl DurableLayer {
         let is_reply = |effect: &mut _| matches!(effect, Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..));
         for effect in effects.extract_if(.., is_reply) {
             match effect {
-                Effect::Answer(id, answer) => self.send_answer(id, answer),
-                Effect::Rows(ticket, page) => self.send_page(ticket, page),
+                Effect::Answer(id, answer) => self.state.waiters.send_answer(id, answer),
+                Effect::Rows(ticket, page) => self.state.waiters.send_page(ticket, page),
                 _ => {}
             }
         }
@@ -240,7 +255,7 @@ impl DurableLayer {
     }
 
     async fn carry_out(&self, effect: Effect) -> Option<Input> {
-        let State { store, reporter, kinds, .. } = &*self.state;
+        let State { storage, reporter, kinds, work, .. } = &*self.state;
         Some(match effect {
             Effect::Run(address, job) => {
                 let observed = self.state.observer.as_ref().map(|observer| (observer, job.clone()));
@@ -252,9 +267,9 @@ impl DurableLayer {
                     Work::Alarm(_) => Some(Sort::Alarms),
                     _ => Some(Sort::Turns),
                 };
-                let began = sort.and_then(|_| self.metered_now(address.kind));
+                let began = sort.and_then(|_| reporter.metered_now(&self.layer, address.kind));
                 let ran = kinds[address.kind].run(self, &address, job).await;
-                sort.into_iter().for_each(|sort| self.count_callback(&address, sort, began, &ran));
+                sort.into_iter().for_each(|sort| work.count_callback(&self.layer, &address, sort, began, &ran));
                 if let (Some((observer, job)), Ran::Done { reply, .. }) = (observed, &ran)
                     && let Work::Query(query) = &job.work
                 {
@@ -268,25 +283,25 @@ impl DurableLayer {
                 Input::Ran(address, ran)
             }
             Effect::Load(addresses, reads) => {
-                let loaded = self.ask_store(store.load(&reads)).await.and_then(|loaded| one_each(loaded, reads.len()));
+                let loaded = storage.load(&self.layer, &reads).await;
                 reporter.read(self.layer.now(), loaded.as_ref().err());
                 Input::Loaded(addresses, loaded)
             }
             Effect::Fetch(addresses, reads) => {
-                let pages = self.fetch(&reads).await;
+                let pages = storage.fetch(&self.layer, &reads).await;
                 reporter.read(self.layer.now(), pages.as_ref().err());
                 Input::Fetched(addresses, pages)
             }
             Effect::Write(addresses, writes) => {
-                let (began, written) = (self.layer.now(), self.write(writes).await);
+                let (began, written) = (self.layer.now(), storage.write(&self.layer, writes).await);
                 if written.iter().all(|written| matches!(written, Written::Unknown(_))) {
-                    lock(&self.state.health).write_failed();
+                    self.state.condition.write_failed();
                 }
                 reporter.wrote(began, self.layer.now(), &addresses, &written);
                 Input::Written(addresses, written)
             }
             Effect::Scan(kind, scan) => {
-                let page = self.ask_store(store.due(&scan)).await;
+                let page = self.ask_store(storage.heads().due(&scan)).await;
                 reporter.read(self.layer.now(), page.as_ref().err());
                 Input::Scanned(kind, page)
             }
@@ -294,63 +309,11 @@ impl DurableLayer {
                 let receipt = Box::pin(self.deliver(&delivery)).await;
                 Input::Delivered(address, delivery, receipt)
             }
-            Effect::Attempt(address, launch) => Box::pin(self.run_activity(address, *launch)).await,
-            Effect::Refer(address, permit, attempted) => Box::pin(self.refer(address, permit, attempted)).await,
+            Effect::Attempt(address, launch) => Box::pin(run_activity(self, address, *launch)).await,
+            Effect::Refer(address, permit, attempted) => Box::pin(refer(self, address, permit, attempted)).await,
             Effect::Answer(..) | Effect::Rows(..) | Effect::Publish(..) | Effect::Writing(..) | Effect::Note(..) => {
                 return None;
             }
         })
-    }
-
-    fn row_store(&self) -> Result<&dyn RowStore, StoreError> {
-        let lacks =
-            || StoreError::new(StoreTrouble::Misconfigured, "a child has rows, but `StateStore::rows` gives none");
-        self.state.rows.as_deref().ok_or_else(lacks)
-    }
-
-    async fn fetch(&self, reads: &[RowRead]) -> Result<Vec<RowPage>, StoreError> {
-        one_each(self.ask_store(self.row_store()?.read(reads)).await?, reads.len())
-    }
-
-    /// Reads a page of a child's rows from the store, without waking the child.
-    pub(crate) async fn read_rows(
-        &self,
-        address: &Address,
-        select: Select,
-        limit: usize,
-    ) -> Result<RowPage, StoreError> {
-        let _permit = self.state.checks.rows.acquire().await;
-        let (key, value_bytes) = (self.state.config.key(address), Some(self.state.config.sizes.record));
-        Ok(self.fetch(&[RowRead { key, select, limit, value_bytes }]).await?.pop().unwrap_or_default())
-    }
-
-    /// Sends a batch of writes to the store, and returns one result for each.
-    pub(crate) async fn write(&self, writes: Vec<RowWrite>) -> Vec<Written> {
-        let len = writes.len();
-        let written = self.ask_store(async {
-            if writes.iter().all(RowWrite::is_plain) {
-                let heads: Vec<_> = writes.into_iter().map(|write| write.head).collect();
-                return one_each(self.state.store.write(&heads).await, len);
-            }
-            one_each(self.row_store()?.write(&writes).await, len)
-        });
-        written.await.unwrap_or_else(|error| vec![Written::Unknown(error); len])
-    }
-
-    /// Awaits a request to the store. A timeout or a panic counts as a failure of the store.
-    pub(crate) async fn ask_store<T>(
-        &self,
-        request: impl Future<Output = Result<T, StoreError>>,
-    ) -> Result<T, StoreError> {
-        let result = self.layer.guard(STORE_TIMEOUT, request).await;
-        result.unwrap_or_else(|error| Err(StoreError::new(StoreTrouble::Unreachable, error)))
-    }
-}
-
-/// Rejects the answer of a faulty store unless it has exactly one result for each request.
-pub(crate) fn one_each<T>(results: Vec<T>, requests: usize) -> Result<Vec<T>, StoreError> {
-    match results.len() {
-        len if len == requests => Ok(results),
-        len => Err(StoreError::new(StoreTrouble::Damaged, format!("it gave {len} results for {requests} requests"))),
     }
 }

@@ -7,7 +7,7 @@ use driver::{NodeId, Runtime};
 
 use super::keeper::label;
 use super::leaving::LEAVING;
-use super::{DurableLayer, is_store_label, lock};
+use super::{DurableLayer, is_store_label};
 use crate::error::{DurableError, ErrorKind};
 
 /// The label of a node that begins no attempt because of a move, and has stored all its results.
@@ -18,58 +18,55 @@ const SINCE: u16 = 7;
 const WAIT: Duration = Duration::from_secs(15);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 
-impl DurableLayer {
-    fn is_idle_for_move(&self) -> bool {
-        self.state.host.settings().holds_attempts && self.running_attempts() == 0
-    }
+fn is_idle_for_move(node: &DurableLayer) -> bool {
+    node.state.host.settings().holds_attempts && node.state.host.running_attempts() == 0
+}
 
-    pub(super) async fn announce_idle(&self) {
-        let (hub, is_idle) = (self.layer.hub(), self.is_idle_for_move());
-        let steering = hub.operator().steering();
-        if steering.nodes.get(&hub.member().node).is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle) {
-            // After a failure, the next probe tries again.
-            let _ = self.layer.offer_labels([IDLE].into_iter().collect(), is_idle).await;
-        }
+pub(super) async fn announce_idle(node: &DurableLayer) {
+    let (hub, is_idle) = (node.layer.hub(), is_idle_for_move(node));
+    let steering = hub.operator().steering();
+    if steering.nodes.get(&hub.member().node).is_some_and(|it| it.labels.iter().any(|it| it == IDLE) != is_idle) {
+        // After a failure, the next probe tries again.
+        let _ = node.layer.offer_labels([IDLE].into_iter().collect(), is_idle).await;
     }
+}
 
-    /// The members that may run attempts. A member on another store never learns of the move.
-    fn busy_nodes(&self) -> Vec<NodeId> {
-        let (own, steering) = (&self.layer.hub().member().node, self.layer.hub().operator().steering());
-        let store = lock(&self.state.health).identity().map(|store| label(store, ""));
-        let busy = steering.nodes.iter().filter(|(node, it)| {
-            let is_idle = if *node == own { self.is_idle_for_move() } else { it.labels.iter().any(|it| it == IDLE) };
-            let is_foreign = store
-                .as_deref()
-                .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
-            !is_idle && !is_foreign && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
-        });
-        busy.map(|(node, _)| node.clone()).collect()
-    }
+/// The members that may run attempts. A member on another store never learns of the move.
+fn busy_nodes(node: &DurableLayer) -> Vec<NodeId> {
+    let (own, steering) = (&node.layer.hub().member().node, node.layer.hub().operator().steering());
+    let store = node.state.condition.identity().map(|store| label(store, ""));
+    let busy = steering.nodes.iter().filter(|(node, it)| {
+        let is_idle = if *node == own { is_idle_for_move(node) } else { it.labels.iter().any(|it| it == IDLE) };
+        let is_foreign = store
+            .as_deref()
+            .is_some_and(|store| it.labels.iter().any(|label| is_store_label(label) && !label.starts_with(store)));
+        !is_idle && !is_foreign && it.labels.iter().any(|label| is_store_label(label) || label == LEAVING)
+    });
+    busy.map(|(node, _)| node.clone()).collect()
+}
 
-    /// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
-    pub(crate) async fn finish_attempts_for_move(&self) -> Result<(), DurableError> {
-        let (hub, number, deadline) = (self.layer.hub(), self.layer.random_u64(), self.layer.now() + WAIT);
-        self.change_control(|control| control.finishing = Some(number)).await?;
-        loop {
-            let (busy, protocols) = (self.busy_nodes(), hub.operator().protocols());
-            let is_older =
-                |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < SINCE);
-            let Some(node) = busy.iter().find(|node| !is_older(node)) else {
-                for node in &busy {
-                    tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
-                }
-                return Ok(());
-            };
-            if self.layer.now() >= deadline {
-                let (problem, remedy) = (
-                    "no attempt begins while a move waits, but queued activities still time out",
-                    "wait, or end the move's command",
-                );
-                self.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
-                let text = format!("node {node} still runs activities, whose results a move would lose: try again");
-                return Err(DurableError::new(ErrorKind::Overloaded, text));
+/// Keeps all nodes from beginning attempts, and waits until they have stored their results. Calls go on meanwhile.
+pub(crate) async fn finish_attempts_for_move(node: &DurableLayer) -> Result<(), DurableError> {
+    let (hub, number, deadline) = (node.layer.hub(), node.layer.random_u64(), node.layer.now() + WAIT);
+    node.change_control(|control| control.finishing = Some(number)).await?;
+    loop {
+        let (busy, protocols) = (busy_nodes(node), hub.operator().protocols());
+        let is_older = |node: &NodeId| *node != hub.member().node && protocols.get(node).is_some_and(|it| *it < SINCE);
+        let Some(node) = busy.iter().find(|node| !is_older(node)) else {
+            for node in &busy {
+                tracing::warn!(hub = %hub.id(), %node, "the move cannot wait for the activities of this older node, so they may run again");
             }
-            self.sleep(CHECK_EVERY).await;
+            return Ok(());
+        };
+        if node.layer.now() >= deadline {
+            let (problem, remedy) = (
+                "no attempt begins while a move waits, but queued activities still time out",
+                "wait, or end the move's command",
+            );
+            node.layer.warn(2 * WAIT, Symptom::new("activity_paused", "a move", problem, remedy));
+            let text = format!("node {node} still runs activities, whose results a move would lose: try again");
+            return Err(DurableError::new(ErrorKind::Overloaded, text));
         }
+        node.sleep(CHECK_EVERY).await;
     }
 }

@@ -6,8 +6,8 @@ use driver::core::Time;
 use driver::layer::{Symptom, decode};
 use driver::{ChildId, NodeId, Runtime};
 
+use super::DurableLayer;
 use super::keeper::label;
-use super::{DurableLayer, lock, stored_control};
 use crate::error::DurableError;
 use crate::handle::DurableHub;
 use crate::index::Search;
@@ -50,38 +50,45 @@ fn next_pause(last: Duration, rested: Duration) -> Duration {
     if rested > 2 * RETRY_AFTER { LOOK_EVERY } else { last.saturating_mul(2).clamp(LOOK_EVERY, RETRY_AFTER) }
 }
 
-impl DurableLayer {
-    pub(super) fn keep_indexes(&self) {
-        self.layer.serve(SERVICE, |layer, kind, responder| {
-            let version = |node: Self| Some(node.index_version(node.kind(str::from_utf8(&kind).ok()?).ok()?));
-            responder.send(encode_value(&Self::of(layer).and_then(version).unwrap_or(0)));
-        });
-        for kind in (0..self.state.kinds.len()).filter(|kind| self.index_version(*kind) > 0) {
-            self.layer.spawn(self.clone().keep_index(kind));
-        }
+pub(super) fn keep_indexes(node: &DurableLayer) {
+    node.layer.serve(SERVICE, |layer, name, responder| {
+        let version = |node: DurableLayer| {
+            node.state.config.kinds.iter().find(|kind| name == kind.name).map(|kind| kind.index_version)
+        };
+        responder.send(encode_value(&DurableLayer::of(layer).and_then(version).unwrap_or(0)));
+    });
+    for (kind, config) in node.state.config.kinds.iter().enumerate().filter(|(_, it)| it.index_version > 0) {
+        node.layer
+            .spawn(Reindexer { node: node.clone(), kind, name: config.name, version: config.index_version }.run());
     }
+}
 
-    fn index_version(&self, kind: usize) -> u32 {
-        self.state.config.kinds[kind].index_version
-    }
+/// The task that keeps the index of one kind at this node's version.
+struct Reindexer {
+    node: DurableLayer,
+    kind: usize,
+    name: &'static str,
+    version: u32,
+}
 
-    async fn keep_index(self, kind: usize) {
-        let (hub, name, any) = (self.layer.hub(), self.state.names[kind], Search::equal("_", 0).partial());
+impl Reindexer {
+    async fn run(self) {
+        let (hub, name, any) = (self.node.layer.hub(), self.name, Search::equal("_", 0).partial());
         let mut failure: Option<(Time, String)> = None;
-        let (mut pass, mut ended, mut pause) = (Pass::default(), self.layer.now(), Duration::ZERO);
+        let (mut pass, mut ended, mut pause) = (Pass::default(), self.node.layer.now(), Duration::ZERO);
         while hub.joined().await.is_ok() && hub.is_alive() {
-            self.sleep(LOOK_EVERY).await;
+            self.node.sleep(LOOK_EVERY).await;
             let Ok(page) = hub.durables().search(name, &any).await else { continue };
-            failure.take_if(|(until, _)| !page.is_partial || *until <= self.layer.now());
+            failure.take_if(|(until, _)| !page.is_partial || *until <= self.node.layer.now());
             match &failure {
                 _ if !page.is_partial => pass = Pass::default(),
-                _ if !self.state.kinds[kind].reindexes() => self.report_outdated(kind, "`AUTO_REINDEX` is off"),
-                Some((_, problem)) => self.report_outdated(kind, problem),
-                None if self.layer.now() < ended + pause => self.report_progress(kind, "pauses between two passes"),
+                _ if !self.node.state.kinds[self.kind].reindexes() => self.report_outdated("`AUTO_REINDEX` is off"),
+                Some((_, problem)) => self.report_outdated(problem),
+                None if self.node.layer.now() < ended + pause => self.report_progress("pauses between two passes"),
                 None => {
-                    let rested = self.layer.now().since(ended);
-                    let Some(result) = self.reindex_all(kind, &mut pass).await else { continue };
-                    (ended, pause) = (self.layer.now(), next_pause(pause, rested));
+                    let rested = self.node.layer.now().since(ended);
+                    let Some(result) = self.reindex_all(&mut pass).await else { continue };
+                    (ended, pause) = (self.node.layer.now(), next_pause(pause, rested));
                     failure = match result {
                         Ok(finished) => finished.problem().map(|problem| (ended + RETRY_AFTER, problem)),
                         Err(error) => Some((ended + pause, error.to_string())),
@@ -92,9 +99,9 @@ impl DurableLayer {
     }
 
     /// Goes on with a pass until its end or an error. `None` once that is no longer this node's job.
-    async fn reindex_all(&self, kind: usize, pass: &mut Pass) -> Option<Result<Pass, DurableError>> {
-        let (hub, name) = (self.layer.hub(), self.state.names[kind]);
-        while self.leads_reindex(kind).await && self.is_unopposed(kind).await {
+    async fn reindex_all(&self, pass: &mut Pass) -> Option<Result<Pass, DurableError>> {
+        let (hub, name) = (self.node.layer.hub(), self.name);
+        while self.leads_reindex().await && self.is_unopposed().await {
             let step = match hub.durables().reindex(name, pass.after.as_ref()).await {
                 Ok(step) => step,
                 Err(error) => return Some(Err(error)),
@@ -103,7 +110,7 @@ impl DurableLayer {
             let example = pass.example.take().or(step.failed.into_iter().next());
             *pass = Pass { after: step.next, written, failed, example };
             let place = pass.after.as_ref().map_or("its end".to_owned(), |id| format!("`{id}`"));
-            self.report_progress(kind, &format!("has reached {place}; children indexed: {written}"));
+            self.report_progress(&format!("has reached {place}; children indexed: {written}"));
             if pass.after.is_none() {
                 tracing::info!(target: LOG, hub = %hub.id(), kind = name, written, failed, "a reindex has ended");
                 return Some(Ok(std::mem::take(pass)));
@@ -113,9 +120,9 @@ impl DurableLayer {
     }
 
     /// Whether the hub has its quorum, this node is the first of the kind's hosts, and all others have its version of the index.
-    async fn leads_reindex(&self, kind: usize) -> bool {
-        let (hub, name) = (self.layer.hub(), self.state.names[kind]);
-        let Some(wanted) = lock(&self.state.health).identity().map(|store| label(store, name)) else { return false };
+    async fn leads_reindex(&self) -> bool {
+        let (hub, name) = (self.node.layer.hub(), self.name);
+        let Some(wanted) = self.node.state.condition.identity().map(|store| label(store, name)) else { return false };
         let (steering, members) = (hub.operator().steering(), hub.members());
         let is_host =
             |node: &NodeId| steering.nodes.get(node).is_some_and(|it| it.labels.iter().any(|it| *it == wanted));
@@ -125,10 +132,10 @@ impl DurableLayer {
             return false;
         }
         for node in &hosts[1..] {
-            let reply = self.layer.call_node(node, SERVICE, name.into(), LOOK_EVERY).await;
-            if reply.ok().and_then(|reply| decode::<u32>(&reply).ok()) != Some(self.index_version(kind)) {
+            let reply = self.node.layer.call_node(node, SERVICE, name.into(), LOOK_EVERY).await;
+            if reply.ok().and_then(|reply| decode::<u32>(&reply).ok()) != Some(self.version) {
                 let own = &hub.member().node;
-                self.report_progress(kind, &format!("waits until {own} and {node} have one `INDEX_VERSION`"));
+                self.report_progress(&format!("waits until {own} and {node} have one `INDEX_VERSION`"));
                 return false;
             }
         }
@@ -137,9 +144,9 @@ impl DurableLayer {
 
     /// Rule 91: whether this node's proposal of its version stands in the control record. A node beyond a partition is no
     /// member, but shares the store.
-    async fn is_unopposed(&self, kind: usize) -> bool {
-        let (name, version) = (self.state.names[kind], self.index_version(kind));
-        if self.terms().mark < Mark::Six || self.proposed_version(name).await == Some(version) {
+    async fn is_unopposed(&self) -> bool {
+        let (name, version) = (self.name, self.version);
+        if self.node.terms().mark < Mark::Six || self.proposed_version().await == Some(version) {
             return true;
         }
         let propose = |control: &mut Control| {
@@ -147,34 +154,38 @@ impl DurableLayer {
                 control.reindexes.insert(name.to_owned(), version);
             }
         };
-        if self.change_control(propose).await.is_err() {
+        if self.node.change_control(propose).await.is_err() {
             return false;
         }
-        self.sleep(VETO_WITHIN).await;
-        let stands = self.proposed_version(name).await == Some(version);
+        self.node.sleep(VETO_WITHIN).await;
+        let stands = self.proposed_version().await == Some(version);
         if !stands {
-            self.report_progress(kind, "waits, because a node outside this hub's members has another `INDEX_VERSION`");
+            self.report_progress("waits, because a node outside this hub's members has another `INDEX_VERSION`");
         }
         stands
     }
 
-    async fn proposed_version(&self, kind: &str) -> Option<u32> {
-        let control = self.ask_store(stored_control(&self.state.store, self.layer.hub().id().as_str())).await;
-        control.ok()??.reindexes.get(kind).copied()
+    async fn proposed_version(&self) -> Option<u32> {
+        let control = self.node.state.storage.control(&self.node.layer).await;
+        control.ok()??.reindexes.get(self.name).copied()
     }
 
-    fn report_progress(&self, kind: usize, progress: &str) {
-        let name = self.state.names[kind];
+    fn report_progress(&self, progress: &str) {
+        let name = self.name;
         let (message, remedy) = (format!("the reindex of {name} {progress}"), "finish the deployment, and wait");
-        self.layer.vitals().report(self.layer.now(), REPORT_LASTS, Symptom::new("reindexing", name, &message, remedy));
+        self.node.layer.vitals().report(
+            self.node.layer.now(),
+            REPORT_LASTS,
+            Symptom::new("reindexing", name, &message, remedy),
+        );
     }
 
-    fn report_outdated(&self, kind: usize, reason: &str) {
-        let name = self.state.names[kind];
+    fn report_outdated(&self, reason: &str) {
+        let name = self.name;
         let message = format!("some children of {name} have an outdated index, so searches can fail: {reason}");
         let remedy = format!("mend the cause, and run `process-hub durable reindex {name}`");
-        self.layer.vitals().report(
-            self.layer.now(),
+        self.node.layer.vitals().report(
+            self.node.layer.now(),
             REPORT_LASTS,
             Symptom::new("index_outdated", name, &message, &remedy),
         );

@@ -1,20 +1,14 @@
 //! The hub's extension: collects the builder's settings, checks them, and opens the store.
 
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, OnceLock};
+use std::sync::{Arc, OnceLock};
 
 use driver::core::Time;
 use driver::layer::{Extension, Layer, Task};
 use driver::{Distribution, NotReady, Redundancy, Runtime};
 
-use super::checks::Checks;
-use super::control::Probing;
-use super::report::Reporter;
-use super::routing::Routes;
-use super::work::WorkMeters;
-use super::{AnyKind, DurableLayer, State, lock};
-use crate::handle::Numbers;
-use crate::machine::{Budget, Config, Host};
+use super::{AnyKind, DurableLayer, State, keeper, leaving};
+use crate::machine::Budget;
 use crate::simulation::{Observer, Sizes};
 use crate::store::{AnyStore, StateStore, StoreTrouble};
 
@@ -46,10 +40,11 @@ impl Extension for Setup {
             if self.kinds.is_empty() {
                 return Ok(());
             }
-            let state = Arc::new(self.state(&layer, self.check(&layer)?)?);
-            match (DurableLayer { layer: layer.clone(), state: state.clone() }).probe().await {
+            let state = Arc::new(State::new(&self, &layer, self.check(&layer)?)?);
+            let node = DurableLayer { layer: layer.clone(), state: state.clone() };
+            match state.probing.lock().await.probe(&node).await {
                 Err(error) if error.trouble() != StoreTrouble::Unreachable => return Err(error.to_string()),
-                opened => lock(&state.health).probed(layer.now(), opened),
+                opened => state.condition.probed(layer.now(), opened),
             }
             // The node is not ready until it has checked that the shards use its store, so a rolling restart waits for
             // that.
@@ -62,14 +57,14 @@ impl Extension for Setup {
     fn start(self: Arc<Self>, layer: Layer) -> Task<()> {
         Box::pin(async move {
             if let Some(node) = DurableLayer::of(layer) {
-                node.start_keepers().await;
+                keeper::start_keepers(&node).await;
             }
         })
     }
 
     fn before_leave(self: Arc<Self>, layer: Layer, until: Time) -> Option<Task<()>> {
         let node = DurableLayer::of(layer).filter(DurableLayer::has_activities)?;
-        Some(Box::pin(node.finish_attempts(until)))
+        Some(Box::pin(leaving::finish_attempts(node, until)))
     }
 
     fn wind_down(&self, hub: &driver::Hub) -> Option<(Box<dyn std::any::Any + Send + Sync>, Task<()>)> {
@@ -82,16 +77,16 @@ impl Extension for Setup {
     }
 
     fn stay(self: Arc<Self>, layer: Layer) {
-        DurableLayer::of(layer).iter().for_each(DurableLayer::stay);
+        DurableLayer::of(layer).iter().for_each(leaving::stay);
     }
 
     fn hurry(self: Arc<Self>, layer: Layer) {
-        DurableLayer::of(layer).iter().for_each(DurableLayer::hurry);
+        DurableLayer::of(layer).iter().for_each(|node| node.state.leaves.hurry());
     }
 
     fn after_drain(self: Arc<Self>, layer: Layer, until: Time) -> Task<u64> {
         match DurableLayer::of(layer).filter(DurableLayer::has_activities) {
-            Some(node) => Box::pin(node.drain_attempts(until)),
+            Some(node) => Box::pin(leaving::drain_attempts(node, until)),
             None => Box::pin(async { 0 }),
         }
     }
@@ -157,48 +152,5 @@ impl Setup {
             ));
         }
         Ok(store)
-    }
-
-    fn state(&self, layer: &Layer, store: AnyStore) -> Result<State, String> {
-        let config = Config {
-            kinds: self.kinds.iter().map(|kind| kind.config(layer.hub().id())).collect(),
-            budget: self.budget,
-            profile: store.profile(),
-            sizes: self.sizes,
-            is_observed: self.observer.is_some(),
-            skips_audit: self.skips_audit,
-        };
-        let (mut seed, mut caller) = ([0; 32], [0; 16]);
-        layer.fill(&mut seed);
-        layer.fill(&mut caller);
-        let names: Arc<[_]> = self.kinds.iter().map(|kind| kind.name()).collect();
-        // A child belongs to one stripe, so it sees one caller for this node.
-        let numbers =
-            |stripe: usize| Mutex::new(Numbers::new(u128::from_le_bytes(caller).wrapping_add(stripe as u128)));
-        Ok(State {
-            work: WorkMeters::new(layer, &config),
-            routes: Routes::new(&config).map_err(|error| error.to_string())?,
-            host: Host::new(config.clone(), seed),
-            waiters: (0..config.sizes.stripes).map(|_| Mutex::default()).collect(),
-            config,
-            kinds: self.kinds.clone(),
-            fingerprints: vec![OnceLock::new(); self.kinds.len()],
-            reporter: Reporter::new(layer, names.clone()),
-            names,
-            rows: store.rows(),
-            store,
-            checks: Checks::new(),
-            searches: tokio::sync::Semaphore::new(2),
-            stand_ins: Mutex::default(),
-            leaving: Default::default(),
-            probing: Probing::new(layer.hub())?.into(),
-            observer: self.observer.clone(),
-            numbers: (0..self.sizes.stripes).map(numbers).collect(),
-            health: Mutex::default(),
-            other_store: Default::default(),
-            maintenance: Default::default(),
-            key_settings: Default::default(),
-            contact: Mutex::default(),
-        })
     }
 }

@@ -46,17 +46,10 @@ impl Range {
     }
 }
 
-impl DurableLayer {
-    /// The id of the ordinary child that hosts the durable child `id`.
-    pub(crate) fn shard_id(&self, kind: &str, id: &ChildId) -> Result<ChildId, IdError> {
-        Range::around(crate::store::shard_of(id), self.state.config.sizes.shards_together).id(kind)
-    }
-
-    /// Waits a moment for the calls and writes of shards that have ended here.
-    pub(super) async fn finish(&self, kind: usize, shards: RangeInclusive<u8>, ended: Time) {
-        while !self.state.host.is_settled(kind, shards.clone()) && self.layer.now() < ended + FINISH {
-            self.sleep(CHECK_EVERY).await;
-        }
+/// Waits a moment for the calls and writes of shards that have ended here.
+pub(super) async fn finish(node: &DurableLayer, kind: usize, shards: RangeInclusive<u8>, ended: Time) {
+    while !node.state.host.is_settled(kind, shards.clone()) && node.layer.now() < ended + FINISH {
+        node.sleep(CHECK_EVERY).await;
     }
 }
 
@@ -96,7 +89,7 @@ impl<D: Durable> Child for Shard<D> {
     async fn stop(&mut self, _: StopCause, ctx: &mut Context<Self>) {
         let Some(range) = self.range.take() else { return };
         self.node.input(Input::Ended(self.kind, range.shards()));
-        self.node.finish(self.kind, range.shards(), ctx.now()).await;
+        finish(&self.node, self.kind, range.shards(), ctx.now()).await;
     }
 }
 

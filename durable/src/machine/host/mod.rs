@@ -275,6 +275,11 @@ impl Host {
         self.usage(|stripe| stripe.total.current).has_many_senders(&self.config)
     }
 
+    /// How many attempts run here, or have results that are not stored yet.
+    pub(crate) fn running_attempts(&self) -> usize {
+        self.permits().map(|(_, taken, _)| taken).sum()
+    }
+
     pub(crate) fn has_runners(&self, runners: &Runners) -> bool {
         lock(&self.permits).runners == *runners
     }

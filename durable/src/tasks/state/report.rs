@@ -7,12 +7,13 @@ use driver::core::Time;
 use driver::layer::{Layer, Meter, Symptom, Vitals};
 use driver::{HubId, Runtime, Trouble};
 
-use super::{DurableLayer, Payload, lock};
 use crate::error::{DurableError, ErrorKind};
 use crate::handle::MessageBacklog;
+use crate::locks::lock;
 use crate::machine::{Address, Gauges, Mishap, Note, Retried};
 use crate::record::Schedule;
 use crate::store::{StoreError, Written};
+use crate::tasks::Payload;
 use crate::wire::{Refusal, Why};
 
 /// How long a failed request to the store is reported: longer than the pause and the timeout of its repeat.
@@ -30,7 +31,7 @@ const UNDECLARED_LASTS: Duration = Duration::from_secs(11 * 60);
 /// A call that is dropped after this long counts as failed.
 const GIVEN_UP: Duration = Duration::from_secs(1);
 
-pub(super) struct Reporter {
+pub(crate) struct Reporter {
     hub: HubId,
     names: Arc<[&'static str]>,
     /// The metrics of each kind.
@@ -81,7 +82,7 @@ enum Count {
 }
 
 impl Reporter {
-    pub(super) fn new(layer: &Layer, names: Arc<[&'static str]>) -> Self {
+    pub(crate) fn new(layer: &Layer, names: Arc<[&'static str]>) -> Self {
         let meters = names.iter().map(|kind| Meters::new(layer, kind)).collect();
         let vitals = layer.vitals().clone();
         let calls = names.iter().map(|kind| vitals.new_meter(kind)).collect();
@@ -102,15 +103,15 @@ impl Reporter {
         lock(&self.troubles)[problem as usize].happened(now)
     }
 
-    pub(super) fn inbox_failed(&self, now: Time) -> Option<u64> {
+    pub(crate) fn inbox_failed(&self, now: Time) -> Option<u64> {
         self.times(Problem::InboxRetry, now)
     }
 
-    pub(super) fn inbox_parked(&self, now: Time) -> Option<u64> {
+    pub(crate) fn inbox_parked(&self, now: Time) -> Option<u64> {
         self.times(Problem::Inbox, now)
     }
 
-    pub(super) fn note(&self, now: Time, address: &Address, note: &Note) {
+    pub(crate) fn note(&self, now: Time, address: &Address, note: &Note) {
         let (hub, kind, id, meters) =
             (&self.hub, self.names[address.kind], address.id.as_str(), &self.meters[address.kind]);
         let report = |check, lasts, problem: &str, remedy| {
@@ -234,14 +235,14 @@ impl Reporter {
     }
 
     /// Reports the result of a load, a read of rows, or a scan for alarms.
-    pub(super) fn read(&self, now: Time, error: Option<&StoreError>) {
+    pub(crate) fn read(&self, now: Time, error: Option<&StoreError>) {
         error.inspect(|error| self.store_failed(now, "reads", error));
         if let Some((error, times)) = error.and_then(|error| Some((error, self.times(Problem::Read, now)?))) {
             tracing::warn!(target: LOG, hub = %self.hub, error = error.to_string(), times, "a read from the store has failed");
         }
     }
 
-    pub(super) fn wrote(&self, began: Time, now: Time, addresses: &[Address], results: &[Written]) {
+    pub(crate) fn wrote(&self, began: Time, now: Time, addresses: &[Address], results: &[Written]) {
         for (address, result) in addresses.iter().zip(results) {
             self.meters[address.kind].wrote(now.since(began));
             if let Written::Unknown(error) = result {
@@ -254,7 +255,7 @@ impl Reporter {
         }
     }
 
-    pub(super) fn gauges(&self, kind: usize, gauges: Gauges, wall_ms: u64, is_store_up: bool) {
+    pub(crate) fn gauges(&self, kind: usize, gauges: Gauges, wall_ms: u64, is_store_up: bool) {
         let MessageBacklog { oldest_unsent, parked, oldest_parked } = MessageBacklog::new(gauges.backlog, wall_ms);
         let [overdue, oldest_unsent, oldest_parked] =
             [gauges.overdue, oldest_unsent, oldest_parked].map(|span| span.as_secs_f64());
@@ -280,12 +281,11 @@ fn misfit_cause(error: &str) -> &str {
     start.and_then(|start| unquoted[start..].split(',').next()).unwrap_or("a value has another type")
 }
 
-impl DurableLayer {
+impl Reporter {
     /// Logs that this node and a child's node have different types for a payload, and returns the caller's error.
-    pub(crate) fn other_release(&self, address: &Address, payload: Payload, problem: &str) -> DurableError {
-        let reporter = &self.state.reporter;
-        if let Some(times) = reporter.times(Problem::OtherRelease, self.layer.now()) {
-            let (hub, kind, id) = (&reporter.hub, reporter.names[address.kind], address.id.as_str());
+    pub(crate) fn other_release(&self, now: Time, address: &Address, payload: Payload, problem: &str) -> DurableError {
+        if let Some(times) = self.times(Problem::OtherRelease, now) {
+            let (hub, kind, id) = (&self.hub, self.names[address.kind], address.id.as_str());
             let cause = misfit_cause(problem);
             tracing::warn!(target: LOG, %hub, kind, id, ?payload, cause, times, "a call has failed, since the child's node probably runs another release");
         }
@@ -294,8 +294,8 @@ impl DurableLayer {
     }
 
     /// Reports a turn that drops a stored field or variant. A refusal would stop a release that has removed it on purpose.
-    pub(super) fn report_erased(&self, address: &Address, part: &str) {
-        let (Reporter { hub, names, meters, vitals, erased, .. }, now) = (&self.state.reporter, self.layer.now());
+    pub(crate) fn erased(&self, now: Time, address: &Address, part: &str) {
+        let Self { hub, names, meters, vitals, erased, .. } = self;
         let (kind, id) = (names[address.kind], address.id.as_str());
         let problem = format!("{kind} `{id}` has lost {part}, which this release does not know");
         let remedy = "unless this release has removed that part on purpose, upgrade or stop the node; raise `VERSION` \
@@ -307,19 +307,20 @@ impl DurableLayer {
         }
     }
 
-    pub(crate) fn meter<'a>(&'a self, address: &'a Address) -> Metered<'a> {
-        Metered { node: self, address, began: self.metered_now(address.kind) }
+    pub(crate) fn meter<'a>(&'a self, layer: &'a Layer, address: &'a Address) -> Metered<'a> {
+        Metered { reporter: self, layer, address, began: self.metered_now(layer, address.kind) }
     }
 
     /// The time, if the admin API has turned the meters on.
-    pub(super) fn metered_now(&self, kind: usize) -> Option<Time> {
-        self.state.reporter.calls[kind].is_on().then(|| self.layer.now())
+    pub(crate) fn metered_now(&self, layer: &Layer, kind: usize) -> Option<Time> {
+        self.calls[kind].is_on().then(|| layer.now())
     }
 }
 
 /// Counts a call or query as its caller sees it, with all its attempts.
 pub(crate) struct Metered<'a> {
-    node: &'a DurableLayer,
+    reporter: &'a Reporter,
+    layer: &'a Layer,
     address: &'a Address,
     /// `None` if the meter is off, or the call is counted.
     began: Option<Time>,
@@ -327,17 +328,17 @@ pub(crate) struct Metered<'a> {
 
 impl Drop for Metered<'_> {
     fn drop(&mut self) {
-        if self.began.is_some_and(|began| self.node.layer.now().since(began) >= GIVEN_UP) {
+        if self.began.is_some_and(|began| self.layer.now().since(began) >= GIVEN_UP) {
             let error = DurableError::new(ErrorKind::Timeout, "its caller has stopped waiting");
-            self.end(Some(&error.about(self.node.state.names[self.address.kind], self.address.id.as_str())));
+            self.end(Some(&error.about(self.reporter.names[self.address.kind], self.address.id.as_str())));
         }
     }
 }
 
 impl Metered<'_> {
     pub(crate) fn end(&mut self, error: Option<&DurableError>) {
-        let (node, address, Some(began)) = (self.node, self.address, self.began.take()) else { return };
-        let (now, Reporter { calls, vitals, names, .. }) = (node.layer.now(), &node.state.reporter);
+        let (address, Some(began)) = (self.address, self.began.take()) else { return };
+        let (now, Reporter { calls, vitals, names, .. }) = (self.layer.now(), self.reporter);
         // These are the caller's mistakes.
         let error =
             error.filter(|it| !matches!(it.kind(), ErrorKind::Invalid | ErrorKind::KeyReused | ErrorKind::NotFound));

@@ -10,11 +10,8 @@ use driver::core::Time;
 use driver::layer::{Layer, Meter, Traffic, Vitals};
 use serde::{Deserialize, Serialize};
 
-use super::DurableLayer;
-use crate::handle::Durables;
-use crate::machine::{Address, Config, Ran};
+use crate::machine::{Address, Config, Host, Now, Ran};
 use crate::record::millis;
-use crate::requests::ActivityError;
 
 /// Work that has not run lately is listed once it has waited this long.
 const NOTABLE: Duration = Duration::from_secs(1);
@@ -37,13 +34,13 @@ pub struct Workload {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Sort {
+pub(crate) enum Sort {
     Turns,
     Alarms,
     Attempts(&'static str),
 }
 
-pub(super) struct WorkMeters {
+pub(crate) struct WorkMeters {
     /// Apart from the hub's vitals, whose meters count calls.
     vitals: Vitals,
     /// The meter of each kind and sort, with its name in `vitals`.
@@ -51,8 +48,12 @@ pub(super) struct WorkMeters {
     counters: Vec<Counters>,
 }
 
+fn age(now: Now, since_ms: Option<u64>) -> Duration {
+    Duration::from_millis(since_ms.map_or(0, |since_ms| now.wall_ms.saturating_sub(since_ms)))
+}
+
 impl WorkMeters {
-    pub(super) fn new(layer: &Layer, config: &Config) -> Self {
+    pub(crate) fn new(layer: &Layer, config: &Config) -> Self {
         let (vitals, mut meters) = (Vitals::default(), BTreeMap::new());
         vitals.start_meters();
         for (index, kind) in config.kinds.iter().enumerate() {
@@ -65,64 +66,44 @@ impl WorkMeters {
         }
         Self { vitals, meters, counters: config.kinds.iter().map(|kind| Counters::new(layer, kind.name)).collect() }
     }
-}
 
-impl DurableLayer {
     /// Counts a callback that has ended. One that was dropped at a read runs again, and counts then. Without
     /// `began`, only the metrics count the callback.
-    pub(super) fn count_callback(&self, address: &Address, sort: Sort, began: Option<Time>, ran: &Ran) {
+    pub(crate) fn count_callback(&self, layer: &Layer, address: &Address, sort: Sort, began: Option<Time>, ran: &Ran) {
         let error = match ran {
             Ran::Done { .. } => None,
             Ran::Failed(text) | Ran::Rejected(text) => Some(text),
             Ran::Refused(refusal) => Some(&refusal.text),
             Ran::Dropped => return,
         };
-        self.state.work.counters[address.kind].count(sort, error.is_some());
+        self.counters[address.kind].count(sort, error.is_some());
         if let Some(began) = began {
-            self.count_work(address, sort, began, error);
+            self.count(layer, address, sort, began, error);
         }
     }
 
-    pub(super) fn count_attempt(
-        &self,
-        address: &Address,
-        name: &'static str,
-        began: Time,
-        error: Option<&ActivityError>,
-    ) {
-        self.count_work(address, Sort::Attempts(name), began, error.map(|error| &error.text));
-    }
-
-    fn count_work(&self, address: &Address, sort: Sort, began: Time, error: Option<&String>) {
-        if let Some((_, meter)) = self.state.work.meters.get(&(address.kind, sort)) {
-            meter.count(began, self.layer.now(), &address.id, error.map(|text| text as &dyn Display));
+    pub(crate) fn count(&self, layer: &Layer, address: &Address, sort: Sort, began: Time, error: Option<&String>) {
+        if let Some((_, meter)) = self.meters.get(&(address.kind, sort)) {
+            meter.count(began, layer.now(), &address.id, error.map(|text| text as &dyn Display));
         }
     }
 
-    /// For how long the oldest activity of this kind and name has waited for a permit.
-    pub(super) fn queued_for(&self, kind: usize, name: &str) -> Duration {
-        let since_ms = self.state.host.queued_since_ms(kind, name);
-        self.age(since_ms)
-    }
-
-    fn age(&self, since_ms: Option<u64>) -> Duration {
-        Duration::from_millis(since_ms.map_or(0, |since_ms| self.layer.wall_clock_ms().saturating_sub(since_ms)))
-    }
-
-    fn workloads(&self) -> Vec<Workload> {
-        let (mut recent, gauges) = (self.state.work.vitals.traffic(self.layer.now()), Vec::from_iter(self.gauges()));
-        let mut workloads = Vec::new();
-        for (&(kind, sort), (name, _)) in &self.state.work.meters {
+    pub(crate) fn workloads(&self, now: Now, host: &Host, names: &[&str]) -> Vec<Workload> {
+        let gauges = Vec::from_iter((0..names.len()).map(|kind| host.gauges(now, kind)));
+        let (mut recent, mut workloads) = (self.vitals.traffic(now.time), Vec::new());
+        for (&(kind, sort), (name, _)) in &self.meters {
             let (sort, activity, waiting) = match sort {
-                Sort::Turns => ("turns", None, self.age(gauges[kind].backlog.unsent_since_ms)),
+                Sort::Turns => ("turns", None, age(now, gauges[kind].backlog.unsent_since_ms)),
                 Sort::Alarms => ("alarms", None, gauges[kind].overdue),
-                Sort::Attempts(activity) => ("attempts", Some(activity), self.queued_for(kind, activity)),
+                Sort::Attempts(activity) => {
+                    ("attempts", Some(activity), age(now, host.queued_since_ms(kind, activity)))
+                }
             };
             let (mut traffic, is_paused) =
-                (recent.remove(name), activity.is_some_and(|it| self.overrides(it).is_paused));
+                (recent.remove(name), activity.is_some_and(|it| host.settings().overrides(it).is_paused));
             traffic.iter_mut().for_each(|traffic| traffic.busiest.clear());
             if traffic.is_some() || waiting >= NOTABLE || is_paused {
-                let (kind, activity) = (self.state.names[kind].to_owned(), activity.map(str::to_owned));
+                let (kind, activity) = (names[kind].to_owned(), activity.map(str::to_owned));
                 let (sort, waiting_ms) = (sort.to_owned(), millis(waiting));
                 workloads.push(Workload { kind, sort, activity, traffic, waiting_ms, is_paused });
             }
@@ -131,17 +112,27 @@ impl DurableLayer {
     }
 }
 
-impl Durables {
-    /// The work that this node has done lately, or that waits here.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn workloads(&self) -> Vec<Workload> {
-        self.node().map(DurableLayer::workloads).unwrap_or_default()
-    }
-}
+#[cfg(feature = "metrics")]
+use driver::metrics::{Counter, counter, gauge, histogram};
 
 #[cfg(feature = "metrics")]
-use driver::metrics::{Counter, counter};
+impl WorkMeters {
+    pub(crate) fn measure_attempt(layer: &Layer, name: &str, took: Duration, has_succeeded: bool) {
+        let labels = layer.metric_labels(&[("activity", name)]);
+        histogram!("process_hub_durable_attempt_duration_seconds", labels.iter()).record(took);
+        counter!("process_hub_durable_attempt_failures_total", labels.iter()).increment((!has_succeeded).into());
+    }
+
+    pub(crate) fn measure_permits(&self, layer: &Layer, now: Now, host: &Host) {
+        for (name, taken, queued) in host.permits() {
+            let labels = layer.metric_labels(&[("activity", name)]);
+            gauge!("process_hub_durable_attempts_running", labels.iter()).set(taken as f64);
+            gauge!("process_hub_durable_activity_queue", labels.iter()).set(queued as f64);
+            let oldest = age(now, (0..self.counters.len()).filter_map(|kind| host.queued_since_ms(kind, name)).min());
+            gauge!("process_hub_durable_oldest_queued_seconds", labels.iter()).set(oldest.as_secs_f64());
+        }
+    }
+}
 
 #[cfg(feature = "metrics")]
 struct Counters {
@@ -182,4 +173,11 @@ impl Counters {
     }
 
     fn count(&self, _: Sort, _: bool) {}
+}
+
+#[cfg(not(feature = "metrics"))]
+impl WorkMeters {
+    pub(crate) fn measure_attempt(_: &Layer, _: &str, _: Duration, _: bool) {}
+
+    pub(crate) fn measure_permits(&self, _: &Layer, _: Now, _: &Host) {}
 }

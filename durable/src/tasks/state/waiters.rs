@@ -1,17 +1,17 @@
 //! The calls and reads that await an answer from the host. Each stripe has its own table, so that they share no lock.
 
 use std::collections::BTreeMap;
+use std::sync::Mutex;
 
 use driver::Responder;
 use driver::core::driver::Trace;
 use tokio::sync::oneshot;
 
-use super::DurableLayer;
 use crate::locks::{Guard, lock};
 use crate::machine::{CallId, Page, Ticket};
 use crate::wire::Answer;
 
-pub(super) enum Waiter {
+pub(crate) enum Waiter {
     /// An attempt of a call, and the trace in which it was sent.
     Call(Responder<Answer>, Option<Trace>),
     /// A message from the inbox.
@@ -22,30 +22,34 @@ pub(super) enum Waiter {
 
 #[derive(Default)]
 #[repr(align(128))]
-pub(super) struct Waiters {
+struct Table {
     /// How many numbers this table has given out.
     numbered: u64,
     open: BTreeMap<u64, Waiter>,
 }
 
-impl DurableLayer {
-    /// Returns a new number for the waiter, which also names its table. The numbers for one shard ascend.
-    pub(super) fn register(&self, shard: u8, waiter: Waiter) -> u64 {
-        let (tables, stripe) = (&self.state.waiters, self.state.config.stripe(shard));
-        let mut waiters = lock(&tables[stripe]);
-        waiters.numbered += 1;
-        let number = waiters.numbered * tables.len() as u64 + stripe as u64;
-        waiters.open.insert(number, waiter);
+pub(crate) struct Waiters(Vec<Mutex<Table>>);
+
+impl Waiters {
+    pub(crate) fn new(stripes: usize) -> Self {
+        Self((0..stripes).map(|_| Mutex::default()).collect())
+    }
+
+    /// Returns a new number for the waiter, which also names its table. The numbers for one stripe ascend.
+    pub(crate) fn register(&self, stripe: usize, waiter: Waiter) -> u64 {
+        let mut table = lock(&self.0[stripe]);
+        table.numbered += 1;
+        let number = table.numbered * self.0.len() as u64 + stripe as u64;
+        table.open.insert(number, waiter);
         number
     }
 
-    fn waiters(&self, number: u64) -> Guard<'_, Waiters> {
-        let tables = &self.state.waiters;
-        lock(&tables[(number % tables.len() as u64) as usize])
+    fn table(&self, number: u64) -> Guard<'_, Table> {
+        lock(&self.0[(number % self.0.len() as u64) as usize])
     }
 
-    pub(super) fn send_answer(&self, id: CallId, answer: Answer) {
-        let waiter = self.waiters(id).open.remove(&id);
+    pub(crate) fn send_answer(&self, id: CallId, answer: Answer) {
+        let waiter = self.table(id).open.remove(&id);
         match waiter {
             Some(Waiter::Call(responder, _)) => responder.send(answer),
             Some(Waiter::Post(relay)) => _ = relay.send(answer),
@@ -53,15 +57,15 @@ impl DurableLayer {
         }
     }
 
-    pub(super) fn send_page(&self, ticket: Ticket, page: Option<Page>) {
-        let waiter = self.waiters(ticket).open.remove(&ticket);
+    pub(crate) fn send_page(&self, ticket: Ticket, page: Option<Page>) {
+        let waiter = self.table(ticket).open.remove(&ticket);
         if let Some(Waiter::Lookup(reader)) = waiter {
             _ = reader.send(page);
         }
     }
 
-    pub(super) fn trace_of(&self, id: CallId) -> Option<Trace> {
-        match self.waiters(id).open.get(&id)? {
+    pub(crate) fn trace_of(&self, id: CallId) -> Option<Trace> {
+        match self.table(id).open.get(&id)? {
             Waiter::Call(_, trace) => trace.clone(),
             Waiter::Post(_) | Waiter::Lookup(_) => None,
         }
@@ -69,7 +73,7 @@ impl DurableLayer {
 
     /// How many calls await an answer.
     pub(crate) fn unanswered(&self) -> usize {
-        let calls = |waiters: &Waiters| waiters.open.values().filter(|it| matches!(it, Waiter::Call(..))).count();
-        self.state.waiters.iter().map(|waiters| calls(&lock(waiters))).sum()
+        let calls = |table: &Table| table.open.values().filter(|it| matches!(it, Waiter::Call(..))).count();
+        self.0.iter().map(|table| calls(&lock(table))).sum()
     }
 }

@@ -2,27 +2,27 @@
 
 use std::collections::BTreeMap;
 use std::pin::pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use driver::core::config::limits;
-use driver::layer::{decode, encode};
-use driver::{CallError, CallRefusal, ChildError, ChildId, IdError, NodeId, Responder};
+use driver::layer::{Layer, decode, encode};
+use driver::{CallError, CallRefusal, ChildId, IdError, NodeId};
 use futures_util::future::{Either, select};
-use smol_str::SmolStr;
 use tokio::sync::Notify;
 
-use super::DurableLayer;
 use super::rare::Rare;
-use super::shard::Range;
 use crate::machine::Config;
 use crate::store::shard_of;
+use crate::tasks::AnyKind;
+use crate::tasks::shard::Range;
 use crate::wire::{Answer, Refusal, Request, Why};
 
 /// The service that takes a kind's name and a [`Request`], and replies with an [`Answer`].
-const SERVICE: &str = "durable.call";
+pub(crate) const SERVICE: &str = "durable.call";
 
-pub(super) struct Routes {
+pub(crate) struct Routes {
+    kinds: Vec<Arc<dyn AnyKind>>,
     /// The shards, by kind, whose calls go to a node. Absent while all is well.
     detours: Rare<BTreeMap<(usize, Range), NodeId>>,
     /// One for each stripe, because each attempt takes the lock of its list of waiters.
@@ -36,14 +36,15 @@ pub(super) struct Routes {
 struct Changes(Notify);
 
 impl Routes {
-    pub(super) fn new(Config { kinds, sizes, .. }: &Config) -> Result<Self, IdError> {
+    pub(crate) fn new(kinds: &[Arc<dyn AnyKind>], Config { sizes, .. }: &Config) -> Result<Self, IdError> {
         let ids = |kind: &str| -> Result<Vec<ChildId>, IdError> {
             (0..=u8::MAX).map(|shard| Range::around(shard, sizes.shards_together).id(kind)).collect()
         };
         Ok(Self {
+            kinds: kinds.to_vec(),
             detours: Rare::default(),
             changes: (0..sizes.stripes).map(|_| Changes::default()).collect(),
-            ids: kinds.iter().map(|kind| ids(kind.name)).collect::<Result<_, IdError>>()?,
+            ids: kinds.iter().map(|kind| ids(kind.name())).collect::<Result<_, IdError>>()?,
         })
     }
 
@@ -54,6 +55,13 @@ impl Routes {
         }
     }
 
+    pub(crate) fn to<'a>(&'a self, layer: &'a Layer, config: &Config, kind: usize, id: &ChildId) -> Route<'a> {
+        let number = shard_of(id);
+        let shard = (kind, Range::around(number, config.sizes.shards_together));
+        let (shard_id, changes) = (&self.ids[kind][usize::from(number)], &self.changes[config.stripe(number)].0);
+        Route { layer, routes: self, shard, shard_id, changes, detour: self.detour(shard) }
+    }
+
     fn detour(&self, shard: (usize, Range)) -> Option<NodeId> {
         self.detours.map(|detours| detours.get(&shard).cloned())?
     }
@@ -61,7 +69,8 @@ impl Routes {
 
 /// The way to a child at one moment.
 pub(crate) struct Route<'a> {
-    node: &'a DurableLayer,
+    layer: &'a Layer,
+    routes: &'a Routes,
     shard: (usize, Range),
     shard_id: &'a ChildId,
     changes: &'a Notify,
@@ -77,7 +86,7 @@ impl Route<'_> {
     pub(crate) fn call(&self, request: Request, timeout: Duration) -> impl Future<Output = Result<Answer, CallError>> {
         // Outside the future, which would otherwise have room for a second copy of the request.
         let attempt = match &self.detour {
-            None => self.node.state.kinds[self.shard.0].call(self.node, self.shard_id, request, timeout),
+            None => self.routes.kinds[self.shard.0].call(self.layer, self.shard_id, request, timeout),
             Some(to) => Box::pin(self.call_node(to, request, timeout)),
         };
         async move {
@@ -91,7 +100,7 @@ impl Route<'_> {
     pub(crate) async fn changed(&self) {
         loop {
             let change = self.changes.notified();
-            if self.node.state.routes.detour(self.shard) != self.detour {
+            if self.routes.detour(self.shard) != self.detour {
                 return;
             }
             change.await;
@@ -99,8 +108,8 @@ impl Route<'_> {
     }
 
     async fn call_node(&self, to: &NodeId, request: Request, timeout: Duration) -> Result<Answer, CallError> {
-        let payload = encode(&(self.node.state.names[self.shard.0], request), limits::PAYLOAD)?;
-        match self.node.layer.call_node(to, SERVICE, payload, timeout).await {
+        let payload = encode(&(self.routes.kinds[self.shard.0].name(), request), limits::PAYLOAD)?;
+        match self.layer.call_node(to, SERVICE, payload, timeout).await {
             Err(CallError::Refused(
                 why @ (CallRefusal::NotFound(_) | CallRefusal::Timeout(_) | CallRefusal::Gone(_)),
             )) => {
@@ -108,37 +117,6 @@ impl Route<'_> {
                 Ok(moved(text, why.may_have_been_handled()))
             }
             reply => Ok(decode(&reply?)?),
-        }
-    }
-}
-
-impl DurableLayer {
-    pub(crate) fn route(&self, kind: usize, id: &ChildId) -> Route<'_> {
-        let (config, routes, number) = (&self.state.config, &self.state.routes, shard_of(id));
-        let shard = (kind, Range::around(number, config.sizes.shards_together));
-        let (shard_id, changes) = (&routes.ids[kind][usize::from(number)], &routes.changes[config.stripe(number)].0);
-        Route { node: self, shard, shard_id, changes, detour: routes.detour(shard) }
-    }
-
-    pub(super) fn take_node_calls(&self) {
-        self.layer.serve(SERVICE, |layer, payload, responder| {
-            if let Some(node) = Self::of(layer) {
-                node.called(&payload, responder);
-            }
-        });
-    }
-
-    /// The host refuses the request unless it has the shard or stands in for it, so no request is forwarded.
-    fn called(&self, payload: &[u8], responder: Responder<Bytes>) {
-        let decoded = decode::<(SmolStr, Request)>(payload).map_err(ChildError::from);
-        match decoded.and_then(|(kind, request)| Ok((self.kind(&kind)?, request))) {
-            // An answer always fits, since replies have a lower limit.
-            Ok((kind, request)) => self.call(
-                kind,
-                request,
-                responder.map(|answer: Answer| encode(&answer, limits::PAYLOAD).unwrap_or_default()),
-            ),
-            Err(error) => responder.fail(error),
         }
     }
 }
