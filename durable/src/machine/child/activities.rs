@@ -10,7 +10,7 @@ use super::draft::Draft;
 use super::queue::Needs;
 use super::{Call, Child, Step};
 use crate::machine::{Effect, Launch, Mark, Mishap, Note, Permit, Policy};
-use crate::record::{AttemptId, Outcome, Pending, RequestId, Runner, RunnerId, Stage, brief, millis};
+use crate::record::{AttemptId, Outcome, Pending, Record, RequestId, Runner, RunnerId, Stage, brief, millis};
 use crate::requests::{ActivityError, FailureKind};
 use crate::wire::{Answer, Attempted, Refusal, Why};
 
@@ -118,13 +118,16 @@ impl Child {
         let is_unread = draft.lacks_attempts();
         let must_read = is_unread && step.is_hosted;
         for claim in self.claims.written.extract_if(.., |claim| claim.changes <= stored && !must_read) {
-            match draft.record.pending.get_mut(&claim.request).filter(|it| it.stage == Stage::Running(claim.attempt)) {
-                Some(pending) => draft.changes += u64::from(!pending.launch(claim, step)),
+            let request = claim.request;
+            match draft.record.pending.get(&request).filter(|it| it.stage == Stage::Running(claim.attempt)) {
+                Some(_) => {
+                    draft.record.change_if(|it| it.pending.get_mut(&request).is_some_and(|it| !it.launch(claim, step)))
+                }
                 None if is_unread => claim.give_up(step),
                 None => step.permits_mut().release(claim.permit),
             }
         }
-        let is_current = draft.advanced.0 == draft.changes && step.now.wall_ms < draft.advanced.1;
+        let is_current = draft.advanced.0 == draft.record.changes() && step.now.wall_ms < draft.advanced.1;
         if step.is_hosted && !is_unread && !(is_current && self.claims.granted.is_empty()) {
             draft.advance_activities(&mut self.claims, step);
         }
@@ -144,13 +147,14 @@ impl Child {
         let fits = result.as_ref().ok().is_none_or(|output| draft.has_room_for_result(output, step));
         let growth = result.as_ref().map_or(0, |output| Pending::growth(output));
         let is_pending = draft.record.pending.contains_key(&request);
-        if let Some(pending) = draft.record.pending.get_mut(&request).filter(|pending| is_open(pending)) {
+        let is_awaited = draft.record.pending.get(&request).is_some_and(is_open);
+        if is_awaited && !fits {
+            reached!(RoomForOutput);
+            let text = "its record has no room for the output before it has handled other results";
+            return self.decline(call, Refusal::new(Why::Overloaded, text), step);
+        }
+        if is_awaited && let Some(pending) = draft.record.change().pending.get_mut(&request) {
             match result {
-                Ok(_) if !fits => {
-                    reached!(RoomForOutput);
-                    let text = "its record has no room for the output before it has handled other results";
-                    return self.decline(call, Refusal::new(Why::Overloaded, text), step);
-                }
                 // Rule 58: any attempt's success wins, but only the latest attempt's failure counts.
                 Ok(output) => pending.end(Ok(output), step.now.wall_ms),
                 Err(_) if is_unstarted => pending.forget_attempt(attempt, step.now.wall_ms),
@@ -164,7 +168,7 @@ impl Child {
                 }
                 Err(_) => {}
             }
-            (draft.changes, draft.unwritten.0) = (draft.changes + 1, draft.unwritten.0 + growth);
+            draft.unwritten.0 += growth;
         }
         let call = Call { has_run: call.has_run || is_pending, ..call };
         let reply = Bytes::from_static(if call.has_run { b"found" } else { b"" });
@@ -172,15 +176,29 @@ impl Child {
     }
 }
 
+/// Whether a request is an activity without a result or a notice for the child's code.
+fn is_under_way(pending: &Pending) -> bool {
+    pending.key().is_some() && pending.handling().is_none()
+}
+
 impl Draft {
     fn advance_activities(&mut self, claims: &mut Claims, step: &mut Step<'_>) {
-        let (wall_ms, is_behind) = (step.now.wall_ms, self.is_behind_with_results(step));
-        let is_open = |pending: &Pending| pending.key().is_some() && pending.handling().is_none();
+        let (is_behind, changes) = (self.is_behind_with_results(step), self.record.changes() + 1);
+        self.record.change_if(|record| claims.advance(record, is_behind, changes, step));
+        let due_ms = self.record.pending.values().filter(|it| is_under_way(it)).map(Pending::due_ms).min();
+        self.advanced = (self.record.changes(), due_ms.unwrap_or(u64::MAX));
+    }
+}
+
+impl Claims {
+    /// Advances all activities, and returns whether any has changed. New attempts wait for this count of `changes`.
+    fn advance(&mut self, record: &mut Record, is_behind: bool, changes: u64, step: &mut Step<'_>) -> bool {
+        let wall_ms = step.now.wall_ms;
         let (mut ready, mut running, mut has_changed) = (Vec::new(), BTreeMap::new(), false);
-        for (&request, pending) in self.record.pending.iter_mut().filter(|(_, pending)| is_open(pending)) {
+        for (&request, pending) in record.pending.iter_mut().filter(|(_, pending)| is_under_way(pending)) {
             let is_due = pending.due_ms() <= wall_ms;
             // An attempt whose write has outlasted its deadline is taken back after that write.
-            if pending.retry.at_ms <= wall_ms && claims.written.iter().any(|claim| claim.request == request) {
+            if pending.retry.at_ms <= wall_ms && self.written.iter().any(|claim| claim.request == request) {
                 continue;
             }
             let policy = pending.advance(step);
@@ -196,10 +214,10 @@ impl Draft {
             let may_begin = !is_behind && *running < step.permits().for_one_child(policy.name, policy.at_once);
             // The record does not keep the end of a back-off, so a retry counts as ready from now.
             let ready_ms = if pending.retry.attempts == 0 { pending.since_ms } else { wall_ms };
-            match may_begin.then(|| claims.take_permit(policy.name, ready_ms, step)).flatten() {
+            match may_begin.then(|| self.take_permit(policy.name, ready_ms, step)).flatten() {
                 Some(permit) => {
                     let attempt = pending.begin_attempt(&policy, step);
-                    claims.written.push(Claim { request, attempt, permit, changes: self.changes + 1 });
+                    self.written.push(Claim { request, attempt, permit, changes });
                     (*running, has_changed) = (*running + 1, true);
                 }
                 None => {
@@ -211,9 +229,7 @@ impl Draft {
                 }
             }
         }
-        self.changes += u64::from(has_changed);
-        let due_ms = self.record.pending.values().filter(|it| is_open(it)).map(Pending::due_ms).min();
-        self.advanced = (self.changes, due_ms.unwrap_or(u64::MAX));
+        has_changed
     }
 }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::Step;
 use super::draft::Draft;
 use crate::machine::{Mark, Mishap, Note};
-use crate::record::{Pending, Target};
+use crate::record::{Pending, Record, RequestId, Target};
 use crate::requests::FailureKind;
 
 impl Draft {
@@ -22,40 +22,36 @@ impl Draft {
         if step.shared.settings.mark < Mark::Six && self.record.spilled.is_none() {
             return;
         }
-        for (id, pending) in &self.record.pending {
+        let Record { pending, outbox, .. } = self.record.upkeep();
+        for (id, pending) in pending {
             if let Target::Child(_, number) = &pending.target
-                && let Some(sent) = self.record.outbox.messages.get_mut(number)
+                && let Some(sent) = outbox.messages.get_mut(number)
             {
                 sent.ask = Some(*id);
             }
         }
     }
 
-    fn ask(&mut self, number: u64) -> Option<&mut Pending> {
-        self.record.pending.values_mut().find(|pending| pending.awaited_message() == Some(number))
-    }
-
-    /// Rule 65: the receiver forgets a reply when the next message arrives, so that waits until the result is stored.
-    fn ask_ended(&mut self) {
-        self.changes += 1;
-        self.settled_at = self.changes;
+    /// The ask that awaits the reply to this message.
+    fn ask(&self, number: u64) -> Option<RequestId> {
+        self.record.pending.iter().find_map(|(id, pending)| (pending.awaited_message() == Some(number)).then_some(*id))
     }
 
     /// Takes the reply to a message. Returns false if the record has no room for it yet.
     pub(super) fn replied(&mut self, number: u64, reply: Bytes, step: &Step<'_>) -> bool {
         let (fits, growth) = (self.has_room_for_result(&reply, step), Pending::growth(&reply));
-        let Some(ask) = self.ask(number) else { return true };
-        if fits {
+        let Some(id) = self.ask(number) else { return true };
+        if fits && let Some(ask) = self.record.change().pending.get_mut(&id) {
             ask.end(Ok(reply), step.now.wall_ms);
             self.unwritten.0 += growth;
-            self.ask_ended();
+            self.hold_deliveries();
         }
         fits
     }
 
     /// Ends the ask whose message gets no further delivery. Returns false if the child awaits no reply to it.
     pub(super) fn give_ask_up(&mut self, number: u64, error: &str, perhaps: bool, step: &mut Step<'_>) -> bool {
-        let Some(ask) = self.ask(number) else { return false };
+        let Some(ask) = self.ask(number).and_then(|id| self.record.change().pending.get_mut(&id)) else { return false };
         (ask.error, ask.perhaps) = (error.to_owned(), perhaps);
         ask.end(Err(FailureKind::Failed), step.now.wall_ms);
         step.note(Note::Request(ask.name.clone(), Mishap::AskFailed, error.to_owned()));
@@ -73,16 +69,18 @@ impl Draft {
 
     /// Rule 66: an ask without a reply by its deadline ends as one that may have taken effect.
     pub(super) fn time_asks_out(&mut self, step: &mut Step<'_>) {
-        let (wall_ms, messages, mut has_ended) = (step.now.wall_ms, &self.record.outbox.messages, false);
-        for ask in self.record.pending.values_mut().filter(|pending| pending.retry.at_ms <= wall_ms) {
+        let wall_ms = step.now.wall_ms;
+        let is_overdue = |pending: &Pending| pending.awaited_message().is_some() && pending.retry.at_ms <= wall_ms;
+        if !self.record.pending.values().any(is_overdue) {
+            return;
+        }
+        let Record { pending, outbox, .. } = self.record.change();
+        for ask in pending.values_mut().filter(|pending| is_overdue(pending)) {
             let Some(number) = ask.awaited_message() else { continue };
-            ask.error = messages.get(&number).and_then(|sent| sent.error.clone()).unwrap_or_default();
+            ask.error = outbox.messages.get(&number).and_then(|sent| sent.error.clone()).unwrap_or_default();
             ask.time_out(wall_ms);
             step.note(Note::Request(ask.name.clone(), Mishap::AskFailed, "it has timed out".to_owned()));
-            has_ended = true;
         }
-        if has_ended {
-            self.ask_ended();
-        }
+        self.hold_deliveries();
     }
 }

@@ -2,14 +2,21 @@
 
 use bytes::Bytes;
 
-use super::draft::{Found, Turn};
+use super::draft::{Draft, Found, Turn};
 use super::queue::Needs;
 use super::room::{Claimant, TooLarge};
 use super::{Call, Child, Running, Step};
 use crate::machine::{Effect, Job, Note, Ran, Work};
 use crate::record::rejection::{is_rejection, unlabelled};
-use crate::record::{Identity, Order, Outcome, Seen, digest, is_another_call};
+use crate::record::{Identity, Order, Outcome, RequestId, Seen, digest, is_another_call};
 use crate::wire::{Answer, CallKey, Op, Refusal, Stop, Why};
+
+/// How far a call has come that has left the queue.
+enum Progress {
+    /// The call runs, or has its answer.
+    Begun,
+    LacksRow(Call),
+}
 
 impl Child {
     pub(super) fn run_calls(&mut self, step: &mut Step<'_>) {
@@ -22,7 +29,7 @@ impl Child {
                 step.refuse(&call, self.expiry());
             } else if self.is_out_of_turn(&call) {
                 step.refuse(&call, Refusal::new(Why::Overloaded, "its node must read the inbox again"));
-            } else if let Some(call) = self.begin_call(call, step) {
+            } else if let Progress::LacksRow(call) = self.begin_call(call, step) {
                 // The read under way is likely to bring the row. If not, the next step gets here again.
                 if self.fetch.is_none() {
                     self.lacking_keys = usize::MAX;
@@ -32,13 +39,12 @@ impl Child {
         }
     }
 
-    /// Returns the call if it must wait for a row.
-    fn begin_call(&mut self, call: Call, step: &mut Step<'_>) -> Option<Call> {
-        let Some(draft) = &mut self.draft else { return Some(call) };
+    fn begin_call(&mut self, call: Call, step: &mut Step<'_>) -> Progress {
+        let Some(draft) = &mut self.draft else { return Progress::LacksRow(call) };
         // Rule 5: when a call runs again after a write conflict, the call keys in the reloaded record show whether its
         // earlier write was stored after all.
         match call.key().map_or(Found::Known(Seen::New), |key| draft.find_key(&key, step)) {
-            Found::Unread => return Some(call),
+            Found::Unread => return Progress::LacksRow(call),
             Found::Unreadable(refusal) => self.decline(call, refusal, step),
             Found::Known(Seen::Done(outcome, first)) => self.repeat(call, outcome, first, step),
             // The receiver has a later message from this sender, so it has applied this one.
@@ -53,7 +59,7 @@ impl Child {
             }
             Found::Known(Seen::New | Seen::Failing(_)) => return self.begin_turn(call, step),
         }
-        None
+        Progress::Begun
     }
 
     /// Answers a call whose key has an outcome.
@@ -79,68 +85,42 @@ impl Child {
         self.conclude(call, outcome, step);
     }
 
-    /// Returns the call if it must wait for a row.
-    fn begin_turn(&mut self, call: Call, step: &mut Step<'_>) -> Option<Call> {
-        let is_too_late = self.is_too_late(&call, step);
+    fn begin_turn(&mut self, call: Call, step: &mut Step<'_>) -> Progress {
         let Some(draft) = self.draft.as_mut().filter(|draft| !draft.lacks_items_for(&call.op)) else {
-            return Some(call);
+            return Progress::LacksRow(call);
         };
-        let done = |orders, reply| Ran::Done { state: None, orders, reply };
         let state = if is_cached(&call.op, step) { &draft.stored.state } else { &draft.record.state };
         let ran = match &call.op {
             // Rule 114: the refusal is not stored, so it waits for the store like a query's answer.
-            _ if call.must_exist && state.is_none() => Ran::Refused(Refusal::not_found()),
-            Op::Delete { .. } => done(vec![Order::Delete], Bytes::new()),
-            Op::Erase { rows, .. } => match draft.erasure(rows) {
-                Some(orders) => done(orders, Bytes::new()),
-                None => return Some(call),
-            },
-            Op::Unpark { number, redeliver, .. } => match draft.unpark(*number, *redeliver) {
-                Found::Unread => return Some(call),
-                Found::Unreadable(refusal) => Ran::Refused(refusal),
-                Found::Known(orders) if orders.is_empty() => done(orders, Bytes::new()),
-                Found::Known(orders) => done(orders, Bytes::from_static(b"found")),
-            },
-            &Op::Dismiss { request, fails, .. } => match draft.record.pending.get(&request) {
-                // Rule 89: the child could undo the activity before a running attempt lands.
-                Some(it) if it.is_running() => Ran::Refused(Refusal::new(
-                    Why::Overloaded,
-                    "an attempt of the activity is running: try again later",
-                )),
-                Some(_) => done(vec![Order::Dismiss { request, fails }], Bytes::from_static(b"found")),
-                None => done(Vec::new(), Bytes::new()),
-            },
-            Op::Expedite { work, .. } => match draft.record.expedite(work, step.now.wall_ms) {
-                Some(order) => done(vec![order], Bytes::from_static(b"found")),
-                None => done(Vec::new(), Bytes::new()),
-            },
+            _ if call.must_exist && state.is_none() => Some(Ran::Refused(Refusal::not_found())),
+            Op::Call { .. } | Op::Query { .. } => {
+                let job = Job { state: state.clone(), ..Job::new(&draft.record, work(&call)) };
+                self.begin_callback(call, job, step);
+                return Progress::Begun;
+            }
             Op::Settle(attempted) => {
                 let attempted = (**attempted).clone();
                 self.settle(call, attempted, step);
-                return None;
+                return Progress::Begun;
             }
-            _ if is_too_late => {
-                step.refuse(&call, self.too_slow());
-                return None;
-            }
-            op => {
-                let work = if let Op::Query { query, .. } = op {
-                    Work::Query(query.clone())
-                } else if call.is_message() {
-                    let from = call.batch.as_ref().and_then(|batch| batch.from.clone()).map(Box::new);
-                    Work::Receive { message: call.message(), from, is_ask: call.is_ask() }
-                } else {
-                    Work::Handle(call.message())
-                };
-                let (state, principal) = (state.clone(), call.principal.clone());
-                let job = Job { state, principal, call: Some(call.id), ..Job::new(&draft.record, work) };
-                step.effects.push(Effect::Run(step.address.clone(), job));
-                self.running = Some(Running::new(Some(call), step));
-                return None;
-            }
+            Op::Delete { .. } => Some(deleted(vec![Order::Delete])),
+            Op::Erase { rows, .. } => draft.erasure(rows).map(deleted),
+            &Op::Unpark { number, redeliver, .. } => unparked(draft.unpark(number, redeliver)),
+            &Op::Dismiss { request, fails, .. } => Some(dismissed(draft, request, fails)),
+            Op::Expedite { work, .. } => Some(acted(Vec::from_iter(draft.record.expedite(work, step.now.wall_ms)))),
         };
+        let Some(ran) = ran else { return Progress::LacksRow(call) };
         self.call_ran(call, ran, step);
-        None
+        Progress::Begun
+    }
+
+    fn begin_callback(&mut self, call: Call, job: Job, step: &mut Step<'_>) {
+        if self.is_too_late(&call, step) {
+            return step.refuse(&call, self.too_slow());
+        }
+        let job = Job { principal: call.principal.clone(), call: Some(call.id), ..job };
+        step.effects.push(Effect::Run(step.address.clone(), job));
+        self.running = Some(Running::new(Some(call), step));
     }
 
     pub(super) fn call_ran(&mut self, call: Call, ran: Ran, step: &mut Step<'_>) {
@@ -176,7 +156,7 @@ impl Child {
             (_, outcome) => (Claimant::Outside, outcome),
         };
         let is_failure = matches!(outcome, Outcome::Failed(_));
-        match (draft.check_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
+        match (draft.make_room(&turn, Some((key, &outcome)), claimant, step), outcome) {
             (Ok(()), Outcome::Failed(text)) if call.sender().is_some() && !is_rejection(&text) => {
                 self.message_failed(call, key, &text, step);
             }
@@ -228,4 +208,43 @@ impl Child {
 /// answers every query like an ordinary one.
 fn is_cached(op: &Op, step: &Step<'_>) -> bool {
     matches!(op, Op::Query { is_cached: true, .. }) && !step.kind().uses_rows
+}
+
+fn work(call: &Call) -> Work {
+    if let Op::Query { query, .. } = &call.op {
+        Work::Query(query.clone())
+    } else if call.is_message() {
+        let from = call.batch.as_ref().and_then(|batch| batch.from.clone()).map(Box::new);
+        Work::Receive { message: call.message(), from, is_ask: call.is_ask() }
+    } else {
+        Work::Handle(call.message())
+    }
+}
+
+fn deleted(orders: Vec<Order>) -> Ran {
+    Ran::Done { state: None, orders, reply: Bytes::new() }
+}
+
+/// The result of an operator's act on one item. There are no orders if the item is absent.
+fn acted(orders: Vec<Order>) -> Ran {
+    Ran::Done { state: None, reply: Bytes::from_static(if orders.is_empty() { b"" } else { b"found" }), orders }
+}
+
+fn unparked(orders: Found<Vec<Order>>) -> Option<Ran> {
+    match orders {
+        Found::Known(orders) => Some(acted(orders)),
+        Found::Unreadable(refusal) => Some(Ran::Refused(refusal)),
+        Found::Unread => None,
+    }
+}
+
+fn dismissed(draft: &Draft, request: RequestId, fails: bool) -> Ran {
+    match draft.record.pending.get(&request) {
+        // Rule 89: the child could undo the activity before a running attempt lands.
+        Some(pending) if pending.is_running() => {
+            Ran::Refused(Refusal::new(Why::Overloaded, "an attempt of the activity is running: try again later"))
+        }
+        Some(_) => acted(vec![Order::Dismiss { request, fails }]),
+        None => acted(Vec::new()),
+    }
 }

@@ -30,7 +30,7 @@ impl Draft {
     /// Adds the removal of some of those rows to the write that begins: a page more than the write appends, so that a
     /// busy log cannot outgrow its trimming. Their keys are known, so this needs no read.
     pub(super) fn remove_trimmed(&mut self, step: &Step<'_>) {
-        let (index, most) = (&mut self.record.rows, step.sizes().page + self.layers.appended());
+        let (index, most) = (&mut self.record.upkeep().rows, step.sizes().page + self.layers.appended());
         let mut names = Vec::new();
         for (log, bounds) in &mut index.logs {
             let end = bounds.first.min(bounds.cleaned.saturating_add((most - names.len()) as u64));
@@ -53,13 +53,12 @@ impl Draft {
     /// Takes one step with the page that the store has returned for [`Draft::rows_to_clean`].
     pub(super) fn clean(&mut self, select: &Select, page: Page, step: &Step<'_>) {
         let (now_ms, is_current) = (step.expiry_ms(), *select == self.rows_to_clean());
-        self.changes += 1;
-        self.record.rows.clean_at_ms = Some(now_ms);
+        self.record.change().rows.clean_at_ms = Some(now_ms);
         if *select != Select::Expiring {
             let Page { entries, last } = page.under(select, step.sizes().page, self.layers.changes());
             entries.into_iter().for_each(|entry| self.layers.remove(entry.key));
             let garbage = self.record.rows.garbage().filter(|_| is_current && last.is_none());
-            return garbage.into_iter().for_each(|(area, ..)| self.record.rows.garbage_removed(area));
+            return garbage.into_iter().for_each(|(area, ..)| self.record.change().rows.garbage_removed(area));
         }
         let stored = page.entries.iter().filter_map(|entry| entry.expires_ms).find(|at_ms| *at_ms > now_ms);
         // Rule 31: a row that has changed since the read left may have a later expiry.
@@ -72,7 +71,7 @@ impl Draft {
         if is_current && (page.last.is_none() || stored.is_some()) {
             let changed = self.layers.changes().flat_map(|layer| layer.values().flatten());
             let next = changed.filter_map(|entry| entry.expires_ms).chain(stored).min();
-            self.record.rows.clean_at_ms = next.map(|at_ms| step.clean_time_ms(at_ms));
+            self.record.change().rows.clean_at_ms = next.map(|at_ms| step.clean_time_ms(at_ms));
         }
     }
 }

@@ -12,6 +12,7 @@ use smol_str::SmolStr;
 use super::inbox::Taken;
 use super::layers::Layers;
 use super::spilling::Window;
+use super::tracked::Tracked;
 use super::{Call, Step};
 use crate::index::Index;
 use crate::machine::{Effect, Mark, Mishap, Note};
@@ -26,20 +27,18 @@ const REST: Duration = Duration::from_millis(100);
 
 #[derive(Debug)]
 pub(super) struct Draft {
-    pub(super) record: Record,
+    pub(super) record: Tracked,
     pub(super) layers: Layers,
     pub(super) window: Window,
     pub(super) taken: Taken,
     /// The length of the queues after the last turn, and the end of the pause if that turn has lengthened full queues.
     queued: u64,
     pub(super) rests_until: Option<Time>,
-    /// How often `record` has changed since it was loaded.
-    pub(super) changes: u64,
-    /// The value of `changes` when a message was last parked, dropped, answered, or applied by its own sender.
-    pub(super) settled_at: u64,
+    /// The record's count of changes when a message was last parked, dropped, answered, or applied by its own sender.
+    settled_at: u64,
     /// Whether a receipt has removed messages since the last write began. That does not count as a change.
     pub(super) has_acknowledged: bool,
-    /// The value of `changes` when the activities were last advanced, and when the first of them is due again.
+    /// The record's count of changes when the activities were last advanced, and when the first of them is due again.
     pub(super) advanced: (u64, u64),
     pub(super) loaded_ms: u64,
     pub(super) stored: Stored,
@@ -122,12 +121,11 @@ impl Draft {
             stored: Stored::of(&record, version, 0, step),
             head_bytes: record.size(),
             queued: record.queued(),
-            record,
+            record: Tracked::new(record),
             layers: Layers::default(),
             window: Window::default(),
             taken: Taken::default(),
             rests_until: None,
-            changes: 0,
             settled_at: 0,
             advanced: (0, 0),
             loaded_ms: step.now.wall_ms,
@@ -139,14 +137,24 @@ impl Draft {
             events: Vec::new(),
             turns: Vec::new(),
         };
-        draft.record.outbox.restore_attempts();
+        draft.record.upkeep().outbox.restore_attempts();
         draft.stamp_messages(0, step);
         draft.mark_asks(step);
         draft
     }
 
     pub(super) fn is_stored(&self) -> bool {
-        self.changes == self.stored.changes
+        self.record.changes() == self.stored.changes
+    }
+
+    /// Rules 33 and 65: a receiver takes a message as the sender's word that all earlier ones are settled, and then
+    /// forgets their replies. So no delivery begins until the changes so far are stored.
+    pub(super) fn hold_deliveries(&mut self) {
+        self.settled_at = self.record.changes();
+    }
+
+    pub(super) fn may_deliver(&self) -> bool {
+        self.stored.changes >= self.settled_at
     }
 
     pub(super) fn bytes(&self) -> usize {
@@ -191,7 +199,7 @@ impl Draft {
                     let mut alone = Keys::default();
                     match alone.move_in(&stored[PREFIX..], &value).map(|()| alone.find(key)) {
                         Ok(Some(seen @ (Seen::Done(..) | Seen::Abandoned))) => return Found::Known(seen),
-                        Ok(_) => self.record.keys.append(alone),
+                        Ok(_) => self.record.upkeep().keys.append(alone),
                         Err(refusal) => return Found::Unreadable(refusal),
                     }
                 }
@@ -200,7 +208,7 @@ impl Draft {
         }
         let seen = self.record.keys.find(key).unwrap_or(Seen::New);
         if seen == Seen::New {
-            self.record.keys.raise_floor(key);
+            self.record.upkeep().keys.raise_floor(key);
         }
         if let CallKey::Numbered { caller, is_send, .. } = key {
             self.current = Some(*caller);
@@ -222,8 +230,8 @@ impl Draft {
             return;
         }
         let must_stay = |caller: &u128| self.current == Some(*caller) || room > 0 && self.recent.contains(caller);
-        for entry in self.record.keys.move_out(room, must_stay) {
-            let until_ms = &mut self.record.rows.keys_until_ms;
+        for entry in self.record.upkeep().keys.move_out(room, must_stay) {
+            let until_ms = &mut self.record.upkeep().rows.keys_until_ms;
             *until_ms = entry.expires_ms.unwrap_or(0).max(*until_ms);
             self.put(entry, step);
         }
@@ -231,9 +239,9 @@ impl Draft {
 
     /// Puts a row, whose key is still its name.
     pub(super) fn put(&mut self, entry: Entry, step: &mut Step<'_>) {
-        let key = self.record.rows.key_to_put(&entry.key, step.now.wall_ms, || step.random());
+        let key = self.record.upkeep().rows.key_to_put(&entry.key, step.now.wall_ms, || step.random());
         let expires_ms = entry.expires_ms.map(|at_ms| at_ms.min(LATEST));
-        expires_ms.into_iter().for_each(|at_ms| self.record.rows.clean_by(step.clean_time_ms(at_ms)));
+        expires_ms.into_iter().for_each(|at_ms| self.record.upkeep().rows.clean_by(step.clean_time_ms(at_ms)));
         self.layers.put(Entry::new(key, entry.value, expires_ms));
     }
 
@@ -252,12 +260,12 @@ impl Draft {
             None => Cause::Call(CallName::of(key), call.message()),
         };
         if let Some(number) = self.own_message(key, outcome) {
-            self.record.outbox.messages.remove(&number);
-            self.settled_at = self.changes + 1;
+            self.record.change().outbox.messages.remove(&number);
+            self.hold_deliveries();
         }
         let origin = call.origin.as_deref().copied().filter(|_| step.shared.settings.mark >= Mark::Six);
         let identity = matches!(key, CallKey::Named(_)).then(|| (digest(&call.message()), origin));
-        self.record.keys.insert(key, outcome.clone(), identity, call.expires_ms(step));
+        self.record.change().keys.insert(key, outcome.clone(), identity, call.expires_ms(step));
         self.unwritten.0 += ENTRY + outcome.size();
         self.apply(turn, cause, outcome.reply(), step);
     }
@@ -282,10 +290,11 @@ impl Draft {
                 *at_ms = step.now.wall_ms.max(*at_ms);
             }
         }
-        self.record.alarms.remove(name);
+        self.record.change().alarms.remove(name);
         self.apply(turn, || Cause::Alarm(name.clone()), Some(Bytes::new()), step);
     }
 
+    /// Applies a turn, and shows the turn to the audit and the observer.
     pub(super) fn apply(
         &mut self,
         mut turn: Turn,
@@ -293,50 +302,76 @@ impl Draft {
         reply: Option<Bytes>,
         step: &mut Step<'_>,
     ) {
-        let deletes = turn.orders.contains(&Order::Delete);
-        if deletes || step.shared.settings.mark < Mark::Six {
-            turn.orders.retain(|order| !matches!(order, Order::Layout(..)));
-        }
-        if deletes {
-            turn.orders.retain(|order| !matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)));
-            let publishes = turn.orders.iter().any(|order| matches!(order, Order::Publish { .. }));
-            // The subscribers' copies of the state are now wrong, so they get a gap.
-            if self.record.state.is_some() && self.record.published.is_some() || publishes {
-                turn.orders.push(Order::Publish { event: Bytes::new(), kept_until_ms: step.key_expiry_ms() });
-            }
-        }
+        self.complete_orders(&mut turn.orders, step);
         let bytes = |record: &Record| record.state.as_ref().map(|state| state.bytes.clone());
         let (is_observed, is_audited) = (step.shared.config.is_observed, step.shared.config.is_audited());
         let observed = (is_observed || is_audited).then(|| (bytes(&self.record), turn.orders.clone()));
-        // Rules 71 and 72: an index ends with the state that it was derived from, even if the turn brings no other.
-        if deletes || turn.state.is_some() {
-            self.record.index = None;
-        }
-        if let Some(state) = turn.state {
-            self.unwritten.0 += state.bytes.len().saturating_sub(self.record.state_size());
-            self.record.state = Some(state);
-        }
-        let next = self.record.outbox.next;
-        let erases = deletes && turn.orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
-        self.changes += 1;
-        turn.orders.into_iter().for_each(|order| self.apply_order(order, step));
-        if (erases || deletes && !step.kind().keep_events.is_zero()) && step.shared.settings.mark >= Mark::Six {
-            let last = self.record.position();
-            self.record.rows.end_events(last, step.now.wall_ms);
-        }
-        if self.record.outbox.next > next {
-            self.stamp_messages(next, step);
-        }
-        let earlier = std::mem::replace(&mut self.queued, self.record.queued());
-        if self.queued > earlier.max(step.sizes().queued) {
-            reached!(Rest);
-            self.rests_until = Some(step.now.time + REST);
-        }
+        self.apply_turn(turn, step);
+        self.throttle(step);
         if let Some((before, orders)) = observed {
             let kept_until_ms = step.key_expiry_ms().saturating_sub(step.keys_early_ms());
             let turn = Applied { cause: cause(), before, after: bytes(&self.record), orders, reply, kept_until_ms };
             step.turns.extend(is_audited.then(|| turn.clone()));
             self.turns.extend(is_observed.then_some(turn));
+        }
+    }
+
+    /// Drops the orders that a deletion makes void or that the format cannot hold, and adds the event of a deletion.
+    fn complete_orders(&self, orders: &mut Vec<Order>, step: &Step<'_>) {
+        let deletes = orders.contains(&Order::Delete);
+        if deletes || step.shared.settings.mark < Mark::Six {
+            orders.retain(|order| !matches!(order, Order::Layout(..)));
+        }
+        if deletes {
+            orders.retain(|order| !matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)));
+            let publishes = orders.iter().any(|order| matches!(order, Order::Publish { .. }));
+            // The subscribers' copies of the state are now wrong, so they get a gap.
+            if self.record.state.is_some() && self.record.published.is_some() || publishes {
+                orders.push(Order::Publish { event: Bytes::new(), kept_until_ms: step.key_expiry_ms() });
+            }
+        }
+    }
+
+    fn apply_turn(&mut self, Turn { state, orders }: Turn, step: &mut Step<'_>) {
+        let (deletes, next) = (orders.contains(&Order::Delete), self.record.outbox.next);
+        let erases = || orders.iter().any(|order| matches!(order, Order::EraseKeys(_)));
+        let ends_events = deletes && (erases() || !step.kind().keep_events.is_zero());
+        let record = self.record.change();
+        // Rules 71 and 72: an index ends with the state that it was derived from, even if the turn brings no other.
+        if deletes || state.is_some() {
+            record.index = None;
+        }
+        if let Some(state) = state {
+            self.unwritten.0 += state.bytes.len().saturating_sub(record.state_size());
+            record.state = Some(state);
+        }
+        orders.into_iter().for_each(|order| self.apply_order(order, step));
+        if ends_events && step.shared.settings.mark >= Mark::Six {
+            let last = self.record.position();
+            self.record.change().rows.end_events(last, step.now.wall_ms);
+        }
+        if self.record.outbox.next > next {
+            self.stamp_messages(next, step);
+        }
+    }
+
+    /// Begins a rest if the last turn has lengthened full queues.
+    fn throttle(&mut self, step: &Step<'_>) {
+        let earlier = std::mem::replace(&mut self.queued, self.record.queued());
+        if self.queued > earlier.max(step.sizes().queued) {
+            reached!(Rest);
+            self.rests_until = Some(step.now.time + REST);
+        }
+    }
+
+    /// Rule 61: a deletion ends all requests. Their results would revive the child, or reach its successor.
+    fn abandon_requests(&mut self, step: &mut Step<'_>) {
+        self.forget_spilled(step);
+        for pending in std::mem::take(&mut self.record.change().pending).into_values() {
+            self.hold_deliveries();
+            if let Some(key) = pending.key() {
+                step.note(Note::Request(pending.name.clone(), Mishap::Abandoned, format!("its key is `{key}`")));
+            }
         }
     }
 
@@ -350,18 +385,10 @@ impl Draft {
         if self.record.spilled.is_some() {
             self.count_rows(&order);
         }
-        let pending = if order == Order::Delete { std::mem::take(&mut self.record.pending) } else { <_>::default() };
         if order == Order::Delete {
-            self.forget_spilled(step);
+            self.abandon_requests(step);
         }
-        self.record.apply(order.clone(), step.now.wall_ms, || step.random());
-        // Rule 61: a deletion ends all requests. Their results would revive the child, or reach its successor.
-        for pending in pending.into_values() {
-            self.settled_at = self.changes;
-            if let Some(key) = pending.key() {
-                step.note(Note::Request(pending.name.clone(), Mishap::Abandoned, format!("its key is `{key}`")));
-            }
-        }
+        self.record.change().apply(order.clone(), step.now.wall_ms, || step.random());
         match order {
             Order::Publish { event, .. } => {
                 let keep_ms = millis(step.kind().keep_events);
@@ -380,10 +407,10 @@ impl Draft {
             }
             Order::DropMessage(number) => {
                 self.give_ask_up(number, "an operator has dropped its message", true, step);
-                self.settled_at = self.changes;
+                self.hold_deliveries();
             }
             Order::EraseKeys(names) => self.erase_key_rows(names, step),
-            Order::Dismiss { .. } => self.settled_at = self.changes,
+            Order::Dismiss { .. } => self.hold_deliveries(),
             Order::Delete | Order::Send { .. } | Order::SetAlarm { .. } | Order::CancelAlarm(_) | Order::Index(_) => {}
             Order::Request(..) | Order::Cancel(_) | Order::Log { .. } | Order::Layout(..) | Order::Retry(_) => {}
         }

@@ -46,7 +46,7 @@ impl Child {
         invariant!(!draft.taken.open.contains(&post.number), "rule 102: message {} is taken twice", post.number);
         draft.taken.open.push(post.number);
         draft.taken.last_call = Some(call.id);
-        draft.changes += 1;
+        draft.record.touch();
         self.hold(call, Answer::Done(outcome), Needs::Write, step);
     }
 }

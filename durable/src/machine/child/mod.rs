@@ -15,6 +15,7 @@
 //! | `notices` | passes failed attempts to the child's code |
 //! | `waking` | fires alarms, hands results to the child's code, and begins other scheduled work |
 //! | `draft` | the record in memory, and the changes that turns make to it |
+//! | `tracked` | counts those changes, so that each is written |
 //! | `room` | whether the record has room for a turn |
 //! | `spilling` | keeps long queues in rows |
 //! | `refilling` | reads the items of those queues |
@@ -46,6 +47,7 @@ mod slots;
 mod spilling;
 mod step;
 mod storing;
+mod tracked;
 mod waking;
 
 use std::collections::VecDeque;
@@ -315,7 +317,11 @@ impl Child {
     pub(super) fn shrink(&mut self) {
         (self.queue, self.waiting, self.claims) = Default::default();
         self.deliveries.shrink();
-        self.draft.iter_mut().for_each(|draft| draft.record.outbox.shrink());
-        self.draft.iter_mut().map(|it| &mut it.record.pending).filter(|it| it.is_empty()).for_each(|it| it.clear());
+        self.draft.iter_mut().for_each(|draft| draft.record.upkeep().outbox.shrink());
+        self.draft
+            .iter_mut()
+            .map(|it| &mut it.record.upkeep().pending)
+            .filter(|it| it.is_empty())
+            .for_each(|it| it.clear());
     }
 }

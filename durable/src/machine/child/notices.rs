@@ -23,12 +23,12 @@ impl Draft {
     /// Removes a request whose handler has run. A request with a notice stays, so that the handler can cancel it.
     pub(super) fn take_result(&mut self, id: RequestId) -> Option<Pending> {
         self.record.pending.get(&id).filter(|pending| pending.notice.is_none())?;
-        self.record.pending.remove(&id)
+        self.record.change().pending.remove(&id)
     }
 
     pub(super) fn notice_handled(&mut self, id: RequestId, turn: Result<Turn, String>, step: &mut Step<'_>) {
-        let Some(pending) = self.record.pending.get_mut(&id) else { return };
-        let Some(Notice { number, retry, .. }) = pending.notice else { return };
+        let Some(Notice { number, retry, .. }) = self.record.pending.get(&id).and_then(|it| it.notice) else { return };
+        let Some(pending) = self.record.change().pending.get_mut(&id) else { return };
         match turn {
             Ok(turn) => {
                 pending.notice = None;
@@ -40,7 +40,6 @@ impl Draft {
                 if retry.attempts == 0 {
                     pending.schedule_mut().postpone(step.now.wall_ms);
                 }
-                self.changes += 1;
             }
         }
     }

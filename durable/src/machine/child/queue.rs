@@ -195,7 +195,7 @@ impl Child {
     }
 
     pub(super) fn hold(&mut self, call: Call, answer: Answer, needs: Needs, step: &mut Step<'_>) {
-        let changes = self.draft.as_ref().map_or(0, |draft| draft.changes);
+        let changes = self.draft.as_ref().map_or(0, |draft| draft.record.changes());
         let trip = if needs == Needs::Proof { call.arrived + 1 } else { 0 };
         if self.draft.as_ref().is_some_and(|draft| changes <= draft.stored.changes) && trip <= self.verified {
             return step.answer(&call, answer);

@@ -235,7 +235,7 @@ impl Child {
             }
             (Purpose::Cleaning, select) if matches!(self.wake, Some(Wake::Cleaning)) => {
                 draft.clean(select, page, step);
-                self.wake = Some(Wake::Ending(draft.changes));
+                self.wake = Some(Wake::Ending(draft.record.changes()));
             }
             (Purpose::Queues, select) => self.take_items((select, read.limit), page, step),
             _ => {}

@@ -59,8 +59,11 @@ impl Child {
             draft.apply_call(&call, key, Turn::default(), &outcome, step);
             return self.conclude(call, outcome, step);
         }
-        draft.record.keys.set_failing(caller, Failing { number, retry, error: brief(error) }, call.expires_ms(step));
-        draft.changes += 1;
+        draft.record.change().keys.set_failing(
+            caller,
+            Failing { number, retry, error: brief(error) },
+            call.expires_ms(step),
+        );
         self.end_delivery(call, Some((Stop::Failing(retry.wait_ms(step.now.wall_ms)), brief(error))), step);
     }
 

@@ -167,8 +167,9 @@ impl Child {
         };
         // A lane whose first message is gone needs a write to go on.
         let is_stuck = |lane: &Lane| lane.numbers.first().map_or(lane.more.is_none(), |first| draft.is_gone(*first));
-        let must_write = draft.window.lanes.values().any(is_stuck);
-        draft.changes += u64::from(must_write);
+        if draft.window.lanes.values().any(is_stuck) {
+            draft.record.touch();
+        }
         (draft.advanced.1, draft.window.is_filled) = (0, false);
         self.deliveries.look_again();
         if let Err(refusal) = result {
@@ -369,7 +370,7 @@ impl Draft {
                     self.admit(item.name(), Some(item));
                 }
             }
-            let agendas = &mut self.record.spilled.get_or_insert_default().agendas;
+            let agendas = &mut self.record.upkeep().spilled.get_or_insert_default().agendas;
             match last.and_then(|key| agenda.after(&key[PREFIX..])) {
                 Some(place) => agendas.get_mut(&agenda).into_iter().for_each(|unread| *unread = place.clone()),
                 None => drop(agendas.remove(&agenda)),
@@ -395,7 +396,7 @@ impl Draft {
         if let Some(Item::Lane(to, lane)) = &item {
             self.window.lanes.insert(to.clone(), lane.clone());
         }
-        item.iter().for_each(|item| self.record.move_in(item.clone()));
+        item.iter().for_each(|item| self.record.upkeep().move_in(item.clone()));
         self.window.rows.insert(name, item);
     }
 }

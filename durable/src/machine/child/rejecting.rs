@@ -47,9 +47,8 @@ impl Draft {
         }
         let is_handled = step.kind().handles_rejections && self.record.state.is_some();
         let error = if self.has_room_for(&error, step) { error } else { rejection::labelled("") };
-        self.record.outbox.park(number, error, true);
-        self.changes += 1;
-        self.settled_at = self.changes;
+        self.record.change().outbox.park(number, error, true);
+        self.hold_deliveries();
         if !is_handled {
             self.leave_to_operator(number, step);
         }
@@ -57,7 +56,7 @@ impl Draft {
 
     /// Ends the report of a parked message. The bound applies only now, so `undelivered` misses no rejection.
     pub(super) fn leave_to_operator(&mut self, number: u64, step: &mut Step<'_>) {
-        let Some(sent) = self.record.outbox.parked.get_mut(&number) else { return };
+        let Some(sent) = self.record.change().outbox.parked.get_mut(&number) else { return };
         sent.is_reported = true;
         if !sent.is_rejected() {
             return;

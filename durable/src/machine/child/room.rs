@@ -46,8 +46,8 @@ const LESS_STATE: &str = "keep less in the state, and move what grows to a map o
 const FEWER_REQUESTS: &str = "start fewer at once, or spread them over more children";
 
 impl Draft {
-    /// Checks that the record has room for a callback's effects (`turn`), and for the key and outcome of its call.
-    pub(super) fn check_room(
+    /// Makes room for a callback's effects (`turn`), and for the key and outcome of its call. Only keys give way.
+    pub(super) fn make_room(
         &mut self,
         turn: &Turn,
         call: Option<(&CallKey, &Outcome)>,
@@ -58,48 +58,65 @@ impl Draft {
         if turn.state.is_none() && matches!(turn.orders[..], [Order::DropMessage(_) | Order::Dismiss { .. }]) {
             return Ok(());
         }
+        self.check_format(turn, step).map_err(TooLarge::Record)?;
+        let (own, limit) = (self.check_turn(turn, call, step)?, claimant.limit(step));
+        if matches!(claimant, Claimant::Outside) {
+            self.check_length(turn, step).map_err(TooLarge::Record)?;
+        }
+        let (pending, outbox) = if self.may_spill(step) { (0, 0) } else { self.work_after(turn, call, step) };
+        let excess = self.shed_keys(own + pending + outbox, limit, step);
+        if excess == 0 {
+            return Ok(());
+        }
+        reached!(RoomForCall, if matches!(claimant, Claimant::Outside));
+        reached!(RoomForMessage, if matches!(claimant, Claimant::Inside));
+        Err(TooLarge::Record(self.explain_excess(excess, (pending, outbox), step)))
+    }
+
+    /// Refuses a turn that the record's format cannot hold yet.
+    fn check_format(&self, turn: &Turn, step: &Step<'_>) -> Result<(), Refusal> {
         let needs_rows = |order: &Order| match order {
             Order::Publish { .. } => !step.kind().keep_events.is_zero(),
             order => matches!(order, Order::Row { .. } | Order::Log { .. } | Order::Index(_)),
         };
         if !self.may_use_rows(step) && turn.orders.iter().any(needs_rows) {
             let text = "it needs rows, which begin once all nodes speak protocol 5: upgrade or forget the other nodes";
-            return Err(TooLarge::Record(Refusal::new(Why::Store, text)));
+            return Err(Refusal::new(Why::Store, text));
         }
         if !self.may_extend(step) && turn.orders.iter().any(|order| matches!(order, Order::Request(..))) {
             let text = "activities and asks begin once all nodes speak protocol 5: upgrade or forget the other nodes";
-            return Err(TooLarge::Record(Refusal::new(Why::Store, text)));
+            return Err(Refusal::new(Why::Store, text));
         }
-        let (own, limit) = (self.check_turn(turn, call, step)?, claimant.limit(step));
-        if matches!(claimant, Claimant::Outside) {
-            self.check_length(turn, step).map_err(TooLarge::Record)?;
+        Ok(())
+    }
+
+    /// Expires keys and moves them to rows, unless they fit beside `others` bytes. Returns the bytes beyond `limit`.
+    fn shed_keys(&mut self, others: usize, limit: usize, step: &mut Step<'_>) -> usize {
+        let keys = &mut self.record.upkeep().keys;
+        if limit.checked_sub(others).is_some_and(|room| keys.fit(room)) {
+            return 0;
         }
-        let (pending, outbox) = if self.may_spill(step) { (0, 0) } else { self.work_after(turn, call, step) };
-        let others = own + pending + outbox;
-        if limit.checked_sub(others).is_some_and(|room| self.record.keys.fit(room)) {
-            return Ok(());
-        }
-        self.record.keys.expire(step.expiry_ms(), step.keys_early_ms());
+        keys.expire(step.expiry_ms(), step.keys_early_ms());
         self.move_keys_out(0, step);
         let excess = (others + self.record.keys.size()).saturating_sub(limit);
-        if excess == 0 {
-            return Ok(());
-        }
-        reached!(RoomForCall, if matches!(claimant, Claimant::Outside));
-        reached!(RoomForMessage, if matches!(claimant, Claimant::Inside));
         // Keys from a release with a longer `KEEP_KEYS` would keep the record full for that long.
-        self.changes += u64::from(self.record.keys.shorten(step.key_expiry_ms()));
+        self.record.change_if(|record| excess > 0 && record.keys.shorten(step.key_expiry_ms()));
+        excess
+    }
+
+    /// The record is only overloaded if the work under way will free the excess, and otherwise full.
+    fn explain_excess(&self, excess: usize, (pending, outbox): (usize, usize), step: &Step<'_>) -> Refusal {
         let is_flowing = outbox > 0 && self.record.backlog().unsent_since_ms.is_none();
         let unsent = if is_flowing { self.record.outbox.messages.values().map(Sent::size).sum() } else { 0 };
         let pending = if self.record.pending.values().all(|it| it.retry.attempts <= 1) { pending } else { 0 };
-        Err(TooLarge::Record(if excess <= self.record.keys.awaited_size() + unsent + pending {
+        if excess <= self.record.keys.awaited_size() + unsent + pending {
             Refusal::new(
                 Why::Overloaded,
                 "too many of its replies, messages or activities are under way: send fewer calls at once",
             )
         } else {
             Refusal::new(Why::Full, format!("its record is full: {}", self.largest_part(step)))
-        }))
+        }
     }
 
     /// The sizes of the earlier requests and messages that remain after a turn.

@@ -11,7 +11,7 @@ use super::{Child, Step};
 use crate::machine::{Delivery, Effect, KindConfig, Note, parking};
 use crate::record::rejection::is_rejection;
 use crate::record::rows;
-use crate::record::{Order, Receiver, Sent, brief, decode_value, encode_value, millis};
+use crate::record::{Order, Receiver, Record, Sent, brief, decode_value, encode_value, millis};
 use crate::store::Entry;
 use crate::wire::{Batch, Receipt, Refusal, Stop, Why};
 
@@ -42,8 +42,7 @@ impl Child {
                 draft.park(number, error.unwrap_or_else(|| "it was not delivered in time".to_owned()), false, step);
             }
         }
-        // Rule 33: a receiver takes a message as the sender's word that all earlier ones are settled.
-        if draft.stored.changes < draft.settled_at {
+        if !draft.may_deliver() {
             return;
         }
         let (mut queues, asks) = (draft.queues(&self.deliveries), draft.asks());
@@ -80,12 +79,13 @@ impl Child {
             receipt.applied = delivery.batch.more.len();
             receipt.stop = Some((Stop::Unanswered, "the asker's record has no room for the reply".to_owned()));
         }
-        let messages = &mut draft.record.outbox.messages;
-        let removed = numbers.by_ref().take(receipt.applied).filter_map(|number| messages.remove(&number)).count();
-        // While further deliveries follow, an acknowledgement rides on the next write. Losing it costs a repeat.
-        draft.has_acknowledged |= removed > 0;
-        draft.changes += u64::from(removed > 0 && (messages.is_empty() || draft.record.spilled.is_some()));
-        let next = numbers.next().filter(|number| messages.contains_key(number));
+        draft.record.change_if(|Record { outbox, spilled, .. }| {
+            let removed = numbers.by_ref().take(receipt.applied).filter_map(|it| outbox.messages.remove(&it)).count();
+            // While further deliveries follow, an acknowledgement rides on the next write. Losing it costs a repeat.
+            draft.has_acknowledged |= removed > 0;
+            removed > 0 && (outbox.messages.is_empty() || spilled.is_some())
+        });
+        let next = numbers.next().filter(|number| draft.record.outbox.messages.contains_key(number));
         if let (Some(number), Some((stop, error))) = (next, receipt.stop) {
             draft.delivery_stopped(number, stop, brief(&error), step);
         }
@@ -144,7 +144,7 @@ impl Draft {
     /// Gives the messages from this number on their times, unless they have them.
     pub(super) fn stamp_messages(&mut self, from: u64, step: &Step<'_>) {
         let has_rows = self.may_use_rows(step);
-        for (_, sent) in self.record.outbox.messages.range_mut(from..).filter(|(_, sent)| sent.until_ms == 0) {
+        for (_, sent) in self.record.upkeep().outbox.messages.range_mut(from..).filter(|(_, sent)| sent.until_ms == 0) {
             let keep_keys = kind_of(&sent.to, step).map_or(Duration::ZERO, |kind| kind.keep_keys);
             let kept = if has_rows { SENDER_KEPT_IN_ROWS } else { SENDER_KEPT.max(keep_keys) };
             (sent.since_ms, sent.until_ms) = (step.now.wall_ms, step.expiry_ms().saturating_add(millis(kept / 2)));
@@ -162,7 +162,7 @@ impl Draft {
         let has_many = !self.may_spill(step) && self.record.outbox.messages.len() > step.sizes().explained;
         reached!(Explained, if has_many);
         let is_explained = !has_many && self.has_room_for(&error, step);
-        let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.outbox);
+        let (wall_ms, outbox) = (step.now.wall_ms, &mut self.record.change().outbox);
         let Some(sent) = outbox.messages.get_mut(&number) else { return };
         let age_ms = wall_ms.saturating_sub(sent.since_ms);
         let is_lasting = parking::refusal_parks(kind_of(&sent.to, step), sent.retry.attempts, age_ms);
@@ -172,7 +172,6 @@ impl Draft {
         }
         sent.error = is_explained.then(|| error.clone());
         let to = sent.to.clone();
-        self.changes += 1;
         let gives_up = stop == Stop::Failed || stop == Stop::Refused && is_lasting;
         if !(gives_up && self.park(number, error.clone(), stop == Stop::Failed, step)) {
             step.note(Note::Undelivered(to, error));
@@ -197,18 +196,17 @@ impl Draft {
             false => sent.error.clone().unwrap_or_default(),
         };
         self.give_ask_up(number, &error, true, step);
-        self.record.outbox.park(number, error, has_failed);
-        self.changes += 1;
-        self.settled_at = self.changes;
+        self.record.change().outbox.park(number, error, has_failed);
+        self.hold_deliveries();
         true
     }
 
     /// Moves the parked messages that their sender's code has seen to rows.
     pub(super) fn move_parked_out(&mut self, step: &mut Step<'_>) {
-        let reported: Vec<_> = self.record.outbox.parked.extract_if(.., |_, sent| sent.is_reported).collect();
+        let reported: Vec<_> = self.record.upkeep().outbox.parked.extract_if(.., |_, sent| sent.is_reported).collect();
         for (number, sent) in reported {
             self.put(Entry::new(rows::parked_key(number), encode_value(&sent), None), step);
-            self.record.outbox.parked_rows += 1;
+            self.record.upkeep().outbox.parked_rows += 1;
         }
     }
 
@@ -229,8 +227,8 @@ impl Draft {
                 Some(Some(Err(refusal))) if redeliver => return Found::Unreadable(refusal),
                 Some(Some(sent)) => {
                     self.layers.remove(key);
-                    self.record.outbox.parked_rows -= 1;
-                    self.record.outbox.parked.extend(sent.ok().map(|sent| (number, sent)));
+                    self.record.upkeep().outbox.parked_rows -= 1;
+                    self.record.upkeep().outbox.parked.extend(sent.ok().map(|sent| (number, sent)));
                 }
             }
         }

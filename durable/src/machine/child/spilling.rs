@@ -97,7 +97,7 @@ impl Draft {
         self.window.rows.retain(|name, _| Area::of(name) != Area::Data);
         if let Some(count @ 1..) = self.record.spilled.as_ref().map(|spilled| spilled.requests) {
             // An ask goes on as an ordinary message only once the deletion is stored.
-            self.settled_at = self.changes;
+            self.hold_deliveries();
             step.note(Note::Request("*".into(), Mishap::Abandoned, format!("{count} further requests were pending")));
         }
     }
@@ -109,12 +109,12 @@ impl Draft {
             return None;
         }
         reached!(Spilled, if self.record.spilled.is_none());
-        let is_whole = self.record.spilled.get_or_insert_default().counts() == [0; 5];
+        let is_whole = self.record.upkeep().spilled.get_or_insert_default().counts() == [0; 5];
         let is_short = self.record.queues_size() <= step.sizes().queues / 2;
         if is_whole && is_short && self.window.lanes.values().all(|lane| lane.more.is_none()) {
             reached!(Unspilled);
             self.store_items(Vec::new(), step);
-            (self.record.spilled, self.window) = Default::default();
+            (self.record.upkeep().spilled, self.window) = Default::default();
             return None;
         }
         self.update_lanes(step);
@@ -123,7 +123,7 @@ impl Draft {
         self.summarise();
         self.evict(needed, deliveries, step);
         let due_ms = self.queues_due_ms(step);
-        self.record.spilled.get_or_insert_default().due_ms = due_ms;
+        self.record.upkeep().spilled.get_or_insert_default().due_ms = due_ms;
         let mut head = self.record.clone();
         self.window.rows.values().flatten().for_each(|item| head.move_out(item));
         Some(head)
@@ -198,7 +198,7 @@ impl Draft {
 
     /// Notes the facts about the items that a node needs before it has read them.
     fn summarise(&mut self) {
-        let (Record { spilled: Some(spilled), alarms, outbox, .. }, lanes) = (&mut self.record, &self.window.lanes)
+        let (Record { spilled: Some(spilled), alarms, outbox, .. }, lanes) = (self.record.upkeep(), &self.window.lanes)
         else {
             return;
         };
@@ -240,7 +240,7 @@ impl Draft {
         }
         for item in self.window.rows.extract_if(.., |name, _| !kept.contains(name)).filter_map(|(_, item)| item) {
             reached!(Window);
-            self.record.move_out(&item);
+            self.record.upkeep().move_out(&item);
             if let Item::Lane(to, _) = &item {
                 self.window.lanes.remove(to);
             }
@@ -261,7 +261,7 @@ impl Draft {
 
     /// When the items need the child awake: those in memory, and those in rows.
     fn queues_due_ms(&self, step: &Step<'_>) -> u64 {
-        let (Record { alarms, pending, outbox, spilled, .. }, wall_ms) = (&self.record, step.now.wall_ms);
+        let (Record { alarms, pending, outbox, spilled, .. }, wall_ms) = (&*self.record, step.now.wall_ms);
         // Rule 34: once the shard has ended, no delivery from here is to come.
         let wait_ms = if step.is_hosted { Schedule::resend_ms } else { Schedule::wait_ms };
         let unread = spilled.as_deref().into_iter().flat_map(|Spilled { agendas, .. }| agendas);

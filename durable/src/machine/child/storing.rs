@@ -106,11 +106,10 @@ impl Child {
             return;
         }
         // A child that slept on unwritten acknowledgements would deliver the same messages after each wake-up.
-        if let Some(draft) = self.draft.as_mut().filter(|draft| draft.has_acknowledged && draft.is_stored()) {
-            draft.changes += u64::from(self.deliveries.is_idle());
-        }
-        if let Some(draft) = self.draft.as_mut().filter(|draft| draft.is_stored()) {
-            draft.changes += u64::from(delays_next_host(draft, step));
+        if let Some(draft) = self.draft.as_mut().filter(|draft| draft.is_stored())
+            && (draft.has_acknowledged && self.deliveries.is_idle() || delays_next_host(draft, step))
+        {
+            draft.record.touch();
         }
         let needs_proof = self.needs_proof() || self.wake_needs_proof();
         let needed = self.needed(step);
@@ -119,7 +118,7 @@ impl Child {
                 // A deleted child's event numbering must not expire while a callback runs, because the callback was
                 // given the last event's number.
                 if self.running.is_none() {
-                    draft.record.expire_published(step.expiry_ms());
+                    draft.record.upkeep().expire_published(step.expiry_ms());
                 }
                 write(draft, &needed, &self.deliveries, step)
             }
@@ -265,7 +264,7 @@ impl Child {
 /// Whether the shard has ended here, and the record has messages that are ready before it is due. Rule 34: such a record
 /// is written as due, so that the first scan of the next host resends them.
 fn delays_next_host(draft: &Draft, step: &Step<'_>) -> bool {
-    let (Record { outbox, spilled, .. }, wall_ms) = (&draft.record, step.now.wall_ms);
+    let (Record { outbox, spilled, .. }, wall_ms) = (&*draft.record, step.now.wall_ms);
     let is_ready = |retry: Schedule| retry.wait_ms(wall_ms) == 0;
     !step.is_hosted
         && match spilled {
@@ -277,18 +276,18 @@ fn delays_next_host(draft: &Draft, step: &Step<'_>) -> bool {
 /// Builds the request that writes all changes in `draft`. Rule 2: it succeeds only if the store still has the version
 /// that the draft is based on.
 fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mut Step<'_>) -> Request {
-    draft.record.keys.expire(step.expiry_ms(), step.keys_early_ms());
+    draft.record.upkeep().keys.expire(step.expiry_ms(), step.keys_early_ms());
     draft.move_keys_out(step.sizes().keys, step);
     draft.remove_trimmed(step);
     draft.mark_asks(step);
     if draft.may_use_rows(step) {
         draft.move_parked_out(step);
     }
-    draft.record.outbox.schedule(step.now.wall_ms);
+    draft.record.upkeep().outbox.schedule(step.now.wall_ms);
     let is_plain = !draft.may_extend(step);
-    draft.record.outbox.keep_attempts(is_plain);
+    draft.record.upkeep().outbox.keep_attempts(is_plain);
     if delays_next_host(draft, step) {
-        draft.record.outbox.resend.at_ms = step.now.wall_ms;
+        draft.record.upkeep().outbox.resend.at_ms = step.now.wall_ms;
     }
     let spilled_head = draft.spill(needed, deliveries, step);
     draft.weigh(spilled_head.as_ref(), step);
@@ -305,7 +304,7 @@ fn write(draft: &mut Draft, needed: &[Bytes], deliveries: &Deliveries, step: &mu
     if step.shared.config.is_observed {
         step.effects.push(Effect::Writing(version, std::mem::take(&mut draft.turns)));
     }
-    let stored = Stored::of(record, row.is_some().then_some(version), draft.changes, step);
+    let stored = Stored::of(record, row.is_some().then_some(version), draft.record.changes(), step);
     let (puts, removals) = draft.layers.begin_write(stored.version);
     (draft.unwritten, draft.has_acknowledged) = ((0, draft.unwritten.0), false);
     // Rule 70: the index changes in the same write as the state.

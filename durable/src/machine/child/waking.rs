@@ -48,12 +48,24 @@ pub(super) enum Task {
 }
 
 impl Draft {
-    fn schedule(&mut self, task: &Task) -> Option<&mut Schedule> {
+    fn schedule(&self, task: &Task) -> Option<Schedule> {
         match task {
-            Task::Alarm(name) => self.record.alarms.get_mut(name),
-            Task::Report(number) => self.record.outbox.parked.get_mut(number).map(|sent| &mut sent.retry),
-            Task::Result(id) => self.record.pending.get_mut(id).map(Pending::schedule_mut),
+            Task::Alarm(name) => self.record.alarms.get(name).copied(),
+            Task::Report(number) => self.record.outbox.parked.get(number).map(|sent| sent.retry),
+            Task::Result(id) => self.record.pending.get(id).map(|it| it.handling().unwrap_or(it.retry)),
         }
+    }
+
+    /// Returns the task's new schedule.
+    fn postpone(&mut self, task: &Task, wall_ms: u64) -> Option<Schedule> {
+        let record = self.record.change();
+        let schedule = match task {
+            Task::Alarm(name) => record.alarms.get_mut(name)?,
+            Task::Report(number) => &mut record.outbox.parked.get_mut(number)?.retry,
+            Task::Result(id) => record.pending.get_mut(id)?.schedule_mut(),
+        };
+        schedule.postpone(wall_ms);
+        Some(*schedule)
     }
 
     /// Marks the parked messages as reported that their sender's code cannot be given: it has failed too often, or the
@@ -61,7 +73,7 @@ impl Draft {
     fn skip_reports(&mut self) {
         let is_deleted = self.record.state.is_none();
         reached!(Reports, if self.record.outbox.parked.values().any(|sent| sent.retry.attempts >= REPORTS));
-        let parked = self.record.outbox.parked.values_mut();
+        let parked = self.record.upkeep().outbox.parked.values_mut();
         parked.for_each(|sent| sent.is_reported |= is_deleted || sent.retry.attempts >= REPORTS);
     }
 
@@ -82,8 +94,7 @@ impl Draft {
                 if pending.retry.attempts == 0 {
                     pending.retry.postpone(step.now.wall_ms);
                 }
-                self.changes += 1;
-                self.record.pending.insert(id, pending);
+                self.record.change().pending.insert(id, pending);
             }
         }
     }
@@ -158,11 +169,11 @@ impl Child {
     /// Rule 50: a stand-in may be cut off from a live host. It gives that host a head start, and then lets its callback
     /// finish. The two would otherwise keep discarding each other's results.
     fn defers(&mut self, step: &Step<'_>) -> bool {
-        let Some(draft) = self.draft.as_mut().filter(|draft| step.stands_in && draft.changes == 0) else {
+        let Some(draft) = self.draft.as_mut().filter(|draft| step.stands_in && draft.record.changes() == 0) else {
             return false;
         };
         let is_past = |at_ms: &u64| *at_ms <= step.now.wall_ms;
-        let first = draft.first_due(step).flatten().and_then(|task| draft.schedule(&task).copied());
+        let first = draft.first_due(step).flatten().and_then(|task| draft.schedule(&task));
         let tried = draft.record.alarms.values().chain(&first).filter_map(|it| it.tried_at_ms());
         let tried = tried.chain(draft.record.spilled.as_ref().and_then(|spilled| spilled.tried_ms)).filter(is_past);
         let ends = tried.map(|at_ms| at_ms.saturating_add(millis(step.kind().turn_timeout)));
@@ -185,27 +196,28 @@ impl Child {
             if !draft.has_trimmed() {
                 return Some(Wake::Cleaning);
             }
-            draft.record.rows.clean_at_ms = Some(step.expiry_ms());
+            draft.record.change().rows.clean_at_ms = Some(step.expiry_ms());
         }
         self.slice_used = Duration::ZERO;
         if let Some(task) = due.clone().flatten().filter(|task| draft.is_new_result(task)) {
-            let schedule = draft.schedule(&task).copied();
+            let schedule = draft.schedule(&task);
             return match self.running {
                 Some(_) => Some(Wake::Claimed(task, schedule, 0)),
                 None => self.fire(task, schedule, step),
             };
         }
-        draft.changes += 1;
-        let Some(Some(task)) = due else { return Some(Wake::Ending(draft.changes)) };
-        draft.schedule(&task)?.postpone(wall_ms);
-        let schedule = draft.schedule(&task).copied();
-        Some(Wake::Claimed(task, schedule, draft.changes))
+        let Some(Some(task)) = due else {
+            draft.record.touch();
+            return Some(Wake::Ending(draft.record.changes()));
+        };
+        let schedule = draft.postpone(&task, wall_ms)?;
+        Some(Wake::Claimed(task, Some(schedule), draft.record.changes()))
     }
 
     /// Runs the callback of a task, unless a call has cancelled or replaced the task since `claim` rescheduled it.
     fn fire(&mut self, task: Task, claimed: Option<Schedule>, step: &mut Step<'_>) -> Option<Wake> {
         let draft = self.draft.as_mut()?;
-        if draft.schedule(&task).copied() != claimed {
+        if draft.schedule(&task) != claimed {
             return None;
         }
         let work = match &task {
@@ -234,7 +246,7 @@ impl Child {
         let claimant = if matches!(task, Task::Alarm(_)) { Claimant::Inside } else { Claimant::Relief };
         // Rule 56: a result leaves the record in the write that has its handler's effects.
         let handled = if let Task::Result(id) = &task { draft.take_result(*id) } else { None };
-        let turn = turn.and_then(|turn| match draft.check_room(&turn, None, claimant, step) {
+        let turn = turn.and_then(|turn| match draft.make_room(&turn, None, claimant, step) {
             Ok(()) => Ok(turn),
             Err(TooLarge::Turn(text)) => Err(text),
             Err(TooLarge::Record(refusal)) => Err(refusal.text),
@@ -261,8 +273,8 @@ impl Child {
             self.slice_used < SLICE && step.is_hosted && draft.may_run(step) && !draft.record.pending.is_empty();
         let next = goes_on.then(|| draft.first_due(step)?).flatten().filter(|task| draft.is_new_result(task));
         self.wake = Some(match next {
-            Some(task) => Wake::Claimed(task.clone(), draft.schedule(&task).copied(), 0),
-            None => Wake::Ending(draft.changes),
+            Some(task) => Wake::Claimed(task.clone(), draft.schedule(&task), 0),
+            None => Wake::Ending(draft.record.changes()),
         });
     }
 }
