@@ -1,5 +1,6 @@
 //! Records and rows in PostgreSQL tables.
 
+mod batch;
 mod bloat;
 mod cancel;
 mod connect;
