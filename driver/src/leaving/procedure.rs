@@ -175,7 +175,7 @@ impl Leave<'_> {
     }
 
     fn resume_timeout(&mut self) {
-        self.began = self.began + self.paused_at.take().map_or(Duration::ZERO, |at| self.clock.now().since(at));
+        self.began += self.paused_at.take().map_or(Duration::ZERO, |at| self.clock.now().since(at));
     }
 
     /// Reports the node as leaving. Returns whether a load balancer polls its readiness.
@@ -191,7 +191,7 @@ impl Leave<'_> {
         if self.report_leaving() && !std::mem::replace(&mut self.has_delayed, true) {
             let delay = self.options.delay;
             self.clock.sleep(delay).await;
-            self.began = self.began + delay;
+            self.began += delay;
         }
     }
 }

@@ -7,24 +7,15 @@ use std::io::stdin;
 use std::time::Duration;
 
 /// The score of one game.
-#[derive(Default)]
+#[derive(Default, serde::Serialize, serde::Deserialize)]
 struct Game(u32);
 
-#[process_hub::child(kind = "game")]
+#[process_hub::child(kind = "game", handover)]
 impl Game {
     #[call]
     fn add(&mut self, points: u32) -> u32 {
         self.0 += points;
         self.0
-    }
-
-    async fn prepare_handover(&mut self, _: &mut Context<Self>) -> Result<Option<State>, ChildError> {
-        State::of(&self.0).map(Some)
-    }
-
-    async fn accept_handover(&mut self, state: State, _: &mut Context<Self>) -> Result<(), ChildError> {
-        self.0 = state.read()?;
-        Ok(())
     }
 }
 

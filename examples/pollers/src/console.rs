@@ -1,0 +1,31 @@
+//! Commands on standard input: `dev0` shows a poller, and `dev0 n2` moves the poller to that node.
+
+use std::time::Duration;
+
+use pollers::BoxError;
+use pollers::poller::{Poller, PollerCalls, Totals};
+use process_hub::{Hub, NodeHandle};
+
+/// Reading standard input blocks, so the console gets a thread.
+pub fn spawn(node: NodeHandle, hub: Hub) {
+    let runtime = tokio::runtime::Handle::current();
+    std::thread::spawn(move || {
+        if runtime.block_on(node.ready()).is_ok() {
+            println!("ready");
+        }
+        for line in std::io::stdin().lines().map_while(Result::ok) {
+            println!("{}", runtime.block_on(run(&hub, &line)).unwrap_or_else(|error| format!("error: {error}")));
+        }
+    });
+}
+
+async fn run(hub: &Hub, line: &str) -> Result<String, BoxError> {
+    let mut words = line.split_whitespace();
+    let poller = hub.child_ref::<Poller>(words.next().ok_or("type `dev0`, or `dev0 n2`")?)?;
+    if let Some(node) = words.next() {
+        hub.operator().migrate(poller.id(), &node.parse()?, Duration::from_secs(30)).await?;
+    }
+    let Totals { last, count, .. } = poller.totals().await?;
+    let node = poller.pid().map_or("?".to_owned(), |pid| pid.node.to_string());
+    Ok(format!("{count} of {last} readings, on {node}"))
+}
