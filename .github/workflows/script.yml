@@ -44,4 +44,5 @@ jobs:
             target/ci/*.log
             target/ci/deploy/logs
             target/ci/mutants.out
+            target/ci/durable/mutants.out
             target/tmp

@@ -19,7 +19,7 @@ pub use crate::store::inbox::{First, InboxChange, InboxRead, InboxTable};
 pub use crate::store::index_table::IndexTable;
 pub use crate::store::memory::Tables;
 pub use crate::store::row_table::RowTable;
-use crate::store::{AnyStore, Key, StateStore, Version};
+use crate::store::{AnyStore, Key, StateStore, Version, Write};
 use crate::tasks::{DurableLayer, Setup};
 use crate::wire::{Answer, CallKey, Request};
 
@@ -234,6 +234,12 @@ pub fn unanswered(hub: &Hub) -> Option<usize> {
 #[must_use]
 pub fn awake(hub: &Hub) -> usize {
     DurableLayer::of(Layer::of(hub)).map_or(0, |node| node.gauges().map(|gauges| gauges.awake).sum())
+}
+
+/// A write that leaves no record, for the tests of the harness's checks.
+#[must_use]
+pub fn removal(key: Key, version: Version) -> Write {
+    Write { key, expected: None, version, row: None }
 }
 
 /// The key of a child's record.

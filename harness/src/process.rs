@@ -86,6 +86,7 @@ pub(crate) struct State {
 }
 
 /// A weak reference to a `Process`, which `World` can hold without creating a reference cycle.
+#[cfg_attr(test, derive(Default))]
 pub(crate) struct WeakProcess(Weak<State>);
 
 impl WeakProcess {

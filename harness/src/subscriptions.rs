@@ -213,3 +213,24 @@ impl Observer for Watcher {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_subscriber_must_get_the_stored_events_in_order() {
+        for (numbers, is_right) in [(&[1, 2][..], true), (&[2], false), (&[1, 1], false), (&[1, 2, 3], false)] {
+            let (id, event) = (ChildId::new("a").unwrap(), Bytes::new());
+            let (source, (machine, process, since, epoch, seen, is_waiting)) =
+                ((Some("kind".to_owned()), id.clone()), Default::default());
+            let subscribers = vec![Subscriber { source, machine, process, since, epoch, seen, is_waiting }];
+            let mut oracle = Oracle { subscribers, ..Oracle::default() };
+            (0..2).for_each(|_| oracle.stored(Duration::ZERO, "kind", &id, 1, &event));
+            let verdict = numbers
+                .iter()
+                .try_for_each(|&number| oracle.polled(0, Seen::Event(Position { epoch: 1, number }, &event)));
+            assert_eq!(verdict.err().map(|(promise, _)| promise), (!is_right).then_some(Promise::EventsOrGap));
+        }
+    }
+}

@@ -46,7 +46,7 @@ pub(crate) struct Config {
     pub(crate) profile: Profile,
     pub(crate) sizes: Sizes,
     pub(crate) is_observed: bool,
-    /// Whether to leave the rules unchecked although invariants are on: in a benchmark, or in the test of an oracle.
+    /// Whether to leave the rules unchecked although invariants are on, as in a benchmark.
     pub(crate) skips_audit: bool,
 }
 

@@ -1,6 +1,7 @@
 //! Tests the `Host` state machine one input at a time. Simulations in `transport-madsim` test the protocol's rules
 //! under faults.
 
+pub(super) mod breaches;
 mod erasing;
 mod existing;
 mod moves;
@@ -28,11 +29,11 @@ struct Bench {
     ticks: Vec<Time>,
 }
 
-fn address(id: &str) -> Address {
+pub(super) fn address(id: &str) -> Address {
     Address::new(0, ChildId::new(id).unwrap())
 }
 
-fn send(to: &str, bytes: usize) -> Order {
+pub(super) fn send(to: &str, bytes: usize) -> Order {
     Order::Send { kind: "k".into(), id: address(to).id, message: vec![0; bytes].into() }
 }
 
@@ -48,30 +49,34 @@ fn down() -> StoreError {
     StoreError::new(StoreTrouble::Unreachable, "for the test")
 }
 
+pub(super) fn config() -> Config {
+    let kind = KindConfig {
+        name: "k",
+        space: "h/k".into(),
+        idle: Duration::from_secs(2),
+        turn_timeout: Duration::from_secs(30),
+        keep_keys: Duration::from_secs(60),
+        keep_events: Duration::ZERO,
+        uses_rows: false,
+        index_version: 0,
+        attempts: Some(2),
+        handles_rejections: false,
+        activities: Vec::new(),
+    };
+    let profile = Profile { batches: 1, ..Profile::default() };
+    Config {
+        kinds: vec![kind],
+        budget: Budget::default(),
+        profile,
+        sizes: Sizes { stripes: 1, ..Sizes::REAL },
+        is_observed: false,
+        skips_audit: false,
+    }
+}
+
 impl Bench {
     fn new(change: impl FnOnce(&mut Config)) -> Self {
-        let kind = KindConfig {
-            name: "k",
-            space: "h/k".into(),
-            idle: Duration::from_secs(2),
-            turn_timeout: Duration::from_secs(30),
-            keep_keys: Duration::from_secs(60),
-            keep_events: Duration::ZERO,
-            uses_rows: false,
-            index_version: 0,
-            attempts: Some(2),
-            handles_rejections: false,
-            activities: Vec::new(),
-        };
-        let profile = Profile { batches: 1, ..Profile::default() };
-        let mut config = Config {
-            kinds: vec![kind],
-            budget: Budget::default(),
-            profile,
-            sizes: Sizes { stripes: 1, ..Sizes::REAL },
-            is_observed: false,
-            skips_audit: false,
-        };
+        let mut config = config();
         change(&mut config);
         let host = Host::new(config, [0; 32]);
         let mut bench = Self { host, now: Now::EARLIEST, effects: Vec::new(), ticks: Vec::new() };

@@ -9,6 +9,8 @@ mod outage;
 mod paths;
 mod store;
 mod story;
+#[cfg(test)]
+mod tests;
 mod unnoticed;
 
 use std::sync::Arc;

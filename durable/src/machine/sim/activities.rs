@@ -89,7 +89,7 @@ impl World {
         self.offer(boot, address, offer);
     }
 
-    /// Repeats an offer as `driver::activities` does, but with pauses that grow, which saves events.
+    /// Repeats an offer as `tasks::activities` does, but with pauses that grow, which saves events.
     pub(super) fn offer_answered(&mut self, boot: Boot, address: Address, offer: Offer, answer: &Answer) {
         if matches!(answer, Answer::Refused { refusal, .. } if !refusal.why.is_lasting()) && self.now < offer.until {
             let pause = (self.now + HOUR - offer.until) / 2;

@@ -6,7 +6,7 @@ use crate::machine::{Input, Runners};
 use crate::requests::ActivityError;
 
 impl World {
-    /// Shows a node the members, as `driver::leaving` does.
+    /// Shows a node the members, as `tasks::leaving` does.
     pub(super) fn show_runners(&mut self, boot: Boot) {
         let Some(node) = self.nodes.get(&boot).filter(|_| self.setting.has_requests) else { return };
         let cut_off = self.weather.cut_off.filter(|(_, until)| self.now < *until).map(|(node, _)| node);

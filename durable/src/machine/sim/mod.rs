@@ -19,6 +19,7 @@
 //! | `strangers` | the oracle for a message beside silent receivers |
 //! | `memory` | the oracle for memory |
 //! | `lull` | the oracles for punctual work and for leaks, whenever the nodes have nothing to do |
+//! | `breaches` | shows each oracle failing |
 //! | `limits` | counts the steps that meet each limit |
 //!
 //! `SIM_SEEDS=A..B` chooses the seeds, and `SIM_TRACE=1` prints every input and effect.
@@ -32,6 +33,7 @@ macro_rules! check {
 
 mod activities;
 mod backup;
+mod breaches;
 mod callbacks;
 mod callers;
 mod hardships;
@@ -49,9 +51,9 @@ mod strangers;
 mod world;
 
 use std::ops::Range;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use self::world::World;
+use super::tests::breaches::complaint;
 
 // All times are milliseconds since the start of the run.
 const SECOND: u64 = 1_000;
@@ -62,10 +64,7 @@ const DAY: u64 = 24 * HOUR;
 /// Runs one seed, and returns the complaint of the first oracle that fails.
 fn run(seed: u64, has_requests: bool) -> Result<(), String> {
     let mut world = World::new(seed, has_requests);
-    catch_unwind(AssertUnwindSafe(|| world.live())).map_err(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-        format!("{} (at {} ms)", text.unwrap_or_default(), world.now)
-    })
+    complaint(|| world.live()).map_or(Ok(()), |text| Err(format!("{text} (at {} ms)", world.now)))
 }
 
 fn seeds() -> Option<Range<u64>> {

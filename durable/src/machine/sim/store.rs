@@ -129,7 +129,7 @@ impl World {
         }
     }
 
-    fn land(&mut self, address: &Address, write: &RowWrite) -> bool {
+    pub(super) fn land(&mut self, address: &Address, write: &RowWrite) -> bool {
         let key = &write.head.key;
         check!("rows", write.is_plain() || self.setting.has_rows, "a node writes rows to a store without them");
         if self.store.version(key) != write.head.expected {

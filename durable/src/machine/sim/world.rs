@@ -229,7 +229,7 @@ impl World {
         }
     }
 
-    /// Reads the control record, writes it if that is due, and obeys it, as `driver::control` does.
+    /// Reads the control record, writes it if that is due, and obeys it, as `tasks::control` does.
     fn probe(&mut self, boot: Boot) {
         let (now, mark) = (self.clock(boot), if self.setting.is_held_back { Mark::Plain } else { Mark::Six });
         let controller = &mut self.nodes.get_mut(&boot).unwrap().controller;

@@ -12,6 +12,8 @@ macro_rules! rule {
 }
 
 mod items;
+#[cfg(test)]
+mod tests;
 mod writes;
 
 use std::collections::{BTreeMap, BTreeSet};
