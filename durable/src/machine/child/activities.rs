@@ -91,7 +91,7 @@ impl Step<'_> {
     }
 
     /// Rule 76: a node that ends with queued activities makes them due by this time, for the next host's first scan.
-    fn last_look_ms(&self) -> Option<u64> {
+    pub(super) fn last_look_ms(&self) -> Option<u64> {
         self.shared.runners.is_ending.then_some(self.now.wall_ms + LAST_LOOK_MS)
     }
 
@@ -202,7 +202,7 @@ impl Claims {
                 continue;
             }
             let policy = pending.advance(step);
-            has_changed |= is_due || pending.has_ended();
+            has_changed |= is_due && !pending.awaits_next_host(step) || pending.has_ended();
             *running.entry(pending.name.clone()).or_insert(0) +=
                 usize::from(matches!(pending.stage, Stage::Running(_)));
             ready.extend(policy.map(|policy| (request, pending, policy)));
@@ -221,7 +221,9 @@ impl Claims {
                     (*running, has_changed) = (*running + 1, true);
                 }
                 None => {
-                    pending.queue(wall_ms);
+                    if !pending.awaits_next_host(step) {
+                        pending.queue(wall_ms);
+                    }
                     if let Some(at_ms) = step.last_look_ms().filter(|at_ms| *at_ms < pending.retry.at_ms) {
                         (pending.retry.at_ms, has_changed) = (at_ms, true);
                     }
@@ -316,6 +318,11 @@ impl Pending {
         let me = step.shared.runners.me.filter(|_| step.shared.settings.mark >= Mark::Six);
         self.runner = me.map(|id| self.runner_from(id, step));
         attempt
+    }
+
+    /// Rule 76: a node that ends leaves a queued activity due, and does not write a later time again and again.
+    pub(super) fn awaits_next_host(&self, step: &Step<'_>) -> bool {
+        step.shared.runners.is_ending && self.stage == Stage::Queued && self.retry.at_ms <= step.now.wall_ms
     }
 
     /// Waits for a permit. A crash loses the place in the queue, so the child also looks again before its time is up.

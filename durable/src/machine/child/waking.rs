@@ -192,6 +192,14 @@ impl Child {
         draft.time_asks_out(step);
         self.deliveries.look_again();
         let due = draft.first_due(step);
+        if let Some(look_ms) = step.last_look_ms().filter(|_| due.is_none())
+            && draft.record.pending.values().any(|pending| pending.awaits_next_host(step))
+        {
+            reached!(NextHost);
+            // The record stays due. The child looks again for other work, and since the leave may be refused.
+            self.deferred_ms = draft.record.alarms.values().map(|alarm| alarm.at_ms).fold(look_ms, u64::min);
+            return None;
+        }
         if due == Some(None) {
             if !draft.has_trimmed() {
                 return Some(Wake::Cleaning);

@@ -20,7 +20,7 @@ limits! {
     Backlogs BatchBytes BatchLength Budget Cache Callers Calls Deliveries DueTimers Explained Loading Pace Reports
     RoomForCall RoomForError RoomForMessage RoomToLoad Senders Silent StoreBatch Timers TrimmedPage Turn Unwritten
     FullQueues Held LongLane Rejections Rest Spilled Unspilled Window;
-    PermitQueue RoomForAttempts RoomForOutput RoomForReply
+    NextHost PermitQueue RoomForAttempts RoomForOutput RoomForReply
 }
 
 thread_local! {

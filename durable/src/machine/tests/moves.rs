@@ -52,3 +52,31 @@ fn a_shard_that_ends_leaves_its_senders_due() {
         assert!(bench.host.is_settled(0, 0..=255));
     }
 }
+
+#[test]
+fn an_ending_node_writes_a_queued_child_once_and_resumes_if_it_stays() {
+    let mut bench = Bench::new(|config| config.kinds[0].activities.push(Policy::for_test("pay", 30, 1, 1)));
+    let stopping = Runners { stopping: [0].into(), ..Runners::default() };
+    bench.enable_rows();
+    bench.input(Input::Runners(stopping.clone()));
+    bench.wake("a");
+    bench.call(1, "a", "x");
+    bench.ran("a", 1, vec![breaches::pay()]);
+    assert_eq!(bench.last_write().row.unwrap().due_ms, Some(5_050));
+    bench.written(&["a"], &Written::Done);
+
+    bench.input(Input::Runners(Runners { is_ending: true, ..stopping }));
+    assert_eq!(bench.last_write().row.unwrap().due_ms, Some(1_050));
+    bench.written(&["a"], &Written::Done);
+    bench.take();
+    for _ in 0..5 {
+        bench.wait(1_000);
+        assert_eq!(bench.take(), ["load a"]);
+        bench.loaded(&["a"], &Loaded::Unchanged);
+    }
+
+    bench.input(Input::Runners(Runners::default()));
+    bench.wait(1_000);
+    bench.written(&["a"], &Written::Done);
+    assert_eq!(bench.take(), ["write a", "attempt a"]);
+}

@@ -83,6 +83,10 @@ const BREACHES: &[(u8, Breach)] = &[
             .write_with(|write| write.index = Some(Index::new(1).into()))
     }),
     (76, |it| it.node(|node| node.runners.stopping = [0].into()).attempt(launch())),
+    (76, |it| {
+        it.node(|node| node.runners.is_ending = true).activity(|it| it.stage = Stage::Queued).load();
+        it.activity(|it| it.retry.at_ms += 1).write();
+    }),
     (77, |it| it.fail(ActivityError::unavailable("")).activity(|it| it.wait_until(LATER)).write()),
     (78, |it| it.activity(|it| (it.stage, it.abandoned_ms) = (Stage::Waiting, LATER)).write()),
     (79, |it| it.activity(|it| it.abandoned_ms = LATER).load().activity(|it| it.abandoned_ms = 0).write()),

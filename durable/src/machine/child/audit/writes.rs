@@ -56,6 +56,8 @@ pub(super) struct Changes {
     noticed: BTreeSet<(RequestId, u32)>,
     /// Whether the node has been below the mark of protocol 6 at some step.
     lacks_mark: bool,
+    /// Whether the node has not been ending at some step.
+    has_stayed: bool,
     clocks: Option<Clocks>,
 }
 
@@ -141,6 +143,7 @@ impl Changes {
         clocks.expired_ms = clocks.expired_ms.max(expired_ms);
         clocks.shortened_ms = clocks.shortened_ms.min(step.key_expiry_ms());
         self.lacks_mark |= step.shared.settings.mark < Mark::Six;
+        self.has_stayed |= !step.shared.runners.is_ending;
         self.alive.retain(|runner| step.shared.runners.alive.contains(runner));
     }
 
@@ -393,6 +396,8 @@ impl Comparison<'_> {
         }
         let is_retried = self.changes.retried.contains(&id);
         if old.stage == new.stage {
+            let is_put_off = new.stage == Stage::Queued && new.retry.at_ms > old.retry.at_ms.max(latest_ms);
+            rule!(76, self.changes.has_stayed || policy.is_none() || !is_put_off, "an ending node puts off {old:?}");
             let keeps_deadline = !matches!(new.stage, Stage::Running(_)) || new.retry.at_ms >= old.retry.at_ms;
             return rule!(101, !is_retried || keeps_deadline, "an operator has shortened the attempt {old:?}");
         }
