@@ -21,7 +21,7 @@ const STOPPING: Duration = Duration::from_secs(50);
 const CHECK_EVERY: Duration = Duration::from_millis(200);
 /// After this long, every node that reaches the store has read the control record, and every attempt to deliver a message
 /// has ended.
-const SETTLING: Duration = Duration::from_secs(6);
+pub(crate) const SETTLING: Duration = Duration::from_secs(6);
 
 /// The result of [`Durables::begin_maintenance`].
 #[derive(Clone, Debug)]

@@ -11,6 +11,8 @@
 //!
 //! [`Durables::begin_maintenance`](crate::Durables::begin_maintenance) pauses the hub.
 
+#[doc(hidden)]
+pub mod commands;
 mod export;
 mod import;
 mod inbox;
@@ -33,6 +35,8 @@ pub use self::export::{RecordPage, VersionPage};
 pub use self::inbox::INBOX;
 pub use self::kinds::retire;
 pub use self::maintenance::Pause;
+#[cfg(test)]
+pub(crate) use self::maintenance::SETTLING;
 #[doc(hidden)]
 pub use self::restoring::{OperatorSettings, PendingWork};
 pub use self::snapshot::Snapshot;

@@ -1,28 +1,23 @@
-//! The caller's side of a request: gives it a key, and repeats it under that key until it has an outcome.
+//! The caller's side of a request: builds the request, and carries out the attempts that [`Repeat`] decides.
 
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use bytes::Bytes;
+use driver::Runtime;
+use driver::core::Time;
 use driver::core::hashing::stable_hash;
-use driver::{CallError, CallRefusal, Runtime};
 use smol_str::SmolStr;
 
 use crate::error::{DurableError, ErrorKind};
+pub(super) use crate::machine::repeat::TIMEOUT;
+use crate::machine::repeat::{Caller, Next, Numbers, Repeat, receipt};
 use crate::machine::{Address, Delivery, Maintenance};
-use crate::record::{Origin, Outcome, RequestId, Scheduled, millis};
+use crate::record::{Origin, Outcome, RequestId, Scheduled};
 use crate::simulation::{Asked, CallName, Ended};
 use crate::tasks::{DurableLayer, Payload, lock};
-use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Refusal, Request, Stop, Why};
-
-/// For how long a request is repeated by default.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(15);
-pub(crate) const LONGEST_ATTEMPT: Duration = Duration::from_secs(5);
-const FIRST_PAUSE: Duration = Duration::from_millis(10);
-const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-const MAINTENANCE_PAUSE: Duration = Duration::from_millis(200);
+use crate::wire::{Answer, CallKey, MAX_KEY, Op, Receipt, Request};
 
 /// A request that has not yet been given the key that identifies its repeats.
 #[cfg_attr(not(feature = "json"), allow(dead_code, reason = "only the admin API deletes under a key"))]
@@ -49,22 +44,6 @@ impl Extras {
     pub(super) const BRIEF: Self = Self { principal: None, must_exist: false, is_brief: true };
 }
 
-/// Numbers this node's calls to one stripe, and tracks which of them still await an answer.
-#[derive(Debug)]
-#[repr(align(128))]
-pub(crate) struct Numbers {
-    caller: u128,
-    next: u64,
-    /// A set for each child, so that the many calls to one child compare only numbers. No set is empty.
-    awaited: BTreeMap<Address, BTreeSet<u64>>,
-}
-
-impl Numbers {
-    pub(crate) fn new(caller: u128) -> Self {
-        Self { caller, next: 0, awaited: BTreeMap::new() }
-    }
-}
-
 /// A guard that marks a call's number as awaited until it is dropped.
 struct Awaited<'a> {
     table: &'a Mutex<Numbers>,
@@ -75,25 +54,14 @@ struct Awaited<'a> {
 impl<'a> Awaited<'a> {
     fn new(node: &'a DurableLayer, address: &'a Address) -> (Self, CallKey) {
         let table = &node.state.numbers[node.state.config.stripe(address.shard)];
-        let mut numbers = lock(table);
-        let number = numbers.next;
-        numbers.next += 1;
-        let awaited = numbers.awaited.entry(address.clone()).or_default();
-        let floor = awaited.first().copied().unwrap_or(number);
-        awaited.insert(number);
-        (Self { table, address, number }, CallKey::Numbered { caller: numbers.caller, number, floor, is_send: false })
+        let (number, key) = lock(table).begin(address);
+        (Self { table, address, number }, key)
     }
 }
 
 impl Drop for Awaited<'_> {
     fn drop(&mut self) {
-        let mut numbers = lock(self.table);
-        if let Entry::Occupied(mut awaited) = numbers.awaited.entry(self.address.clone()) {
-            awaited.get_mut().remove(&self.number);
-            if awaited.get().is_empty() {
-                awaited.remove();
-            }
-        }
+        lock(self.table).end(self.address, self.number);
     }
 }
 
@@ -169,19 +137,7 @@ impl DurableLayer {
     /// Delivers messages from one durable child to another.
     pub(crate) async fn deliver(&self, delivery: &Delivery) -> Receipt {
         let answer = async { self.repeat(self.kind(&delivery.to.kind)?, &delivery.request(), TIMEOUT).await };
-        let stopped = |stop, text| Receipt { applied: 0, stop: Some((stop, text)), reply: None };
-        match answer.await {
-            Ok(Answer::Delivered(receipt)) => receipt,
-            // A host of protocol 4 has handled only the first message. If it has a later one from this sender already,
-            // it refuses this one as abandoned.
-            Ok(Answer::Done(Outcome::Failed(text))) => stopped(Stop::Failed, text),
-            Ok(_) => Receipt { applied: 1, stop: None, reply: None },
-            Err(error) => {
-                use ErrorKind::{Full, Invalid, Newer, UnknownKind, Unreadable};
-                let is_refusal = matches!(error.kind(), Full | Invalid | Newer | UnknownKind | Unreadable);
-                stopped(if is_refusal { Stop::Refused } else { Stop::Unanswered }, error.to_string())
-            }
-        }
+        receipt(answer.await)
     }
 
     /// Sends a request until it has an answer other than a refusal.
@@ -191,59 +147,24 @@ impl DurableLayer {
         request: &Request,
         timeout: Duration,
     ) -> Result<Answer, DurableError> {
-        let (op, is_send) = (&request.op, request.batch.is_some());
-        let is_named = matches!(op.key(), Some(CallKey::Named(_)));
-        let keep_keys = if is_named {
-            self.state.condition.keep_keys(&self.state.config, kind)
-        } else {
-            self.state.config.kinds[kind].keep_keys
-        };
-        let deadline = self.layer.now() + timeout.min(keep_keys / 2);
-        let (mut pause, mut perhaps, mut cause) = (FIRST_PAUSE, false, None::<DurableError>);
-        let mut longest = LONGEST_ATTEMPT;
+        let mut repeat = Repeat::new(self, kind, request, timeout);
         loop {
-            if let Some(error) = self.state.condition.other_store() {
-                return Err(error.perhaps(perhaps));
-            }
-            // A delivery ends at once, so that it cannot reach its receiver after a restore.
-            if let Some(reason) = self.state.condition.maintenance() {
-                if is_send || self.layer.now() + MAINTENANCE_PAUSE >= deadline {
-                    return Err(reason.error().perhaps(perhaps));
+            let window = match repeat.next(self) {
+                Next::Attempt(window) => window,
+                Next::Fail(error) => return Err(error),
+                Next::Wait(span) => {
+                    self.sleep(span).await;
+                    continue;
                 }
-                cause = Some(reason.error());
-                self.sleep(MAINTENANCE_PAUSE).await;
-                continue;
-            }
-            let left = deadline.since(self.layer.now());
-            let (limit, as_ms) = (left.min(longest), |span| u32::try_from(millis(span)).unwrap_or(u32::MAX));
-            let (wait_ms, spare_ms) = (as_ms(limit - (limit / 10).min(LONGEST_PAUSE)), as_ms(left - limit));
-            let route = self.route(kind, &request.id);
-            let (error, is_final) = match route.call(Request { wait_ms, spare_ms, ..request.clone() }, limit).await {
-                Ok(answer @ (Answer::Done(_) | Answer::Delivered(_))) => return Ok(answer),
-                Ok(answer @ Answer::Refused { refusal: Refusal { why: Why::Abandoned, .. }, .. }) if is_send => {
-                    return Ok(answer);
-                }
-                Ok(Answer::Refused { refusal, perhaps }) => refused(refusal, perhaps),
-                Err(error) => unanswered(&error),
             };
-            perhaps |= error.may_have_taken_effect() && op.key().is_some();
-            if is_final || is_send && error.kind() == ErrorKind::Overloaded && self.state.host.has_many_senders() {
-                return Err(error.perhaps(perhaps));
+            let route = self.route(kind, &request.id);
+            let pause = match repeat.answered(self, route.call(window.stamp(request), window.limit).await) {
+                ControlFlow::Break(outcome) => return outcome,
+                ControlFlow::Continue(pause) => pause,
+            };
+            if Box::pin(self.layer.within(pause, route.changed())).await.is_some() {
+                repeat.rerouted();
             }
-            // Prefer an earlier error to a timeout: attempts near the deadline are short, and their timeouts must not
-            // hide the real cause.
-            let error = cause.take().filter(|_| error.kind() == ErrorKind::Timeout).unwrap_or(error);
-            if self.layer.now() + pause >= deadline {
-                return Err(self.explain(error).perhaps(perhaps));
-            }
-            // A query's result is not stored, so a slow query must finish within one attempt. Allow more time for the
-            // next.
-            if op.key().is_none() {
-                longest += LONGEST_ATTEMPT;
-            }
-            cause = Some(error);
-            let is_rerouted = Box::pin(self.layer.within(pause, route.changed())).await.is_some();
-            pause = if is_rerouted { FIRST_PAUSE } else { (pause * 2).min(LONGEST_PAUSE) };
         }
     }
 
@@ -274,13 +195,33 @@ impl DurableLayer {
         };
         error.about(self.state.names[address.kind], address.id.as_str())
     }
+}
 
-    /// Replaces a timeout with this node's store failure or the hub's maintenance. That is the likely cause, since
-    /// no node may be hosting shards.
-    fn explain(&self, error: DurableError) -> DurableError {
+impl Caller for DurableLayer {
+    fn time(&self) -> Time {
+        self.layer.now()
+    }
+
+    fn key_retention(&self, kind: usize, is_named: bool) -> Duration {
+        let config = &self.state.config;
+        if is_named { self.state.condition.keep_keys(config, kind) } else { config.kinds[kind].keep_keys }
+    }
+
+    fn maintenance_reason(&self) -> Option<Maintenance> {
+        self.state.condition.maintenance()
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.state.host.has_many_senders()
+    }
+
+    fn store_mismatch(&self) -> Option<DurableError> {
+        self.state.condition.other_store()
+    }
+
+    fn outage(&self) -> Option<DurableError> {
         let health = self.state.condition.health();
-        let cause = health.failure().cloned().map(DurableError::from).or(health.maintenance.map(Maintenance::error));
-        cause.filter(|_| error.kind() == ErrorKind::Timeout).unwrap_or(error)
+        health.failure().cloned().map(DurableError::from).or(health.maintenance.map(Maintenance::error))
     }
 }
 
@@ -291,44 +232,6 @@ fn reply(outcome: Outcome) -> Result<Bytes, DurableError> {
             Err(DurableError::new(ErrorKind::Failed, format!("it has failed, and is unchanged: {text}")))
         }
     }
-}
-
-/// The error for a shard's refusal, and whether a repeat is pointless.
-fn refused(Refusal { why, text }: Refusal, perhaps: bool) -> (DurableError, bool) {
-    let kind = match why {
-        Why::Moved | Why::Expired | Why::Other | Why::Abandoned => ErrorKind::Timeout,
-        Why::Overloaded => ErrorKind::Overloaded,
-        Why::Store => ErrorKind::Store,
-        Why::BadMessage => ErrorKind::Invalid,
-        Why::Unreadable => ErrorKind::Unreadable,
-        Why::Newer => ErrorKind::Newer,
-        Why::Full => ErrorKind::Full,
-        Why::KeyReused => ErrorKind::KeyReused,
-        Why::NotFound => ErrorKind::NotFound,
-    };
-    (DurableError::new(kind, text).perhaps(perhaps), why.is_lasting())
-}
-
-/// The error for an attempt that no shard has answered, and whether a repeat is pointless.
-fn unanswered(error: &CallError) -> (DurableError, bool) {
-    let (kind, text, is_final) = match error {
-        CallError::Closed(_) | CallError::Refused(CallRefusal::UnknownHub(_)) => {
-            (ErrorKind::Closed, "this node has left the hub: ask another node".to_owned(), true)
-        }
-        CallError::Refused(CallRefusal::Overloaded(_)) => (ErrorKind::Overloaded, error.to_string(), false),
-        CallError::Refused(CallRefusal::NotFound(shard)) => (
-            ErrorKind::Timeout,
-            format!("its shard `{shard}` is not declared yet: check that this node is ready"),
-            false,
-        ),
-        CallError::Refused(CallRefusal::Timeout(shard) | CallRefusal::Gone(shard)) => (
-            ErrorKind::Timeout,
-            format!("its shard has not answered in time: `process-hub explain {shard}` shows where it runs"),
-            false,
-        ),
-        _ => (ErrorKind::Timeout, error.to_string(), false),
-    };
-    (DurableError::new(kind, text).perhaps(error.may_have_been_handled()), is_final)
 }
 
 fn asked(op: &Op) -> Option<Asked> {

@@ -20,7 +20,6 @@ mod subscribing;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
-pub(crate) use calling::{LONGEST_ATTEMPT, Numbers};
 pub(crate) use catalog::{BATCH, read_head, require_own_store, unreadable};
 pub use catalog::{Durables, ExportPage, Imported};
 pub use child_ref::DurableRef;

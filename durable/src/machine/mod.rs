@@ -10,6 +10,7 @@
 //! | `throttle` | when the rate of an activity allows its next attempt |
 //! | `scanner` | when to look for due records |
 //! | `relay` | which messages of the inbox go to their children, and when to poll |
+//! | `repeat` | when a caller repeats a request, and which error ends the repeats |
 //! | `parking` | for how long a refused message is retried |
 //! | `control` | when to write the hub's control record, and which settings follow from it |
 //! | `health` | whether the node offers to host shards |
@@ -35,6 +36,7 @@ mod paging;
 mod parking;
 mod permits;
 pub(crate) mod relay;
+pub(crate) mod repeat;
 pub(crate) mod roster;
 mod scanner;
 #[cfg(test)]

@@ -11,7 +11,8 @@ use futures_util::future::{Either, select};
 use super::DurableLayer;
 use super::state::work::{Sort, WorkMeters};
 use crate::env::Env;
-use crate::error::{DurableError, ErrorKind};
+use crate::error::DurableError;
+use crate::machine::repeat::may_pass;
 use crate::machine::{Address, Input, Launch, Mark, Mishap, Note, Permit, Retried};
 use crate::record::{Outcome, millis};
 use crate::requests::{ActivityError, AnyActivity, Attempt};
@@ -111,15 +112,13 @@ async fn run_attempt(node: &DurableLayer, address: &Address, launch: &Launch) ->
 
 /// Repeats a result until the child has stored it. Returns whether the activity was still pending.
 async fn offer_result(node: &DurableLayer, address: &Address, attempted: Attempted) -> Result<bool, DurableError> {
-    use ErrorKind::{Maintenance, Overloaded, Store, Timeout};
     let request = Request::new(address.id.clone(), Op::Settle(Box::new(attempted)));
     let deadline = node.layer.now() + OFFER_FOR;
     loop {
         match node.repeat(address.kind, &request, ONE_OFFER).await {
             Ok(answer) => return Ok(matches!(answer, Answer::Done(Outcome::Reply(found)) if !found.is_empty())),
             Err(error) => {
-                let may_pass = matches!(error.kind(), Maintenance | Overloaded | Store | Timeout);
-                if !may_pass || node.layer.now() > deadline {
+                if !may_pass(&error) || node.layer.now() > deadline {
                     return Err(error);
                 }
             }
@@ -155,7 +154,7 @@ mod tests {
         assert_eq!(why_dropped(Ok(true), true), None);
         assert_eq!(why_dropped(Ok(false), false), None, "a repeated offer after a move");
         assert!(why_dropped(Ok(false), true).unwrap().contains("check at the other side"));
-        let closed = DurableError::new(ErrorKind::Closed, "this node has left");
+        let closed = DurableError::new(crate::ErrorKind::Closed, "this node has left");
         assert!(why_dropped(Err(closed), false).unwrap().contains("may be repeated"));
     }
 }

@@ -15,7 +15,7 @@ use super::shard::finish;
 use super::state::routes::SERVICE;
 use super::state::stand_ins::{FAILING, Surroundings};
 use super::{DurableLayer, State};
-use crate::handle::LONGEST_ATTEMPT;
+use crate::machine::repeat::LONGEST_ATTEMPT;
 use crate::machine::{Controller, Maintenance, Mark, STAND_IN_LEASE};
 use crate::store::StateStore;
 use crate::wire::{Answer, Request};

@@ -1,19 +1,21 @@
-//! [`Fault::Backup`](crate::Fault::Backup) and [`Fault::Move`](crate::Fault::Move): an operator who takes the steps of
-//! `process-hub durable backup` and `move`, and repeats a command that fails.
+//! [`Fault::Backup`](crate::Fault::Backup) and [`Fault::Move`](crate::Fault::Move): an operator who reads a snapshot or
+//! moves the store, and repeats a command that fails.
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::Mutex;
 use std::task::Poll;
 use std::time::Duration;
 
-use driver::{ChildError, ChildId, Runtime};
+use driver::{ChildError, ChildId};
 use process_hub_durable::DurableHub;
-use process_hub_durable::backup::{Archive, Maintenance};
-use process_hub_durable::simulation::{Tables, key, open_archive, receiver_of};
+use process_hub_durable::backup::commands;
+use process_hub_durable::simulation::{key, receiver_of};
 use process_hub_durable::store::Memory;
 use rand::RngExt;
 
 use super::moments::Contents;
+use super::operator::Operator;
 use crate::cluster::{Cluster, TIMEOUT};
 use crate::failure::Promise;
 use crate::log::Event;
@@ -24,8 +26,6 @@ use crate::world::{lock, stream};
 
 /// The pause before a command is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
-/// How often one move copies the children, if some change each time.
-const COPIES: usize = 3;
 
 impl Cluster {
     pub(crate) async fn back_up(&self, via: usize) {
@@ -45,18 +45,15 @@ impl Cluster {
     pub(crate) async fn move_store(&self, via: usize) {
         let world = &*self.world;
         (*lock(&world.longest_wait), *lock(&world.store_faults.moving)) = (None, Move::Begun);
-        let seed: u64 = stream(world.seed, "new store").random();
-        self.operate(
-            "move",
-            via,
-            || false,
-            async |node| {
-                let tables = move_children(node, seed).await?;
-                world.store.moved(world, tables);
-                *lock(&world.store_faults.moving) = Move::Finished;
-                Ok(())
-            },
-        )
+        // A repeated move finds the children that an earlier one has left in the new store.
+        let (store, seeds) = (Memory::default(), Mutex::new(stream(world.seed, "new store")));
+        let is_moot = || *lock(&world.store_faults.moving) == Move::Finished;
+        self.operate("move", via, is_moot, async |node| {
+            let seed = lock(&seeds).random();
+            let operator = Operator::new(node.process.clone(), node.hub.durables(), store.clone(), seed)?;
+            commands::move_store(&operator, &operator).await?;
+            Ok(())
+        })
         .await;
     }
 
@@ -128,53 +125,4 @@ async fn read_snapshot(node: &Running) -> Result<Contents, ChildError> {
         }
     }
     Ok(backup)
-}
-
-/// Returns the tables of the new store. Rule 81: the copy follows the mark.
-async fn move_children(node: &Running, seed: u64) -> Result<Tables, ChildError> {
-    let durables = node.hub.durables();
-    durables.finish_attempts().await?;
-    let (pause, source) = (durables.begin_maintenance(Maintenance::Moved).await?, durables.archive()?.with_events());
-    durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
-    for _ in 0..COPIES {
-        let store = Memory::default();
-        let target = open_archive(store.clone(), &pause, seed, node.process.wall_clock_ms()).await?.with_events();
-        if copy(&source, &target).await? == digest(&source).await? {
-            durables.hold_maintenance(pause.token, Maintenance::Moved).await?;
-            target.finish_move().await?;
-            return Ok(Tables::of(&store));
-        }
-    }
-    Err(ChildError::new("children keep changing during the maintenance"))
-}
-
-/// Returns the digest of the copied versions.
-async fn copy(source: &Archive, target: &Archive) -> Result<u64, ChildError> {
-    let mut digest = 0_u64;
-    for kind in &source.kinds().await? {
-        let mut page = source.export(kind, None).await?;
-        loop {
-            if let Some(id) = page.unreadable.first() {
-                return Err(ChildError::new(format!("{kind} \"{id}\" cannot be read")));
-            }
-            target.import(kind, &page.records, true).await?;
-            digest = digest.wrapping_add(page.digest);
-            let Some(next) = page.next else { break };
-            page = source.export(kind, Some(&next[..])).await?;
-        }
-    }
-    Ok(digest)
-}
-
-async fn digest(source: &Archive) -> Result<u64, ChildError> {
-    let mut digest = 0_u64;
-    for kind in &source.kinds().await? {
-        let mut page = source.versions(kind, None).await?;
-        loop {
-            digest = digest.wrapping_add(page.digest);
-            let Some(next) = page.next else { break };
-            page = source.versions(kind, Some(&next)).await?;
-        }
-    }
-    Ok(digest)
 }

@@ -4,6 +4,7 @@ mod client;
 mod copies;
 mod mail;
 mod moments;
+mod operator;
 mod oracle;
 mod outage;
 mod paths;

@@ -124,6 +124,14 @@ impl Store {
         moments.zip(backup).into_iter().for_each(|(moments, backup)| report(world, moments.check(backup)));
     }
 
+    /// Rule 81. A late write seldom hits the gap between a copy and a mark, so the gap itself counts as a violation.
+    pub(super) fn require_fence(&self, world: &World, step: &str) {
+        let state = lock(&self.state);
+        if !state.sites[0].tables.heads.iter().any(|(key, (_, row))| key.control().is_none() && row.due_ms.is_some()) {
+            world.violate(Promise::NoCallLost, format!("the move {step} while the former store still takes writes"));
+        }
+    }
+
     /// A move has finished with these tables. The oracle goes on from the former store, and so notices later losses too.
     pub(super) fn moved(&self, world: &World, tables: Tables) {
         let State { sites: [former, next], current, .. } = &mut *lock(&self.state);

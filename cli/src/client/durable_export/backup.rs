@@ -5,13 +5,14 @@ use std::io::{self, BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use process_hub_durable::backup::OperatorSettings;
+use process_hub_durable::backup::commands::{Pulled, back_up};
 use serde_json::json;
 use tempfile::NamedTempFile;
 
 use super::format::{Ending, FORMAT, Line};
-use super::maintenance::during;
-use super::{Progress, Pulled, Source, kinds, note, pull, report, spool};
-use crate::api::backup::{ArchiveRow, Reason, SnapshotEvent};
+use super::session::complete;
+use super::{Progress, Source, kinds, note, pull, report, spool, take_page};
+use crate::api::backup::{ArchiveRow, SnapshotEvent};
 use crate::api::durable::RecordRow;
 use crate::args::HubArgs;
 use crate::client::{At, at, if_served};
@@ -42,7 +43,7 @@ pub(crate) fn backup(args: &HubArgs, path: &Path, force: bool) -> Outcome {
         .map_err(|error| unwritable(error).hint("create its directory, or choose one that you may write"))?;
     let (children, pulled) = copy(&at(args)?, file.as_file(), &unwritable)?;
     file.as_file().sync_all().map_err(unwritable)?;
-    if let Err(failure) = pulled.require_all() {
+    if let Err(failure) = pulled.require_all::<Failure>() {
         let beside = real.with_added_extension("incomplete");
         overwrite::check(&beside, Sort::Backup).map_err(|refusal| refusal.after(failure.message()))?;
         file.persist(&beside).map_err(|error| unwritable(error.error))?;
@@ -93,7 +94,7 @@ fn print(args: &HubArgs) -> Outcome {
     let mut file = spool()?;
     let (children, pulled) = copy(&at(args)?, &file, &unusable)?;
     pulled
-        .require_all()
+        .require_all::<Failure>()
         .map_err(|failure| failure.after("no backup was written; a file would get the other children"))?;
     file.rewind().map_err(unusable)?;
     for text in BufReader::new(file).lines() {
@@ -115,14 +116,12 @@ fn copy(hub: &At, file: &File, unwritable: &dyn Fn(io::Error) -> Failure) -> Out
         Ok(stream) => write(hub, store, file, unwritable, |take| receive(BufReader::new(stream), take)),
         // Listing the kinds warns of a node that overlooks some.
         Err(failure) if ["no_snapshot", "unknown_route"].contains(&failure.code()) => kinds(hub).and_then(|_| {
-            during(hub, Reason::Backup, |held| {
-                held.until_unchanged(|kinds| {
-                    let (children, pulled) =
-                        write(hub, store, file, unwritable, |take| pull(hub, kinds, Source::Rows, take))?;
-                    let digest = pulled.digest;
-                    Ok(((children, pulled), digest))
-                })
-            })
+            complete(back_up(hub, |kinds| async move {
+                let (children, pulled) =
+                    write(hub, store, file, unwritable, |take| pull(hub, &kinds, Source::Rows, take))?;
+                let digest = pulled.digest;
+                Ok(((children, pulled), digest))
+            }))
         }),
         Err(failure) => Err(failure),
     };
@@ -177,7 +176,7 @@ pub(super) fn receive(stream: impl BufRead, mut take: Take<'_>) -> Outcome<Pulle
         let text = text.map_err(|error| broken(&error))?;
         let Some(data) = text.strip_prefix("data:") else { continue };
         match serde_json::from_str(data).map_err(|error| broken(&error))? {
-            SnapshotEvent::Page { kind, page } => drop(pulled.add(&kind, page, &mut take)?),
+            SnapshotEvent::Page { kind, page } => drop(take_page(&mut pulled, &kind, page, &mut take)?),
             SnapshotEvent::Error(error) => return Err(Failure::answered(error)),
             SnapshotEvent::End => return Ok(pulled),
         }

@@ -7,6 +7,7 @@ mod maintenance;
 mod moving;
 mod preview;
 mod restore;
+mod session;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::io::{self, BufRead, BufReader, Read};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use process_hub_durable::backup::commands::{Pulled, Tally};
 use serde_json::{Value, json};
 
 pub(super) use self::backup::backup;
@@ -105,38 +107,16 @@ pub(super) fn export(hub: &At, kind: Option<&str>) -> Outcome {
     whole.or_else(|failure| if is_closed() { Ok(()) } else { Err(failure.after("the export is incomplete")) })
 }
 
-#[derive(Default)]
-struct Pulled {
-    /// The digest of all children's versions.
-    digest: u64,
-    /// How many children were left out, and the first of them.
-    unreadable: usize,
-    examples: Vec<String>,
-}
-
-impl Pulled {
-    /// Passes the records of a page to `take`. Returns where the next page begins.
-    fn add(
-        &mut self,
-        kind: &str,
-        page: ExportRow,
-        take: &mut impl FnMut(&str, RecordRow) -> Outcome,
-    ) -> Outcome<Option<String>> {
-        page.records.into_iter().try_for_each(|row| take(kind, row))?;
-        self.unreadable += page.unreadable.len();
-        self.examples.extend(page.unreadable.iter().map(|id| format!("{kind} `{id}`")));
-        self.examples.truncate(10);
-        self.digest = self.digest.wrapping_add(page.digest.parse().unwrap_or(0));
-        Ok(page.next)
-    }
-
-    fn require_all(&self) -> Outcome {
-        if self.unreadable == 0 {
-            return Ok(());
-        }
-        Err(Failure::failed(format!("{} children cannot be read: {}", self.unreadable, self.examples.join(", ")))
-            .hint("their records are damaged or half imported: import them with --replace, or delete them"))
-    }
+/// Passes the records of a page to `take`. Returns where the next page begins.
+fn take_page(
+    pulled: &mut Pulled,
+    kind: &str,
+    page: ExportRow,
+    take: &mut impl FnMut(&str, RecordRow) -> Outcome,
+) -> Outcome<Option<String>> {
+    page.records.into_iter().try_for_each(|row| take(kind, row))?;
+    pulled.add(kind, page.digest.parse().unwrap_or(0), &page.unreadable);
+    Ok(page.next)
 }
 
 /// The content of exported records.
@@ -164,7 +144,7 @@ fn pull(
         let mut query = Some(String::new());
         while let Some(after) = query {
             let page: ExportRow = hub.get(&format!("/{route}/{}?{option}{after}", segment(kind)))?;
-            query = pulled.add(kind, page, &mut take)?.map(|next| format!("after={}", segment(&next)));
+            query = take_page(&mut pulled, kind, page, &mut take)?.map(|next| format!("after={}", segment(&next)));
         }
     }
     Ok(pulled)
@@ -178,8 +158,9 @@ pub(super) fn import(args: &HubArgs, path: &Path, replace: bool) -> Outcome {
     }
     let hub = at(args)?;
     let mut importer = Importer::new(Target::Hub(&hub), if replace { Mode::Replace } else { Mode::Keep });
-    let outcome = read(open(path)?, path, |kind, row| importer.add(kind, row)).and_then(|_| importer.finish());
-    let Importer { written, kept, differing, examples, .. } = importer;
+    let outcome = read(open(path)?, path, |kind, row| importer.add(kind, row)).and_then(|_| importer.flush());
+    let outcome = outcome.and_then(|()| importer.tally.require_whole());
+    let Tally { written, kept, differing, examples, .. } = importer.tally;
     outcome.map_err(|failure| failure.after(format_args!("the import stopped after {written} children")))?;
     line(if args.client.json {
         json!({"imported": written, "existed": kept, "differing": differing}).to_string()

@@ -1,69 +1,103 @@
-//! `process-hub durable move`: marks the old store as moved, copies the children, and compares the copy. Also the guard of
-//! `adopt-store`.
+//! `process-hub durable move`: connects the sequence to a node and to the new store. Also the guard of `adopt-store`.
 
 use std::hash::{BuildHasher, RandomState};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use process_hub_durable::backup::Archive;
+use driver::ChildId;
+use process_hub_admin::Signals;
+use process_hub_durable::backup::commands::{self, Children, Held, Mover, Pulled, Tally};
+use process_hub_durable::backup::{Archive, Pause, VersionPage};
 use process_hub_durable::store::{AnyStore, StateStore, StoreId};
 use serde_json::{Value, json};
+use tokio::runtime::Runtime;
 
-use super::maintenance::{Held, during, end, reason};
+use super::session::complete;
 use super::target::{BATCH_TIME, Importer, Mode, Target, wait};
-use super::{Source, note, pull, report, stored_kinds};
-use crate::api::backup::{Reason, VersionsRow};
+use super::{Source, note, pull, report};
+use crate::api::backup::VersionsRow;
 use crate::args::{HubArgs, NewStore};
 use crate::client::http::segment;
 use crate::client::{At, at, durable, if_served};
 use crate::failure::{Failure, Outcome};
-use crate::output::warn;
 
-/// How long a node that is cut off may go on writing. A node of this release waits by itself, if it has no fence.
-const UNFENCED: Duration = Duration::from_secs(22);
-/// How often the mark is set again. Each attempt waits some seconds for the transactions that have sent messages.
-const MARKS: usize = 12;
-/// For how long the command tries to remove the mark after a failure, since the node may be restarting.
-const UNMARK_FOR: Duration = Duration::from_secs(60);
-/// How often the command waits 15 s for running attempts. No activity begins meanwhile, and queued ones can time out.
-const WAITS: usize = 8;
-
-fn finish_attempts(hub: &At) -> Outcome {
-    for _ in 0..WAITS {
-        match if_served(hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)) {
-            Err(failure) if failure.code() == "overloaded" => {
-                note(format_args!("waiting, while calls go on: {}", failure.message()));
-            }
-            outcome => return outcome.map(drop),
-        }
-    }
-    Err(Failure::failed("activities still run")
-        .hint("pause the long ones with `process-hub durable limit ACTIVITY --pause`, and repeat the move later"))
+struct Moving<'a> {
+    hub: &'a At,
+    cluster: String,
+    runtime: &'a Runtime,
+    store: AnyStore,
+    began: Instant,
 }
 
-fn mark(held: &Held<'_>) -> Outcome {
-    for _ in 1..MARKS {
-        held.check()?;
-        match held.hold(Reason::Moved) {
-            Err(failure) if failure.code() == "store_failed" => note(format_args!("waiting: {}", failure.message())),
-            outcome => return outcome,
-        }
-        thread::sleep(Duration::from_secs(1));
+/// The new store, with a timeout on each request.
+struct Opened<'a>(&'a Runtime, Archive);
+
+impl Children<Failure> for Opened<'_> {
+    async fn kinds(&self) -> Outcome<Option<Vec<String>>> {
+        wait(self.0, self.1.kinds()).map(Some)
     }
-    held.hold(Reason::Moved)
+
+    async fn versions(&self, kind: &str, after: Option<&ChildId>) -> Outcome<VersionPage> {
+        wait(self.0, self.1.versions(kind, after))
+    }
+
+    async fn erase(&self, kind: &str, ids: &[ChildId]) -> Outcome {
+        wait(self.0, self.1.erase(kind, ids))
+    }
 }
 
-/// Returns whether the hub resumes on the old store. The renewal shows that no other command has taken over.
-fn unmark(hub: &At, held: &Held<'_>) -> bool {
-    let began = Instant::now();
-    while let Err(failure) = held.hold(Reason::Backup).and_then(|()| end(hub, None)) {
-        if failure.code() == "maintenance" || began.elapsed() >= UNMARK_FOR {
-            return false;
-        }
-        note(format_args!("waiting to undo the move: {}", failure.message()));
-        thread::sleep(Duration::from_secs(2));
+impl<'a> Mover<Failure> for Moving<'a> {
+    type Target = Opened<'a>;
+
+    fn now(&self) -> Duration {
+        self.began.elapsed()
     }
-    true
+
+    async fn sleep(&self, span: Duration) {
+        thread::sleep(span);
+    }
+
+    async fn connect(&self) -> Outcome<bool> {
+        let fresh = StoreId(RandomState::new().hash_one(0_u8));
+        wait(self.runtime, async { self.store.open(&self.cluster, fresh).await.map_err(Into::into) })?;
+        Ok(self.store.rows().is_some())
+    }
+
+    async fn finish_attempts(&self) -> Outcome {
+        if_served(self.hub.post::<Value>("/maintenance/finish-attempts", &json!({}), BATCH_TIME)).map(drop)
+    }
+
+    async fn open(&self, pause: &Pause) -> Outcome<Opened<'a>> {
+        Ok(Opened(self.runtime, wait(self.runtime, Archive::open(self.store.clone(), &pause.origin, &pause.kinds))?))
+    }
+
+    async fn stream(
+        &self,
+        held: &Held,
+        target: &Opened<'a>,
+        kinds: &[String],
+        with_events: bool,
+    ) -> Outcome<(Pulled, Tally)> {
+        let archive = target.1.clone();
+        let (archive, source) =
+            if with_events { (archive.with_events(), Source::RowsAndEvents) } else { (archive, Source::Rows) };
+        let mut importer = Importer::new(Target::Store(self.runtime, &archive), Mode::Replace);
+        let pulled = pull(self.hub, kinds, source, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
+        importer.flush().map(|()| (pulled, importer.tally))
+    }
+
+    async fn finish(&self, target: &Opened<'a>) -> Outcome {
+        wait(self.runtime, target.1.finish_move())
+    }
+
+    fn catch_signals(&self, held: &Held) {
+        let (held, mut signals) = (held.clone(), Signals::new());
+        self.runtime.spawn(async move {
+            let signal = signals.next().await;
+            held.stop(format!("the command was stopped ({signal})"));
+            note("stopping after the current step");
+        });
+    }
 }
 
 pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
@@ -75,52 +109,9 @@ pub(crate) fn move_store(args: &HubArgs, to: &NewStore) -> Outcome {
     let (runtime, hub) = (runtime.map_err(Failure::failed)?, at(args)?);
     let _context = runtime.enter();
     let store = AnyStore::from_url(url.trim()).map_err(|error| Failure::usage(error).after("the new store"))?;
-    let (is_earlier, mut is_marked) = (stored_kinds(&hub)?.is_none(), false);
-    // A wrong address or password must not hold up the hub.
-    let (cluster, fresh) = (hub.client.health()?.cluster, StoreId(RandomState::new().hash_one(0_u8)));
-    let opened = wait(&runtime, async { store.open(&cluster, fresh).await.map_err(Into::into) });
-    opened.and_then(|_| finish_attempts(&hub)).map_err(|failure| failure.after("the move has not begun"))?;
-    let moved = during(&hub, Reason::Moved, |held| {
-        let has_rows = store.rows().is_some();
-        let archive = wait(&runtime, Archive::open(store, &held.pause.origin, &held.pause.kinds))?;
-        let (archive, source) = if has_rows && held.pause.events {
-            (archive.with_events(), Source::RowsAndEvents)
-        } else {
-            let cause = if has_rows { "this node has an earlier release" } else { "the new store has no rows" };
-            warn(format_args!("the move omits any stored events, because {cause}"));
-            (archive, Source::Rows)
-        };
-        if is_earlier {
-            warn(
-                "this node has an earlier release: the move waits for cut-off nodes, and skips kinds that no node has",
-            );
-            thread::sleep(UNFENCED);
-        }
-        let copy = |kinds: &[String]| -> Outcome<(usize, u64)> {
-            let mut importer = Importer::new(Target::Store(&runtime, &archive), Mode::Replace);
-            let pulled = pull(&hub, kinds, source, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
-            pulled.require_all()?;
-            let mut all = [kinds, &wait(&runtime, archive.kinds())?].concat();
-            all.sort();
-            all.dedup();
-            Ok((importer.erase_others(&all, || Ok(()))?.0, pulled.digest))
-        };
-        // After an earlier move, another store may be serving, so the mark must stay.
-        let may_resume = reason(&hub)? == Some(Reason::Backup);
-        held.fail_on_signal();
-        is_marked = true;
-        // The mark keeps all writers out of a store with a fence, so one copy suffices.
-        let children = mark(held).and_then(|()| held.until_unchanged(copy)).inspect_err(|_| {
-            is_marked = !(may_resume && unmark(&hub, held));
-        })?;
-        // In this order, the two stores never serve at the same time.
-        held.hold(Reason::Moved)?;
-        wait(&runtime, archive.finish_move()).map(|()| children)
-    });
-    let children = moved.map_err(|failure| match is_marked {
-        true => failure.after("the move has not finished, and calls may wait until it is repeated, or undone with `process-hub durable maintenance --end`"),
-        false => failure.after("the move has not finished"),
-    })?;
+    let cluster = hub.client.health()?.cluster;
+    let moving = Moving { hub: &hub, cluster, runtime: &runtime, store, began: Instant::now() };
+    let children = complete(commands::move_store(&hub, &moving))?;
     let text = format!("{children} children have moved: restart each node with the new store; calls wait until then");
     report(args, &json!({ "moved": children }), text);
     Ok(())

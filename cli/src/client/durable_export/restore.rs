@@ -4,12 +4,14 @@ use std::fs::File;
 use std::io::{self, Read, Seek, Write};
 use std::path::Path;
 
-use process_hub_durable::backup::{INBOX, OperatorSettings};
+use process_hub_durable::backup::OperatorSettings;
+use process_hub_durable::backup::commands::{Held, Restore, Restorer, Tally};
 use serde_json::{Value, json};
 
 use super::format::Ending;
-use super::maintenance::{during, reason};
+use super::maintenance::reason;
 use super::preview::Preview;
+use super::session::complete;
 use super::target::{BATCH_TIME, Importer, Mode, Target};
 use super::{is_regular, kinds, open, open_file, read, report, spool};
 use crate::api::backup::{ArchiveRow, Reason};
@@ -27,6 +29,35 @@ impl Read for Tee<'_> {
         let len = self.0.read(buffer)?;
         let unwritable = |error| io::Error::other(format!("its copy in TMPDIR cannot be written: {error}"));
         self.1.write_all(&buffer[..len]).map(|()| len).map_err(unwritable)
+    }
+}
+
+/// A checked backup, and the hub that gets its children.
+struct Backup<'a> {
+    hub: &'a At,
+    options: &'a DurableRestore,
+    file: File,
+    settings: Option<OperatorSettings>,
+    /// Whether the hub takes settings.
+    is_upgraded: bool,
+}
+
+impl Restorer<Failure> for Backup<'_> {
+    async fn import(&self, held: &Held) -> Outcome<Tally> {
+        let mut importer = Importer::new(Target::Hub(self.hub), Mode::Replace);
+        importer.any_kind = self.options.any_kind;
+        read(&self.file, &self.options.file, |kind, row| held.check().and_then(|()| importer.add(kind, row)))?;
+        importer.flush().map(|()| importer.tally)
+    }
+
+    async fn adopt_store(&self) -> Outcome {
+        self.hub.post::<Value>("/adopt-store", &json!({}), BATCH_TIME)?;
+        match &self.settings {
+            Some(settings) if self.is_upgraded => drop(self.hub.post::<Value>("/archive", settings, BATCH_TIME)?),
+            Some(_) => warn("older nodes cannot restore the backup's settings: repeat `durable limit` and `keep-keys`"),
+            None => {}
+        }
+        Ok(())
     }
 }
 
@@ -53,7 +84,6 @@ fn settings_in(ending: &Ending) -> Outcome<Option<OperatorSettings>> {
 pub(crate) fn restore(options: &DurableRestore) -> Outcome {
     let &DurableRestore { at: ref args, file: ref path, replace, any_kind, hold, .. } = options;
     let (hub, untouched) = (at(args)?, |failure: Failure| failure.after("nothing was restored"));
-    let (target, mut has_begun) = (Target::Hub(&hub), false);
     let (file, ending, preview) = check_backup(&hub, path, any_kind).map_err(untouched)?;
     let (archive, before) = (if_served::<ArchiveRow>(hub.get("/archive"))?, reason(&hub)?);
     let is_own = archive.as_ref().is_some_and(|row| row.store.is_some() && row.store == ending.store);
@@ -72,58 +102,17 @@ pub(crate) fn restore(options: &DurableRestore) -> Outcome {
         }
         false => "add --replace to undo all calls since the backup, and to erase the children that it lacks",
     };
-    let require_empty = |kinds: &[String]| {
-        let refuse = |kind: &str, id: &String| {
-            Err(Failure::failed(format!("the hub has durable children, such as {kind} `{id}`")).hint(remedy))
-        };
-        let mut kinds = kinds.iter().filter(|kind| !may_replace && *kind != INBOX);
-        kinds.try_for_each(|kind| {
-            target.versions(kind, |ids| ids.first().map_or(Ok(()), |id| refuse(kind, id))).map(drop)
-        })
-    };
+    let restore = Restore::new((!may_replace).then_some(remedy), any_kind, hold);
     // A refusal now spares the callers a pause.
-    require_empty(&kinds(&hub)?).map_err(untouched)?;
+    complete(restore.require_empty(&hub, &kinds(&hub)?)).map_err(untouched)?;
     if is_own {
         preview.warn_of_revivals();
     } else if !hold {
         preview.warn_of_work();
     }
-    let restored = during(&hub, Reason::Restore, |held| {
-        require_empty(&held.pause.kinds)?;
-        has_begun = true;
-        held.hold(Reason::Restore)?;
-        let mut importer = Importer::new(target, Mode::Replace);
-        importer.any_kind = any_kind;
-        // A backup of an earlier release could not contain a retired kind, so the lack of its records proves nothing.
-        let mut spared = if any_kind { Vec::new() } else { held.pause.retired.clone() };
-        read(&file, path, |kind, row| {
-            spared.retain(|retired| retired.as_str() != kind);
-            held.check().and_then(|()| importer.add(kind, row))
-        })?;
-        for kind in &spared {
-            warn(format_args!(
-                "any children of kind `{kind}` are kept, since neither a node nor the backup has that kind; \
-                 `process-hub durable retire {kind} --erase` removes them"
-            ));
-        }
-        // A message that waits in the inbox is committed, and has had no effect that the restore could undo.
-        spared.push(INBOX.to_owned());
-        let replaced: Vec<_> = held.pause.kinds.iter().filter(|kind| !spared.contains(kind)).cloned().collect();
-        let counts = importer.erase_others(&replaced, || held.check())?;
-        // The nodes may have been restarted on an empty store, in place of a lost one.
-        hub.post::<Value>("/adopt-store", &json!({}), BATCH_TIME)?;
-        // The backup's own store has later settings.
-        match settings.filter(|_| !is_own) {
-            Some(settings) if is_upgraded => drop(hub.post::<Value>("/archive", &settings, BATCH_TIME)?),
-            Some(_) => warn("older nodes cannot restore the backup's settings: repeat `durable limit` and `keep-keys`"),
-            None => {}
-        }
-        held.hold(if hold { Reason::Held } else { Reason::Backup }).map(|()| counts)
-    });
-    let (written, erased) = restored.map_err(|failure| match has_begun {
-        true => failure.after("the restore is unfinished, and the hub stays in maintenance until it is repeated"),
-        false => untouched(failure),
-    })?;
+    // The backup's own store has later settings.
+    let backup = Backup { hub: &hub, options, file, settings: settings.filter(|_| !is_own), is_upgraded };
+    let (written, erased) = complete(restore.run(&hub, &backup))?;
     let mut text = format!("{written} restored, {erased} erased");
     if hold {
         text += &format!("; {} wait for `process-hub durable maintenance --end`", preview.work_in_words());
@@ -154,7 +143,7 @@ fn check_backup(hub: &At, path: &Path, any_kind: bool) -> Outcome<(File, Ending,
     let ending = checked.map_err(explained)?.unwrap_or_default();
     let (problem, hint) = match &ending.backup_of {
         Some(name) if *name == hub.name => {
-            checker.finish().map_err(explained)?;
+            checker.flush().map_err(explained)?;
             return file.rewind().map(|()| (file, ending, preview)).map_err(Failure::failed);
         }
         Some(name) => {

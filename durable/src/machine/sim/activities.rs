@@ -5,10 +5,12 @@ use std::time::Duration;
 use super::callbacks::{Script, stamped};
 use super::world::{Boot, World};
 use super::{DAY, HOUR, MINUTE, SECOND};
+use crate::error::DurableError;
+use crate::machine::repeat::may_pass;
 use crate::machine::{Address, Input, Launch, Policy};
 use crate::record::{AttemptId, Order, Pending, Target, millis};
 use crate::requests::ActivityError;
-use crate::wire::{Answer, Attempted};
+use crate::wire::Attempted;
 
 pub(super) const POLICIES: [Policy; 2] = [Policy::for_test("pay", 5, u32::MAX, 4), Policy::for_test("mail", 40, 2, 1)];
 
@@ -90,8 +92,8 @@ impl World {
     }
 
     /// Repeats an offer as `tasks::activities` does, but with pauses that grow, which saves events.
-    pub(super) fn offer_answered(&mut self, boot: Boot, address: Address, offer: Offer, answer: &Answer) {
-        if matches!(answer, Answer::Refused { refusal, .. } if !refusal.why.is_lasting()) && self.now < offer.until {
+    pub(super) fn offer_answered(&mut self, boot: Boot, address: Address, offer: Offer, error: Option<DurableError>) {
+        if error.as_ref().is_some_and(may_pass) && self.now < offer.until {
             let pause = (self.now + HOUR - offer.until) / 2;
             return self.after(pause, move |world| world.offer(boot, address, offer));
         }

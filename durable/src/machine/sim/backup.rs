@@ -1,64 +1,71 @@
-//! Backups, restores, exports and imports. The maintenance in the control record, the reads of an export and the writes
-//! of an import are the real ones. The steps between them follow the module `backup`.
+//! Backups, restores, exports and imports. The commands' sequences, the maintenance in the control record, the reads of an
+//! export and the writes of an import are the real ones.
 
 use std::collections::BTreeMap;
+use std::future::ready;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use rand::RngExt;
 
-use super::SECOND;
+use super::commands::Operator;
 use super::ledger::Ledger;
 use super::world::{Boot, World};
-use crate::machine::{Address, Maintenance};
+use super::{MINUTE, SECOND};
+use crate::backup::commands;
+use crate::error::ErrorKind;
+use crate::machine::Address;
 use crate::record::export::{Collector, End, Mark, Part, after};
 use crate::record::import::{Present, Terms};
 use crate::store::{RowRead, RowWrite, Version, Write};
 
 /// The exported children, and what the ledger knew about them.
 pub(super) struct Backup {
-    parts: BTreeMap<Address, Bytes>,
+    pub(super) parts: BTreeMap<Address, Bytes>,
     ledger: Ledger,
 }
 
 impl World {
-    /// Begins a maintenance, and waits until the nodes have ended their work.
-    fn pause(&mut self, reason: Maintenance) {
-        self.change_control(|control| control.begin_maintenance(1, reason));
-        for _ in 0..5 {
-            self.change_control(|control| control.hold_maintenance(1, reason));
-            self.ledger.disturbed(self.now + 60 * SECOND);
-            self.pass(8 * SECOND);
-        }
-    }
-
     fn resume(&mut self) {
-        self.change_control(|control| control.end_maintenance(Some(1)));
         self.pass(1);
+        check!("restore", self.nodes.keys().all(|boot| self.maintenance(*boot).is_none()), "the maintenance lasts");
         self.move_groups(1);
     }
 
     pub(super) fn back_up(&mut self) -> Backup {
-        self.pause(Maintenance::Backup);
-        let (ledger, mut parts) = (self.ledger.clone(), BTreeMap::new());
+        let operator = Operator::new(self);
+        let copy = |_| ready(Ok(operator.world().read_all()));
+        let backup = commands::back_up(&operator, copy).now_or_never().unwrap().unwrap();
+        self.resume();
+        backup
+    }
+
+    /// Returns a backup and its digest.
+    fn read_all(&mut self) -> (Backup, u64) {
+        let (ledger, mut parts, mut digest) = (self.ledger.clone(), BTreeMap::new(), 0_u64);
         for address in self.setting.children.clone() {
+            digest = digest.wrapping_add(self.digest(&address).unwrap_or(0));
             parts.extend(self.snapshot(&address).map(|part| (address, part.encode())));
             self.pass(SECOND / 2);
         }
-        self.resume();
-        Backup { parts, ledger }
+        (Backup { parts, ledger }, digest)
     }
 
+    /// The operator repeats a restore that breaks off, after any lease has ended.
     pub(super) fn restore(&mut self, backup: &Backup) {
-        self.pause(Maintenance::Restore);
-        for address in self.setting.children.clone() {
-            self.import(&address, backup);
-            self.pass(SECOND);
+        while let Err(error) = Operator::new(self).restore(backup) {
+            check!("restore", error.kind() == ErrorKind::Closed, "{error}");
+            self.ledger.disturbed(self.now + 2 * MINUTE);
+            self.pass(MINUTE);
+            let is_paused = self.nodes.keys().all(|boot| self.maintenance(*boot).is_some());
+            check!("restore", is_paused, "a node resumes on half a restore");
         }
-        self.ledger.restore_letters(&backup.ledger);
         for address in &self.setting.children {
             let record = self.store.record(&self.setting.config.key(address)).unwrap_or_default();
             self.ledger.check_restored(address, &record, &backup.ledger);
+            self.ledger.restore_child(self.now, address, &backup.ledger);
         }
+        self.ledger.restore_letters(&backup.ledger);
         self.resume();
     }
 
@@ -76,11 +83,17 @@ impl World {
 
     /// Replaces one child at once, or erases it if the backup lacks it.
     pub(super) fn import(&mut self, address: &Address, backup: &Backup) {
-        let Some(boot) = self.any_node() else { return };
+        self.write_child(address, backup.parts.get(address));
+        self.ledger.restore_child(self.now, address, &backup.ledger);
+    }
+
+    /// Imports a child, or erases the child if there is no part.
+    pub(super) fn write_child(&mut self, address: &Address, part: Option<&Bytes>) {
+        let boot = self.any_node().unwrap();
         let (terms, key) = (self.terms(boot), self.setting.config.key(address));
         let present = self.store.record(&key).map_or(Present::Absent, |record| Present::Found(record.into()));
         let random = &mut || self.random.random::<u128>();
-        let steps = match backup.parts.get(address) {
+        let steps = match part {
             Some(part) => terms.import(terms.fit(Part::decode(part).unwrap()).unwrap(), present, random).unwrap(),
             None => vec![terms.erase(present, random)],
         };
@@ -91,7 +104,6 @@ impl World {
             self.check_index(address.kind);
         }
         self.trace(|| format!("the store has {address:?}, imported: {:?}", self.store.record(&key)));
-        self.ledger.restore_child(self.now, address, &backup.ledger);
     }
 
     /// Exports a child that may be at work, in tiny parts. Returns `None` if the export gives up. Otherwise the parts

@@ -1,31 +1,47 @@
-//! The callers: they repeat a request under one key until it has an answer, over a network that delays and loses.
+//! The callers: each request drives a real [`Repeat`], over a network that delays and loses.
 
-use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use driver::core::Time;
 
 use super::SECOND;
 use super::activities::Offer;
 use super::ledger::Asked;
 use super::world::{Boot, World};
-use crate::machine::{Address, CallId, Delivery, Input, Permit};
-use crate::wire::{Answer, Attempted, CallKey, Op, Receipt, Refusal, Request, Stop, Why};
+use crate::error::DurableError;
+use crate::machine::repeat::{Caller, Next, Repeat, TIMEOUT, receipt};
+use crate::machine::{Address, CallId, Delivery, Input, Maintenance, Permit};
+use crate::record::millis;
+use crate::wire::{Answer, Attempted, CallKey, Op, Refusal, Request, Why};
 
-const TIMEOUT: u64 = 15 * SECOND;
-const LONGEST_ATTEMPT: u64 = 5 * SECOND;
-const LONGEST_PAUSE: u64 = SECOND / 2;
+/// A caller's node. The oracles also judge the last answers to a node that has crashed.
+struct OnNode<'a>(&'a World, Boot);
 
-/// The numbers of a node's calls that still await an answer.
-#[derive(Default)]
-pub(super) struct Caller(BTreeSet<(Address, u64)>);
+impl Caller for OnNode<'_> {
+    fn time(&self) -> Time {
+        self.0.clock(self.1).time
+    }
+
+    fn key_retention(&self, kind: usize, _: bool) -> Duration {
+        self.0.setting.config.kinds[kind].keep_keys
+    }
+
+    fn maintenance_reason(&self) -> Option<Maintenance> {
+        self.0.maintenance(self.1)
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.0.nodes.get(&self.1).is_some_and(|node| node.host.has_many_senders())
+    }
+}
 
 /// A request, through all its attempts.
 pub(super) struct Errand {
     from: Boot,
     to: Address,
     request: Request,
-    deadline: u64,
-    pause: u64,
-    /// Whether an attempt may have taken effect.
-    perhaps: bool,
+    repeat: Repeat,
     purpose: Purpose,
 }
 
@@ -40,17 +56,15 @@ impl World {
     /// Begins a call or a query on any node. `op` gets the call's automatic key.
     pub(super) fn call(&mut self, to: &Address, op: impl FnOnce(CallKey) -> Op) {
         let Some(from) = self.any_node() else { return };
-        let (number, is_strict) = (self.unique(), self.chance(20));
-        let Caller(awaited) = &mut self.nodes.get_mut(&from).unwrap().caller;
-        awaited.insert((to.clone(), number));
-        let floor = awaited.range((to.clone(), 0)..).next().map_or(number, |(_, lowest)| *lowest);
-        let op = op(CallKey::Numbered { caller: from.into(), number, floor, is_send: false });
+        let (number, key) = self.nodes.get_mut(&from).unwrap().numbers.begin(to);
+        let (op, is_strict) = (op(key), self.chance(20));
         let purpose = Purpose::Call(number, self.ledger.asked(self.now, to, &op));
         let is_brief = matches!(op, Op::Erase { .. });
         self.begin(from, to.clone(), Request { is_strict, is_brief, ..Request::new(to.id.clone(), op) }, purpose);
     }
 
     pub(super) fn deliver(&mut self, from: Boot, sender: Address, delivery: Delivery) {
+        self.nodes.get_mut(&from).unwrap().deliveries += 1;
         let to = self.ledger.address_of(&delivery.to);
         self.begin(from, to, delivery.request(), Purpose::Delivery(sender, delivery));
     }
@@ -67,8 +81,9 @@ impl World {
     }
 
     fn begin(&mut self, from: Boot, to: Address, request: Request, purpose: Purpose) {
-        let timeout = if matches!(purpose, Purpose::Referral(_)) { 2 * SECOND } else { TIMEOUT };
-        self.attempt(Errand { from, to, request, deadline: self.now + timeout, pause: 10, perhaps: false, purpose });
+        let timeout = if matches!(purpose, Purpose::Referral(_)) { Duration::from_secs(2) } else { TIMEOUT };
+        let repeat = Repeat::new(&OnNode(self, from), to.kind, &request, timeout);
+        self.attempt(Errand { from, to, request, repeat, purpose });
     }
 
     /// How long a packet takes. `None` if it is lost.
@@ -79,20 +94,28 @@ impl World {
         }
     }
 
-    fn attempt(&mut self, errand: Errand) {
+    fn attempt_after(&mut self, span: Duration, errand: Errand) {
+        self.busy_until = self.busy_until.max(self.now + millis(span));
+        self.after(millis(span), |world| world.attempt(errand));
+    }
+
+    fn attempt(&mut self, mut errand: Errand) {
         if !self.nodes.contains_key(&errand.from) {
             return;
         }
-        let (id, left) = (self.unique(), errand.deadline - self.now);
-        let limit = left.min(LONGEST_ATTEMPT);
-        let (wait_ms, spare_ms) = ((limit - limit / 10) as u32, (left - limit) as u32);
-        let (kind, request) = (errand.to.kind, Request { wait_ms, spare_ms, ..errand.request.clone() });
+        let window = match errand.repeat.next(&OnNode(self, errand.from)) {
+            Next::Attempt(window) => window,
+            Next::Wait(span) => return self.attempt_after(span, errand),
+            // The node's step may have further effects, which precede its next input.
+            Next::Fail(error) => return self.after(0, |world| world.conclude(errand, Err(error))),
+        };
+        let (id, kind, request) = (self.unique(), errand.to.kind, window.stamp(&errand.request));
         if let Some((holder, latency)) = self.any_holder(&errand.to).zip(self.network_latency()) {
             self.after(latency, move |world| world.input(holder, Input::Call(kind, id, request)));
         }
         self.attempts.insert(id, errand);
         let timeout = Answer::Refused { refusal: Refusal::new(Why::Expired, "no answer"), perhaps: true };
-        self.after(limit, move |world| world.answered(id, timeout));
+        self.after(millis(window.limit), move |world| world.answered(id, timeout));
     }
 
     pub(super) fn answer(&mut self, id: CallId, answer: Answer) {
@@ -101,40 +124,29 @@ impl World {
         }
     }
 
-    fn answered(&mut self, id: CallId, mut answer: Answer) {
+    fn answered(&mut self, id: CallId, answer: Answer) {
         let Some(mut errand) = self.attempts.remove(&id) else { return };
-        if let Answer::Refused { refusal, perhaps } = &mut answer {
-            errand.perhaps |= *perhaps;
-            *perhaps = errand.perhaps;
-            let pause = errand.pause;
-            let is_crowded = self.nodes.get(&errand.from).is_some_and(|node| node.host.has_many_senders());
-            let yields = is_crowded && errand.request.batch.is_some() && refusal.why == Why::Overloaded;
-            if !refusal.why.is_lasting() && !yields && self.now + pause < errand.deadline {
-                // The pauses grow faster than a real caller's, which saves events.
-                errand.pause = (pause * 4).min(4 * LONGEST_PAUSE);
-                self.busy_until = self.busy_until.max(self.now + pause);
-                return self.after(pause, |world| world.attempt(errand));
-            }
+        match errand.repeat.answered(&OnNode(self, errand.from), Ok(answer)) {
+            ControlFlow::Continue(pause) => self.attempt_after(pause, errand),
+            ControlFlow::Break(outcome) => self.conclude(errand, outcome),
         }
+    }
+
+    fn conclude(&mut self, errand: Errand, outcome: Result<Answer, DurableError>) {
         match errand.purpose {
             Purpose::Call(number, asked) => {
-                self.ledger.answered(&errand.to, &asked, &answer);
-                self.nodes.entry(errand.from).and_modify(|node| _ = node.caller.0.remove(&(errand.to, number)));
+                self.ledger.answered(&errand.to, &asked, &outcome);
+                self.nodes.entry(errand.from).and_modify(|node| node.numbers.end(&errand.to, number));
             }
-            Purpose::Offer(offer) => self.offer_answered(errand.from, errand.to, offer, &answer),
+            Purpose::Offer(offer) => self.offer_answered(errand.from, errand.to, offer, outcome.err()),
             Purpose::Referral(permit) => {
                 self.nodes.entry(errand.from).and_modify(|node| *node.running.get_mut(permit.name()).unwrap() -= 1);
                 self.input(errand.from, Input::Referred(permit));
             }
             Purpose::Delivery(sender, delivery) => {
-                let receipt = match answer {
-                    Answer::Delivered(receipt) => receipt,
-                    Answer::Refused { refusal: Refusal { why, text }, .. } => {
-                        let stop = if why.is_lasting() { Stop::Refused } else { Stop::Unanswered };
-                        Receipt { applied: 0, stop: Some((stop, text)), reply: None }
-                    }
-                    Answer::Done(_) => panic!("a delivery is answered like a call"),
-                };
+                assert!(!matches!(outcome, Ok(Answer::Done(_))), "a delivery is answered like a call");
+                let receipt = receipt(outcome);
+                self.nodes.entry(errand.from).and_modify(|node| node.deliveries -= 1);
                 self.ledger.receipt(&delivery, &receipt);
                 self.input(errand.from, Input::Delivered(sender, delivery, receipt));
             }

@@ -13,7 +13,7 @@
 //! | `room` | outside calls leave room for messages |
 //! | `progress` | without faults, alarms, messages, requests and reports are tried at least as often as their back-off says |
 //! | `growth` | the size of a write does not depend on the child's history |
-//! | `restore` | after a restore all children are as they were at one moment |
+//! | `restore` | after a restore all children are as they were at one moment; no delivery outlasts a maintenance, and no node resumes on half a restore |
 //! | `leak` | in the end the store has only the rows that children still need |
 
 mod rejections;
@@ -30,6 +30,7 @@ use super::callbacks::{Data, Script, Stamp, stamp};
 use super::story::Setting;
 use super::world::EPOCH_MS;
 use super::{HOUR, MINUTE, SECOND};
+use crate::error::DurableError;
 use crate::machine::{Address, Config, Delivery};
 use crate::record::rows::{self, Name, PREFIX};
 use crate::record::{ENTRY, Order, Pending, Receiver, Record, RequestId, Sent, decode_value, millis};
@@ -219,21 +220,21 @@ impl Ledger {
         Asked::Call(CallName::of(key), script)
     }
 
-    pub(super) fn answered(&mut self, to: &Address, asked: &Asked, answer: &Answer) {
+    pub(super) fn answered(&mut self, to: &Address, asked: &Asked, answer: &Result<Answer, DurableError>) {
         let child = self.child(to);
         match (asked, answer) {
-            (Asked::Query(first), Answer::Done(outcome)) => {
+            (Asked::Query(first), Ok(Answer::Done(outcome))) => {
                 let (seen, states) = (outcome.reply().as_deref().map(stamp), &child.states[*first..]);
                 check!("linear", seen.is_none_or(|it| states.contains(&it)), "{to:?} shows {seen:?}, not {states:?}");
                 child.answered_queries += 1;
             }
-            (Asked::Call(name, _), Answer::Done(outcome)) => {
+            (Asked::Call(name, _), Ok(Answer::Done(outcome))) => {
                 let reply = outcome.reply().map(|reply| if reply == "found" { 0 } else { stamp(&reply) });
                 let is_stored = child.replies.get(name).is_some_and(|(replies, _)| replies.contains(&reply));
                 let is_erased = reply == Some(0) && child.erased.contains(name);
                 check!("linear", is_stored || is_erased, "{to:?} answers {name:?} with {reply:?}, which is not stored");
             }
-            (Asked::Call(name, script), Answer::Refused { perhaps: false, .. }) => {
+            (Asked::Call(name, script), Err(error)) if !error.may_have_taken_effect() => {
                 let call = child.calls.get_mut(&(name.clone(), *script)).unwrap();
                 check!("linear", !call.has_run, "{to:?} denies {name:?}, which has taken effect");
                 call.is_denied = true;

@@ -7,12 +7,13 @@
 //! | `hardships` | workloads that replace scheduled work or fill records, and faults that last |
 //! | `world` | the clock and the nodes |
 //! | `store` | heads and rows, and how requests for them fail |
-//! | `callers` | repeats calls and deliveries, as `handle::calling` does |
+//! | `callers` | carries the attempts of calls and deliveries |
 //! | `callbacks` | the children's code, which checks what it reads |
 //! | `activities` | the outside world, on which activities work |
 //! | `leaving` | nodes that leave in order, or only seem dead |
 //! | `operating` | an operator's acts on activities and alarms, erasures, and the oracle for limits |
 //! | `backup` | backups, restores, exports and imports |
+//! | `commands` | the node to which the shipped backup and restore send their requests |
 //! | `ledger` | the oracles for calls, messages, requests, starvation and growth |
 //! | `index` | the releases' indexes, and the oracle for searches |
 //! | `queues` | workloads that make queues long, and the oracles for queues in rows |
@@ -36,6 +37,7 @@ mod backup;
 mod breaches;
 mod callbacks;
 mod callers;
+mod commands;
 mod hardships;
 mod index;
 mod leaving;

@@ -10,14 +10,15 @@ use rand_chacha::ChaCha12Rng;
 
 use super::activities::Offer;
 use super::callbacks::{Callback, Script};
-use super::callers::{Caller, Errand};
+use super::callers::Errand;
 use super::ledger::Ledger;
 use super::memory::Memory;
 use super::operating::Pace;
 use super::store::Store;
 use super::story::{Setting, Weather};
 use super::{MINUTE, SECOND};
-use crate::machine::{Address, CallId, Control, Controller, Effect, Host, Input, Mark, Now, Ticket};
+use crate::machine::repeat::Numbers;
+use crate::machine::{Address, CallId, Control, Controller, Effect, Host, Input, Maintenance, Mark, Now, Ticket};
 use crate::record::AttemptId;
 use crate::store::{Version, Written};
 
@@ -43,7 +44,9 @@ pub(super) struct Node {
     /// How far the node's wall clock is ahead.
     pub(super) skew_ms: i64,
     tick_at: Option<u64>,
-    pub(super) caller: Caller,
+    pub(super) numbers: Numbers,
+    /// How many of its deliveries are under way.
+    pub(super) deliveries: usize,
     pub(super) memory: Memory,
     /// How many attempts of each activity it runs.
     pub(super) running: BTreeMap<&'static str, usize>,
@@ -175,10 +178,21 @@ impl World {
         }
         let (memory, running, paces, is_stopping) = Default::default();
         let (boot, host) = (self.unique(), Host::new(config, self.random.random()));
-        let (controller, caller) = (Controller::new("hub", boot.to_string()).unwrap(), Caller::default());
+        let (controller, numbers) = (Controller::new("hub", boot.to_string()).unwrap(), Numbers::new(boot.into()));
         self.nodes.insert(
             boot,
-            Node { host, controller, skew_ms, tick_at: None, caller, memory, running, paces, is_stopping },
+            Node {
+                host,
+                controller,
+                skew_ms,
+                tick_at: None,
+                numbers,
+                deliveries: 0,
+                memory,
+                running,
+                paces,
+                is_stopping,
+            },
         );
         self.probe(boot);
         boot
@@ -223,7 +237,7 @@ impl World {
         before.iter().chain(&holders).for_each(|boot| self.review_paces(*boot));
     }
 
-    fn probe_all(&mut self) {
+    pub(super) fn probe_all(&mut self) {
         if self.now >= self.weather.no_reads_until {
             self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|boot| self.probe(boot));
         }
@@ -246,6 +260,10 @@ impl World {
         for group in (0..GROUPS.len()).filter(|_| must_stop) {
             self.place(group, self.holders[group].iter().copied().filter(|holder| *holder != boot).collect());
         }
+    }
+
+    pub(super) fn maintenance(&self, boot: Boot) -> Option<Maintenance> {
+        self.nodes.get(&boot)?.controller.maintenance(self.clock(boot))
     }
 
     pub(super) fn change_control(&mut self, change: impl FnOnce(&mut Control)) {

@@ -28,7 +28,7 @@ use self::waiters::Waiters;
 use self::work::WorkMeters;
 use super::control::Probing;
 use super::{AnyKind, Setup};
-use crate::handle::Numbers;
+use crate::machine::repeat::Numbers;
 use crate::machine::{Config, Host};
 use crate::simulation::Observer;
 use crate::store::{AnyStore, StateStore};
