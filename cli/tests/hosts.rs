@@ -14,13 +14,12 @@ mod programs;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
-use rustix::process::Signal;
 use serde_json::json;
 
 use support::cluster::{add, agreed, call, meet, start_counters};
-use support::links::Links;
 use support::namespaces::Namespaces;
 use support::process::Node;
+use support::processes::Cluster;
 use support::{has_time_limits, until, when};
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
@@ -31,20 +30,15 @@ fn in_full() -> bool {
     std::env::var("OUTAGES").is_ok_and(|outages| outages == "all")
 }
 
-struct Hosts<'a> {
-    network: Namespaces,
-    nodes: Vec<Node>,
-    disks: tempfile::TempDir,
-    flags: &'a [&'a str],
-}
+type Hosts = Cluster<Namespaces>;
 
-impl Hosts<'_> {
+impl Hosts {
     /// Runs `test` on a new cluster whose counter `cN` holds N + 1. Its nodes get `flags` in addition to [`FLAGS`].
     fn run(flags: &[&str], test: impl FnOnce(Hosts) + Send) {
         let Some(network) = Namespaces::or_skipped(&NAMES) else { return };
         network.callers().within(|| {
-            let mut hosts = Hosts { network, nodes: Vec::new(), disks: tempfile::tempdir().unwrap(), flags };
-            hosts.nodes = (0..NAMES.len()).map(|at| hosts.start(at, &["--set", "first_start=true"])).collect();
+            let mut hosts = Hosts::new(network, &NAMES, &[&FLAGS[..], flags, &["--data-dir={dir}/{name}"]].concat());
+            hosts.start_all(&["--set", "first_start=true"]);
             hosts.await_ready();
             start_counters(&hosts.nodes[0], "c", COUNT);
             agreed(&hosts.all(), COUNT);
@@ -53,15 +47,6 @@ impl Hosts<'_> {
             }
             test(hosts);
         });
-    }
-
-    fn start(&mut self, at: usize, more: &[&str]) -> Node {
-        let disk = self.disks.path().join(NAMES[at]);
-        self.network.start(at, &[&FLAGS[..], self.flags, &["--data-dir", disk.to_str().unwrap()], more].concat())
-    }
-
-    fn all(&self) -> Vec<&Node> {
-        self.nodes.iter().collect()
     }
 
     fn await_ready(&self) {
@@ -101,7 +86,7 @@ fn short_cuts_end_no_child() {
         let instances = agreed(&hosts.all(), COUNT);
         for (turn, span) in spans.iter().enumerate() {
             for names in [&NAMES[turn % 5..][..1], &NAMES] {
-                hosts.network.isolate(names, Duration::from_millis(*span));
+                hosts.site.isolate(names, Duration::from_millis(*span));
                 // Wait until any lease from before the cut would have expired, so that a failure to renew it shows in
                 // the checks below.
                 sleep(Duration::from_millis(lease_ms + 200 - span));
@@ -119,7 +104,7 @@ fn outages_lose_no_state() {
     let spans: &[u64] = if in_full() { &[15, 22, 31, 44, 60] } else { &[15] };
     Hosts::run(&[], |hosts| {
         for span in spans {
-            hosts.network.isolate(&NAMES, Duration::from_secs(*span));
+            hosts.site.isolate(&NAMES, Duration::from_secs(*span));
             hosts.nodes[0].logs(&["the hub has lost a node"]);
             hosts.await_ready();
             hosts.assert_states(&format!("an outage of {span} s"));
@@ -134,12 +119,9 @@ fn roll_with_disks_waits_for_no_lease() {
     Hosts::run(&["--set", "pause_bound=10m"], |mut hosts| {
         let began = Instant::now();
         for at in 0..NAMES.len() {
-            let node = hosts.nodes.remove(at);
-            node.signal(Signal::TERM);
-            assert!(node.ended().0.success());
-            let node = hosts.start(at, &[]);
-            await_ready(&node);
-            hosts.nodes.insert(at, node);
+            hosts.stop(at);
+            hosts.start(at, &[]);
+            await_ready(&hosts.nodes[at]);
         }
         let took = began.elapsed();
         println!("the roll took {took:?}");

@@ -6,13 +6,12 @@
 //! `BLACKBOX_PARTITION=divergence`, which lets both sides of a partition serve.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Mutex, PoisonError};
 use std::thread;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, Instant};
 
 use process_hub_checks::{Check, Checker, Event, Outcome, Part};
 use process_hub_core::id::{ChildId, NodeId};
@@ -26,7 +25,7 @@ use crate::support::history::{Addition, Chain, chains, one_at_a_time};
 use crate::support::links::{Doors, Links};
 #[cfg(target_os = "linux")]
 use crate::support::namespaces::Namespaces;
-use crate::support::process::Node;
+use crate::support::processes::{Cluster, keep};
 use crate::support::{PATIENCE, http, until, when};
 
 const NAMES: [&str; 5] = ["alpha", "bravo", "cedar", "delta", "eagle"];
@@ -38,93 +37,17 @@ const CALL: Duration = Duration::from_secs(2);
 /// Short quorum timeouts, so that failover happens while a fault lasts.
 const TIMES: [&str; 6] = ["--set", "lease=1s", "--set", "stop_timeout=500ms", "--set", "pause_bound=500ms"];
 
-/// Five nodes, and the network between them.
-struct Cluster {
-    began: Instant,
-    /// The directory in which logs and histories are saved if the test fails.
-    kept: PathBuf,
-    links: Box<dyn Links>,
-    nodes: Vec<Node>,
-    /// The injected faults, with timestamps.
-    faults: Vec<String>,
-    /// How many times links were cut, keyed by the method used to cut them.
-    ways: BTreeMap<String, usize>,
-    /// The logs of killed nodes.
-    logs: Vec<(&'static str, Vec<String>)>,
-}
-
-impl Cluster {
-    fn start(between: &str, mut links: Box<dyn Links>) -> Cluster {
-        let kept = format!("{}/blackbox-{between}-{}", env!("CARGO_TARGET_TMPDIR"), std::process::id()).into();
-        let nodes = (0..NAMES.len()).map(|at| start(&mut *links, at)).collect();
-        let (faults, ways, logs) = Default::default();
-        let cluster = Cluster { began: Instant::now(), kept, links, nodes, faults, ways, logs };
-        meet(&cluster.all());
-        cluster
-    }
-
-    fn note(&mut self, fault: &str) {
-        self.faults.push(format!("{:?}: {fault}", self.began.elapsed()));
-    }
-
-    fn signal(&mut self, at: usize, signal: Signal) {
-        self.note(&format!("{signal:?} {}", NAMES[at]));
-        self.nodes[at].signal(signal);
-    }
-
-    fn cut(&mut self, left: &[&str], right: &[&str], dice: &mut ChaCha8Rng) {
-        let way = self.links.cut(left, right, dice);
+impl<L: Links> Cluster<L> {
+    /// Returns the method with which the links were cut.
+    fn cut(&mut self, left: &[&str], right: &[&str], dice: &mut ChaCha8Rng) -> String {
+        let way = self.site.cut(left, right, dice);
         self.note(&format!("{way} between {left:?} and {right:?}"));
-        *self.ways.entry(way).or_default() += 1;
+        way
     }
 
     fn heal(&mut self) {
-        self.links.heal();
+        self.site.heal();
         self.note("healed");
-    }
-
-    /// Restarts the killed node at index `at`.
-    fn restart(&mut self, at: usize) {
-        // Reap the old process first, so that the new one can bind the same address.
-        let old = self.nodes.remove(at);
-        self.logs.push((NAMES[at], old.log()));
-        old.kill();
-        self.nodes.insert(at, start(&mut *self.links, at));
-        self.note(&format!("{} is back", NAMES[at]));
-    }
-
-    fn all(&self) -> Vec<&Node> {
-        self.nodes.iter().collect()
-    }
-
-    fn admins(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.admin.clone()).collect()
-    }
-}
-
-impl Drop for Cluster {
-    fn drop(&mut self) {
-        if thread::panicking() {
-            self.faults.push(format!("all this began {:?} before {:?}", self.began.elapsed(), SystemTime::now()));
-            eprintln!("what was seen, and the nodes' logs, are kept in {}", self.kept.display());
-            keep(&self.kept, "faults", &self.faults);
-            let last = self.nodes.iter().map(|node| (node.name.as_str(), node.log()));
-            for (number, (name, log)) in self.logs.drain(..).chain(last).enumerate() {
-                keep(&self.kept, &format!("{number:03}-{name}.log"), &log);
-            }
-        }
-    }
-}
-
-fn start(links: &mut dyn Links, at: usize) -> Node {
-    let partition = std::env::var("BLACKBOX_PARTITION").unwrap_or_else(|_| "majority:5".to_owned());
-    links.start(at, &[&TIMES[..], &["--partition", &partition]].concat())
-}
-
-/// Saves `lines` to `dir/name`, to help debug a failure.
-fn keep(dir: &Path, name: &str, lines: &[String]) {
-    if let Err(error) = fs::create_dir_all(dir).and_then(|()| fs::write(dir.join(name), lines.join("\n"))) {
-        eprintln!("{name} is not kept in {}: {error}", dir.display());
     }
 }
 
@@ -143,7 +66,7 @@ struct Callers {
 }
 
 impl Callers {
-    fn new(seed: u64, cluster: &Cluster) -> Callers {
+    fn new(seed: u64, cluster: &Cluster<impl Links>) -> Callers {
         Callers {
             seed,
             began: cluster.began,
@@ -262,11 +185,13 @@ struct Faults {
     killed: usize,
     cut_off: usize,
     links_cut: usize,
+    /// How many times links were cut, by method.
+    ways: BTreeMap<String, usize>,
 }
 
 /// Injects each of the four basic faults once, then random faults until `end` has passed and the callers have seen
 /// enough. A fault affects at most two of the five nodes, so the unaffected nodes form a majority.
-fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
+fn break_things(cluster: &mut Cluster<impl Links>, callers: &Callers, dice: &mut ChaCha8Rng, end: Instant) -> Faults {
     let mut faults = Faults::default();
     let wait =
         |dice: &mut ChaCha8Rng, millis: Range<u64>| thread::sleep(Duration::from_millis(dice.random_range(millis)));
@@ -291,14 +216,15 @@ fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng,
                 faults.killed += 1;
                 cluster.signal(one, Signal::KILL);
                 wait(dice, 0..4_000);
-                cluster.restart(one);
+                cluster.reap(one);
+                cluster.start(one, &[]);
                 *callers.admins.lock().unwrap() = cluster.admins();
             }
             1 => {
                 faults.cut_off += 1;
                 let away = [NAMES[one], NAMES[other]];
                 let there: Vec<&str> = NAMES.into_iter().filter(|name| !away.contains(name)).collect();
-                cluster.cut(&away, &there, dice);
+                *faults.ways.entry(cluster.cut(&away, &there, dice)).or_default() += 1;
                 wait(dice, 500..6_000);
                 cluster.heal();
             }
@@ -310,14 +236,14 @@ fn break_things(cluster: &mut Cluster, callers: &Callers, dice: &mut ChaCha8Rng,
             }
             3 => {
                 faults.links_cut += 1;
-                cluster.cut(&[NAMES[one]], &[NAMES[other]], dice);
+                *faults.ways.entry(cluster.cut(&[NAMES[one]], &[NAMES[other]], dice)).or_default() += 1;
                 wait(dice, 500..3_000);
                 cluster.heal();
             }
             4 => {
                 (faults.paused, faults.cut_off) = (faults.paused + 1, faults.cut_off + 1);
                 let there: Vec<&str> = NAMES.into_iter().filter(|name| *name != NAMES[other]).collect();
-                cluster.cut(&[NAMES[other]], &there, dice);
+                *faults.ways.entry(cluster.cut(&[NAMES[other]], &there, dice)).or_default() += 1;
                 cluster.signal(one, Signal::STOP);
                 wait(dice, 500..4_000);
                 cluster.signal(one, Signal::CONT);
@@ -355,7 +281,7 @@ fn judge(counter: u64, additions: &[Addition], now: i64) -> Vec<Chain> {
 
 #[test]
 fn callers_see_single_instances_on_five_processes() {
-    run("doors", Box::new(Doors::new(&NAMES)));
+    run("doors", Doors::new(&NAMES));
 }
 
 /// Runs the black-box test with a separate network namespace for each node.
@@ -364,15 +290,19 @@ fn callers_see_single_instances_on_five_processes() {
 #[ignore = "long"]
 fn callers_see_single_instances_on_five_hosts() {
     if let Some(network) = Namespaces::or_skipped(&NAMES) {
-        network.callers().within(|| run("namespaces", Box::new(network)));
+        network.callers().within(|| run("namespaces", network));
     }
 }
 
-fn run(between: &str, links: Box<dyn Links>) {
+fn run(between: &str, links: impl Links) {
     let number = |name: &str, default| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (seed, seconds) = (number("BLACKBOX_SEED", 1), number("BLACKBOX_SECONDS", 0));
     eprintln!("BLACKBOX_SEED={seed} BLACKBOX_SECONDS={seconds}, {between}");
-    let mut cluster = Cluster::start(between, links);
+    let partition = std::env::var("BLACKBOX_PARTITION").unwrap_or_else(|_| "majority:5".to_owned());
+    let mut cluster = Cluster::new(links, &NAMES, &[&TIMES[..], &["--partition", &partition]].concat());
+    cluster.kept.set_file_name(format!("blackbox-{between}-{}", std::process::id()));
+    cluster.start_all(&[]);
+    meet(&cluster.all());
     start_counters(&cluster.nodes[0], "c", COUNTERS as usize);
 
     let callers = Callers::new(seed, &cluster);
@@ -420,9 +350,8 @@ fn run(between: &str, links: Box<dyn Links>) {
         instances += judge(counter, additions, *values.first().unwrap()).len();
     }
     println!(
-        "{seconds} s, {between}: {faults:?}, links {:?}; {answered} of {asked} additions answered, by {instances} instances \
+        "{seconds} s, {between}: {faults:?}; {answered} of {asked} additions answered, by {instances} instances \
          of {COUNTERS} counters; the starts and stops of {} children answered",
-        cluster.ways,
         callers.known()
     );
     assert!(faults.killed > 0 && faults.paused > 0 && faults.cut_off > 0 && faults.links_cut > 0, "{faults:?}");

@@ -5,54 +5,23 @@ use std::path::Path;
 use std::process::Command;
 
 use serde_json::{Value, json};
-use tempfile::TempDir;
 
-use crate::support::cluster::{CHILDREN, add, agreed, meet, start_counters};
+use crate::support::cluster::{CHILDREN, agreed, meet, start_counters};
 use crate::support::process::{Node, PROGRAM, client, run, run_with, says};
+use crate::support::processes::{Cluster, Loopback};
 use crate::support::{PATIENCE, http, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
 const COUNT: usize = 30;
 
-/// Three nodes that run in one directory. `NAME` in their flags stands for the node's name.
-struct Cluster {
-    nodes: Vec<Node>,
-    flags: String,
-    dir: TempDir,
-}
-
 impl Cluster {
-    fn start(flags: &str) -> Self {
-        Self::start_in(tempfile::tempdir().unwrap(), flags)
-    }
-
-    fn start_in(dir: TempDir, flags: &str) -> Self {
-        let mut cluster = Self { nodes: Vec::new(), flags: flags.to_owned(), dir };
-        cluster.start_all();
+    /// Three ready nodes.
+    fn with_flags(flags: &str) -> Self {
+        let flags: Vec<_> = flags.split_whitespace().chain(["--leave-delay=0"]).collect();
+        let mut cluster = Self::new(Loopback, &NAMES, &flags);
+        cluster.start_all(&[]);
+        cluster.await_ready();
         cluster
-    }
-
-    fn start_all(&mut self) {
-        for name in NAMES {
-            let flags = self.flags_of(name);
-            self.nodes.push(Node::start_by(self.program(), name, &flags.split_whitespace().collect::<Vec<_>>()));
-        }
-        self.await_ready();
-    }
-
-    fn program(&self) -> Command {
-        let mut command = Command::new(PROGRAM);
-        command.current_dir(&self.dir);
-        command
-    }
-
-    fn flags_of(&self, name: &str) -> String {
-        let joins: String = self.nodes.iter().map(|node| format!(" --join {}", node.listen)).collect();
-        format!("{} --leave-delay 0{joins}", self.flags.replace("NAME", name))
-    }
-
-    fn all(&self) -> Vec<&Node> {
-        self.nodes.iter().collect()
     }
 
     fn await_ready(&self) {
@@ -60,27 +29,18 @@ impl Cluster {
         meet(&self.all());
     }
 
+    /// Restarts a node at the same addresses.
     fn restart(&mut self, at: usize) {
-        let node = self.nodes.remove(at);
-        let flags = self.flags_of(&node.name);
-        self.nodes.insert(at, node.restart_by(self.program(), &flags.split_whitespace().collect::<Vec<_>>()));
+        let (listen, admin) = (self.nodes[at].listen.clone(), self.nodes[at].admin.replace("http://", ""));
+        self.stop(at);
+        self.start(at, &["--listen", &listen, "--admin", &admin]);
         self.await_ready();
-    }
-
-    fn roll(&mut self) {
-        (0..NAMES.len()).for_each(|at| self.restart(at));
     }
 
     fn kill_and_start_all(&mut self) {
         self.nodes.drain(..).for_each(Node::kill);
-        self.start_all();
-    }
-
-    /// Asserts that every counter runs once and holds `value`, then increments each.
-    fn counts(&self, value: i64) {
-        for id in agreed(&self.all(), COUNT).keys() {
-            assert_eq!(add(&self.nodes[0], id, 1), value + 1, "{id}");
-        }
+        self.start_all(&[]);
+        self.await_ready();
     }
 
     fn has_setting(&self, name: &str, value: &str) {
@@ -95,7 +55,7 @@ impl Cluster {
 
 #[test]
 fn a_set_quorum_survives_a_restart_of_all_nodes() {
-    let mut cluster = Cluster::start("--data-dir NAME --set stop_timeout=500ms --set recovery_grace=1s");
+    let mut cluster = Cluster::with_flags("--data-dir {name} --set stop_timeout=500ms --set recovery_grace=1s");
     says(&cluster.nodes[0], &["settings", "--set", "partition=majority:3"], "changed on all nodes");
     cluster.kill_and_start_all();
     cluster.has_setting("partition", "majority:initial_cluster_size=3");
@@ -104,14 +64,14 @@ fn a_set_quorum_survives_a_restart_of_all_nodes() {
 
 #[test]
 fn a_set_migration_survives_a_roll_without_disks() {
-    let mut cluster = Cluster::start("");
+    let mut cluster = Cluster::with_flags("");
     start_counters(&cluster.nodes[0], "c", COUNT);
     let (status, said) = client(&cluster.nodes[0], &["settings", "--set", "migration=hot:handover"]);
     assert_eq!(status, 0, "{said}");
-    cluster.counts(0);
-    cluster.roll();
+    cluster.counts(COUNT, 0);
+    (0..NAMES.len()).for_each(|at| cluster.restart(at));
     cluster.has_setting("migration", "hot:handover");
-    cluster.counts(1);
+    cluster.counts(COUNT, 1);
     assert!(said.contains("lost when all nodes are down at once"), "{said}");
 
     says(&cluster.nodes[2], &["settings"], "an order overrides the flags for migration (cold on n1, n2, n3)");
@@ -121,7 +81,7 @@ fn a_set_migration_survives_a_roll_without_disks() {
 
 #[test]
 fn a_drain_a_cordon_and_a_pause_survive_restarts() {
-    let mut cluster = Cluster::start("--data-dir NAME --set recovery_grace=1s");
+    let mut cluster = Cluster::with_flags("--data-dir {name} --set recovery_grace=1s");
     start_counters(&cluster.nodes[0], "c", COUNT);
     says(&cluster.nodes[2], &["drain"], "");
     cluster.restart(2);
@@ -266,9 +226,12 @@ fn the_documented_change_of_authority_keeps_all_children() {
     assert_eq!(steps.len(), 3);
     let dir = tempfile::tempdir().unwrap();
     NAMES.into_iter().for_each(|name| drop(certificate(dir.path(), name, &["--new-authority"])));
-    let mut cluster = Cluster::start_in(dir, "--tls tls/NAME --handover");
+    let mut cluster = Cluster::new(Loopback, &NAMES, &["--tls=tls/{name}", "--handover", "--leave-delay=0"]);
+    cluster.dir = dir;
+    cluster.start_all(&[]);
+    cluster.await_ready();
     start_counters(&cluster.nodes[0], "c", COUNT);
-    cluster.counts(0);
+    cluster.counts(COUNT, 0);
     let path = format!("{}:/usr/bin:/bin", Path::new(PROGRAM).parent().unwrap().display());
     for (done, step) in (1..).zip(steps) {
         for (at, name) in NAMES.into_iter().enumerate() {
@@ -278,7 +241,7 @@ fn the_documented_change_of_authority_keeps_all_children() {
             assert!(output.status.success() && output.stderr.is_empty(), "{step}: {output:?}");
             cluster.restart(at);
         }
-        cluster.counts(done);
+        cluster.counts(COUNT, done);
     }
 }
 

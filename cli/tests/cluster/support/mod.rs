@@ -13,6 +13,7 @@ pub(crate) mod namespaces;
 pub(crate) mod network;
 pub(crate) mod ports;
 pub(crate) mod process;
+pub(crate) mod processes;
 #[cfg(target_os = "linux")]
 #[allow(dead_code, reason = "each test program uses a part")]
 pub(crate) mod script;

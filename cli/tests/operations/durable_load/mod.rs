@@ -23,6 +23,7 @@ use serde_json::{Value, json};
 
 use crate::support::network::Network;
 use crate::support::process::{Node, PROGRAM};
+use crate::support::processes::{Cluster, Site};
 use crate::support::{http, new_database, until, when};
 
 const NAMES: [&str; 3] = ["n1", "n2", "n3"];
@@ -192,8 +193,8 @@ impl Drop for Ending<'_> {
     }
 }
 
-/// The nodes, each behind a proxy that can cut its links.
-struct Cluster<'a> {
+/// Each start of a node gets a new address, behind a proxy that can cut the node's links.
+struct Proxies<'a> {
     run: &'a Run,
     store: &'a str,
     /// The program of each node, and the one that an upgrade gives it.
@@ -202,43 +203,44 @@ struct Cluster<'a> {
     max_protocol: Option<u16>,
     network: Network,
     doors: Vec<String>,
-    nodes: Vec<Option<Node>>,
 }
 
-impl Cluster<'_> {
-    fn start(&mut self, at: usize) {
-        let door = self.network.door(NAMES[at]).unwrap();
-        self.doors[at].clone_from(&door.addr);
-        let held = self.max_protocol.filter(|_| self.programs.0[at] == self.programs.1);
+impl Site for Proxies<'_> {
+    fn launch(cluster: &mut Cluster<Self>, at: usize, args: &[&str]) -> Node {
+        let site = &mut cluster.site;
+        let door = site.network.door(NAMES[at]).unwrap();
+        site.doors[at].clone_from(&door.addr);
+        let held = site.max_protocol.filter(|_| site.programs.0[at] == site.programs.1);
         let held = held.map(|version| format!("--max-protocol={version}"));
-        let mut args = vec!["--advertise", &door.addr, "--awake-children", "200"];
+        let mut args = [args, &["--advertise", &door.addr]].concat();
         args.extend(held.as_deref());
-        args.extend(self.doors.iter().filter(|other| !other.is_empty()).flat_map(|other| ["--join", other]));
-        let mut command = Command::new(self.programs.0[at]);
-        command.env("PROCESS_HUB_STORE", self.store);
+        args.extend(site.doors.iter().filter(|other| !other.is_empty()).flat_map(|other| ["--join", other]));
+        let mut command = Command::new(site.programs.0[at]);
+        command.env("PROCESS_HUB_STORE", site.store);
         let node = Node::start_by(command, NAMES[at], &args);
-        self.network.open(door, &node.listen);
-        self.run.admins.write().unwrap()[at].clone_from(&node.admin);
-        self.nodes[at] = Some(node);
+        site.network.open(door, &node.listen);
+        site.run.admins.write().unwrap()[at].clone_from(&node.admin);
+        node
     }
+}
 
+impl Cluster<Proxies<'_>> {
     fn kill(&mut self, at: usize) {
-        let node = self.nodes[at].take().unwrap();
-        assert!(!node.log().iter().any(|line| line.contains("only-for-tests") || line.contains("panicked")));
-        node.kill();
+        self.signal(at, Signal::KILL);
+        assert!(!self.reap(at).1.iter().any(|line| line.contains("only-for-tests") || line.contains("panicked")));
     }
 
     fn disturb(&mut self, fault: Fault, at: usize, span: Duration, crash_store: Option<&str>) {
         match fault {
             Fault::Cut => {
-                self.network.cut(&[NAMES[at]], &[NAMES[(at + 1) % 3], NAMES[(at + 2) % 3]]);
+                self.site.network.cut(&[NAMES[at]], &[NAMES[(at + 1) % 3], NAMES[(at + 2) % 3]]);
                 thread::sleep(span + Duration::from_secs(4));
-                self.network.heal();
+                self.site.network.heal();
             }
             Fault::Kill => {
                 self.kill(at);
                 thread::sleep(span / 2);
-                self.start(at);
+                self.start(at, &[]);
             }
             Fault::CrashStore => crash_store
                 .into_iter()
@@ -247,20 +249,19 @@ impl Cluster<'_> {
                 (0..3).for_each(|at| self.kill(at));
                 // Old programs start first. Without data directories the new nodes would have forgotten the old ones, and
                 // would begin to write records that those refuse.
-                (0..3).rev().for_each(|at| self.start(at));
+                (0..3).rev().for_each(|at| self.start(at, &[]));
             }
             Fault::Stall => {
-                let node = self.nodes[at].as_ref().unwrap();
-                node.signal(Signal::STOP);
+                self.signal(at, Signal::STOP);
                 thread::sleep(span + Duration::from_secs(1));
-                node.signal(Signal::CONT);
+                self.signal(at, Signal::CONT);
             }
         }
     }
 
     /// The resident memory of the first node, in KiB.
     fn memory(&self) -> u64 {
-        let pid = self.nodes[0].as_ref().unwrap().os_pid().to_string();
+        let pid = self.nodes[0].os_pid().to_string();
         let output = Command::new("ps").args(["-o", "rss=", "-p", &pid]).output().unwrap();
         String::from_utf8(output.stdout).unwrap().trim().parse().unwrap()
     }
@@ -296,16 +297,16 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     let lasts = Duration::from_secs(60 * number("DURABLE_MINUTES", 0));
     println!("to repeat these faults: DURABLE_SEED={seed} DURABLE_FAULTS={faults}");
     let run = Run::new(TALLIES, Duration::from_millis(1_500));
-    let mut cluster = Cluster {
+    let proxies = Proxies {
         run: &run,
         store,
         programs: ([old; 3], new),
         max_protocol: None,
         network: Network::default(),
         doors: vec![String::new(); 3],
-        nodes: vec![None, None, None],
     };
-    (0..3).for_each(|at| cluster.start(at));
+    let mut cluster = Cluster::new(proxies, &NAMES, &["--awake-children", "200"]);
+    cluster.start_all(&[]);
     let (mut random, mut round) = (ChaCha8Rng::seed_from_u64(seed), Vec::new());
     let (seen, mut memory) = (AtomicI64::new(0), Vec::new());
     thread::scope(|scope| {
@@ -358,7 +359,7 @@ fn under_load(store: &str, crash_store: Option<&str>, (old, new): (&str, &str)) 
     }
     let rate = run.work().0 as f64 / run.began.elapsed().as_secs_f64();
     run.check(&mut random);
-    let (node, alarms) = (cluster.nodes[0].as_ref().unwrap(), run.alarms.lock().unwrap());
+    let (node, alarms) = (&cluster.nodes[0], run.alarms.lock().unwrap());
     for id in alarms.iter() {
         // Poll the child's stored record, which does not wake the child. So the alarm has to fire without help from the
         // test.

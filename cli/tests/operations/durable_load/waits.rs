@@ -13,7 +13,7 @@ use rustix::process::Signal;
 use super::{Ending, Run, new_database};
 use crate::support::links::Links;
 use crate::support::namespaces::{Namespaces, Way};
-use crate::support::process::Node;
+use crate::support::processes::Cluster;
 use crate::support::{has_time_limits, until, when};
 
 const NAMES: [&str; 5] = ["n1", "n2", "n3", "n4", "n5"];
@@ -21,10 +21,10 @@ const ALL: Range<usize> = 0..5;
 const LAST: Range<usize> = 4..5;
 const TALLIES: usize = 40;
 const CALL_EVERY: Duration = Duration::from_millis(40);
-const CHART: [&str; 2] = ["--partition=majority:3", "--set=migration=cold:handover"];
+const CHART: [&str; 3] = ["--data-dir={dir}/{name}", "--partition=majority:3", "--set=migration=cold:handover"];
 
 /// A fault's name, the nodes through which callers ask meanwhile, and the fault.
-type Row = (&'static str, Range<usize>, fn(&mut Cluster));
+type Row = (&'static str, Range<usize>, fn(&mut Cluster<Namespaces>));
 
 const FAULTS: &[Row] = &[
     ("none", ALL, |_| sleep(5)),
@@ -40,8 +40,8 @@ const FAULTS: &[Row] = &[
     ("stall, 20 s", 0..4, |it| it.stall(20)),
     ("split 3/2, 20 s", ALL, |it| it.cut(|network| network.cut_by(Way::Dropped, &NAMES[..3], &NAMES[3..]))),
     ("one-way, 20 s", ALL, |it| it.cut(|network| network.cut_by(Way::Deaf, &NAMES[..3], &NAMES[3..]))),
-    ("all links cut, 2 s", ALL, |it| it.network.isolate(&NAMES, Duration::from_secs(2))),
-    ("all links cut, 20 s", ALL, |it| it.network.isolate(&NAMES, Duration::from_secs(20))),
+    ("all links cut, 2 s", ALL, |it| it.site.isolate(&NAMES, Duration::from_secs(2))),
+    ("all links cut, 20 s", ALL, |it| it.site.isolate(&NAMES, Duration::from_secs(20))),
     ("database silent for one node", ALL, |it| it.cut(|network| network.cut_server(Way::Dropped, "n5"))),
     ("rolling restart", ALL, |it| {
         for at in ALL {
@@ -57,31 +57,16 @@ fn sleep(seconds: u64) {
     thread::sleep(Duration::from_secs(seconds));
 }
 
-struct Cluster {
-    nodes: Vec<Node>,
-    network: Namespaces,
-    store: String,
-    /// The data directories, which only the chart has.
-    disks: Option<tempfile::TempDir>,
-}
-
-impl Cluster {
-    fn start(&mut self, at: usize) {
-        let disk = self.disks.as_ref().map(|disks| format!("--data-dir={}/{at}", disks.path().display()));
-        let mut args = vec!["--store", &self.store, "--leave-delay=0"];
-        args.extend(disk.iter().flat_map(|disk| CHART.into_iter().chain([disk.as_str()])));
-        self.nodes.insert(at, self.network.start(at, &args));
-    }
-
+impl Cluster<Namespaces> {
     fn restart(&mut self, nodes: Range<usize>, signal: Signal, after: u64) {
-        self.nodes[nodes.clone()].iter().for_each(|node| node.signal(signal));
-        for (_, log) in self.nodes.drain(nodes.clone()).map(Node::ended) {
+        nodes.clone().for_each(|at| self.signal(at, signal));
+        for (_, log) in nodes.clone().map(|at| self.reap(at)) {
             let is_alarming =
                 |line: &&String| ["panicked", "run twice", "lost their states"].iter().any(|it| line.contains(it));
             assert_eq!(log.iter().find(is_alarming), None);
         }
         sleep(after);
-        nodes.for_each(|at| self.start(at));
+        nodes.for_each(|at| self.start(at, &[]));
     }
 
     fn stall(&self, seconds: u64) {
@@ -91,10 +76,10 @@ impl Cluster {
     }
 
     fn cut(&self, cut: fn(&Namespaces)) {
-        cut(&self.network);
+        cut(&self.site);
         sleep(20);
         self.await_probe("/v1/ready/durable");
-        self.network.heal();
+        self.site.heal();
     }
 
     fn await_probe(&self, path: &str) {
@@ -119,7 +104,7 @@ impl Cluster {
 
     /// The longest wait in seconds, during the fault and the recovery from it. Calls begin at a fixed rate.
     fn longest_wait(&mut self, run: &Run, random: &mut ChaCha8Rng, (_, through, fault): &Row) -> f64 {
-        *run.admins.write().unwrap() = self.nodes[through.clone()].iter().map(|node| node.admin.clone()).collect();
+        *run.admins.write().unwrap() = self.admins()[through.clone()].to_vec();
         run.is_over.store(false, Ordering::Relaxed);
         let began = i64::try_from(run.began.elapsed().as_micros()).unwrap();
         thread::scope(|scope| {
@@ -148,11 +133,12 @@ fn measure(flags: &str, faults: &[&Row]) -> Option<Vec<f64>> {
     let (url, network) = (new_database(&format!("waits_{flags}"))?, Namespaces::or_skipped(&NAMES)?);
     let server = url.rsplit(['@', '/']).nth(1).unwrap();
     let store = url.replace(server, &network.expose(server.to_owned())) + "?sslmode=disable";
-    let disks = (flags == "chart").then(|| tempfile::tempdir().unwrap());
+    let mut args = vec!["--store", &store, "--leave-delay=0"];
+    args.extend(CHART.into_iter().filter(|_| flags == "chart"));
     network.callers().within(|| {
         let (run, random) = (Run::new(TALLIES, Duration::from_secs(15)), &mut ChaCha8Rng::seed_from_u64(1));
-        let mut cluster = Cluster { nodes: Vec::new(), network, store, disks };
-        ALL.for_each(|at| cluster.start(at));
+        let mut cluster = Cluster::new(network, &NAMES, &args);
+        cluster.start_all(&[]);
         cluster.settle();
         let waits = faults.iter().map(|row| {
             let wait = cluster.longest_wait(&run, random, row);
