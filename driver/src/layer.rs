@@ -25,6 +25,8 @@ use crate::codec::{self, CodecError};
 pub use crate::content::{DAMAGED_PEM, foreign, pem_certificates, pem_key};
 use crate::error::SteerError;
 use crate::instance::caught;
+#[doc(hidden)]
+pub use crate::marks::watch_marks;
 use crate::resources::MissingResource;
 #[doc(hidden)]
 pub use crate::resources::Resources;

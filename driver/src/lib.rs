@@ -80,6 +80,7 @@ pub mod layer;
 #[cfg(feature = "signals")]
 pub mod leaving;
 mod log_backoff;
+mod marks;
 mod messages;
 mod options;
 pub mod record;
@@ -136,6 +137,7 @@ pub use instance::reply::Responder;
 pub use instance::sources::TaskKey;
 pub use instance::timers::TimerKey;
 pub use log_backoff::Trouble;
+pub use marks::mark;
 pub use messages::MessageFor;
 pub use options::{LinkLimits, NodeOptions};
 pub use resources::{MissingResource, Needs};

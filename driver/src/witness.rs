@@ -3,13 +3,30 @@
 use std::fmt::Debug;
 
 use bytes::Bytes;
-use process_hub_core::Node;
-use process_hub_core::driver::{Effects, Input};
+use process_hub_core::config::HubConfig;
+use process_hub_core::driver::{Effects, Input, Trace};
 use process_hub_core::id::{ChildId, HubId};
+use process_hub_core::{CallKey, Node};
+
+use crate::handle::HubBuilder;
 
 /// Watches a simulated node: the steps of its core, and the calls of its custom strategies. Only for
 /// `process-hub-harness`.
 pub trait Witness: Debug + Send + Sync {
+    /// The program has begun to build a hub with these settings.
+    fn configure(&self, _config: &mut HubConfig) {}
+
+    /// The program starts this hub. The witness may add resources.
+    fn equip(&self, _id: &HubId, hub: HubBuilder) -> HubBuilder {
+        hub
+    }
+
+    /// May add a trace to a caller's message, by which [`Witness::handles`] recognises the message on any node.
+    fn label(&self, _input: &mut Input) {}
+
+    /// An instance has taken a message with a trace from its mailbox.
+    fn handles(&self, _hub: &HubId, _sequence: u64, _call: Option<&CallKey>, _trace: &Trace) {}
+
     /// The core is about to handle this input, or an instance has sent this reply through a shortcut.
     fn input(&self, input: &Input);
 

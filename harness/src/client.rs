@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use driver::core::id::ChildId;
 use driver::core::request;
-use driver::{CallError, Child, ChildSpec, GetOrStartError, SpecExt};
+use driver::{CallError, Child, ChildRef, ChildSpec, GetOrStartError, Hub, SpecExt};
 use rand::RngExt;
 use serde::Serialize;
 
@@ -62,7 +62,30 @@ impl Cluster {
     /// When `child` is not a valid id, or no reply has arrived two simulated minutes after the last fault.
     pub async fn call<C: Child<Message: Clone>>(&self, child: &str, message: C::Message) -> C::Reply {
         let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
-        self.call_until_answered::<C>(id, None, message).await
+        self.call_until_answered(id, None, text_of(&message), move |child| send::<C>(child, message.clone())).await
+    }
+
+    /// Like [`Cluster::call`], but makes each attempt through a typed method:
+    /// `cluster.ask("aida", async |show: ChildRef<Show>| show.book(7).await)`.
+    ///
+    /// # Panics
+    /// In the same cases as `Cluster::call`.
+    pub async fn ask<C: Child, T: Serialize>(
+        &self,
+        child: &str,
+        attempt: impl AsyncFn(ChildRef<C>) -> Result<T, CallError>,
+    ) -> T {
+        let id = ChildId::new(child).unwrap_or_else(|error| panic!("cannot call \"{child}\": {error}"));
+        // The closure hides the message. The time tells calls apart instead, and shrinking hardly changes it.
+        let text = format!("Call@{:.2}", self.world.now().as_secs_f64());
+        self.call_until_answered(id, None, text, |child| attempt(child)).await
+    }
+
+    /// The hub on a machine that lists this child, or else the first that has its kind.
+    fn hub_of<C: Child>(&self, index: usize, id: &ChildId) -> Option<Hub> {
+        let hubs = self.latest(index).hubs;
+        let suitable = hubs.iter().filter(|hub| hub.kinds().any(|kind| kind.as_str() == C::KIND));
+        suitable.min_by_key(|hub| hub.child(id).lookup().is_none()).cloned()
     }
 
     /// Like [`Cluster::call`], but each attempt first starts the child if it does not exist. So the call also works if
@@ -78,25 +101,29 @@ impl Cluster {
         message: C::Message,
     ) -> C::Reply {
         let spec = ChildSpec::of::<C>(child, args).unwrap_or_else(|error| panic!("cannot start \"{child}\": {error}"));
-        self.call_until_answered::<C>(spec.id.clone(), Some(spec), message).await
+        let (id, text) = (spec.id.clone(), text_of(&message));
+        self.call_until_answered(id, Some(spec), text, move |child| send::<C>(child, message.clone())).await
     }
 
-    async fn call_until_answered<C: Child<Message: Clone>>(
+    async fn call_until_answered<C: Child, T: Serialize, F>(
         &self,
         id: ChildId,
         on_demand: Option<ChildSpec>,
-        message: C::Message,
-    ) -> C::Reply {
+        text: String,
+        attempt: impl Fn(ChildRef<C>) -> F,
+    ) -> T
+    where
+        F: Future<Output = Result<T, CallError>>,
+    {
         let child = id.as_str();
         lock(&self.world.log).called.insert(id.clone());
-        let text = text_of(&message);
         let mut via = stream(self.world.seed, &format!("call {child} {text}")).random_range(0..self.size());
         via += (self.plan.timing % self.size() as u64) as usize;
         let (mut timeout, mut deadline, mut tried) = (FIRST_ATTEMPT, self.world.now() + TIMEOUT, Vec::new());
         loop {
             let mut order = (1..=self.size()).map(|step| (via + step) % self.size());
             via = order.find(|index| self.machines[*index].running().is_some()).unwrap_or(via);
-            let hub = self.hub(via);
+            let hub = self.hub_of::<C>(via, &id).unwrap_or_else(|| self.hub(via));
             let first = tried.is_empty();
             tried.push(name(via));
             // The failure report lists only the first and the last attempt.
@@ -104,7 +131,7 @@ impl Cluster {
             note(format!("A caller sends {text} to {child} through {}.", name(via)));
             let mut expired = self.world.sleep(timeout);
             let target = hub.child(&id).typed::<C>().with_timeout(timeout);
-            let (spec, message, started_on) = (on_demand.clone(), message.clone(), &hub);
+            let (spec, attempt, started_on) = (on_demand.clone(), attempt(target), &hub);
             let mut call = pin!(async move {
                 if let Some(spec) = spec {
                     match started_on.get_or_start_spec::<C>(spec, timeout).await {
@@ -115,7 +142,7 @@ impl Cluster {
                         Err(error) => return Err(error.to_string()),
                     }
                 }
-                target.call(message).await.map_err(|error| match error {
+                attempt.await.map_err(|error| match error {
                     CallError::Refused(request::CallError::Timeout(_)) => TIMED_OUT.to_owned(),
                     error => error.to_string(),
                 })
@@ -179,6 +206,10 @@ impl Cluster {
         lock(&self.world.log).violate(Violation { promise, text: text.clone(), place });
         panic!("{text}");
     }
+}
+
+async fn send<C: Child>(child: ChildRef<C>, message: C::Message) -> Result<C::Reply, CallError> {
+    child.call(message).await
 }
 
 pub(crate) fn text_of<T: Serialize>(value: &T) -> String {

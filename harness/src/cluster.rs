@@ -12,8 +12,10 @@ use crate::database::Database;
 use crate::failure::Promise;
 use crate::faults::Plan;
 use crate::gate::{Cause, Gate};
+use crate::history::Act;
+use crate::hosts::Outsider;
 use crate::log::Event;
-use crate::machine::{Machine, Running, Software};
+use crate::machine::{Machine, Running, Software, one_hub};
 use crate::platform::{Platform, name};
 use crate::world::{World, lock};
 
@@ -22,13 +24,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 /// How long [`Cluster::until_async`] waits: twice the longest pause between retries of a message or an activity.
 const LONGEST_SAGA: Duration = Duration::from_secs(600);
 
-/// A running cluster. Machine `i` runs the node `n{i+1}` with one hub.
+/// A running cluster. Machine `i` runs the node `n{i+1}`.
 ///
 /// Methods that take the index of a machine panic when there is no such machine.
 #[derive(Debug)]
 pub struct Cluster {
     pub(crate) world: Arc<World>,
     pub(crate) machines: Vec<Arc<Machine>>,
+    pub(crate) hosts: Vec<Outsider>,
     pub(crate) plan: Plan,
     /// When the scenario began. The times of the planned faults and operations count from here.
     pub(crate) began: OnceLock<Duration>,
@@ -45,8 +48,11 @@ impl Cluster {
     /// Starts `size` nodes without a [`Simulation`](crate::Simulation), and waits until each node sees all the others
     /// as members.
     pub async fn on(platform: Arc<dyn Platform>, seed: u64, size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
-        let cluster =
-            Self::boot(World::new(platform, seed, size, Arc::default()), &Software::of(kinds), Plan::default());
+        let cluster = Self::boot(
+            World::new(platform, seed, size, Vec::new(), Arc::default()),
+            &Software::of(one_hub(kinds)),
+            Plan::default(),
+        );
         cluster.complete(size).await;
         cluster
     }
@@ -54,10 +60,15 @@ impl Cluster {
     pub(crate) fn boot(world: Arc<World>, software: &Software, plan: Plan) -> Self {
         let machines: Vec<_> =
             (0..world.size).map(|index| Machine::new(world.clone(), index, software.clone())).collect();
+        let hosts = software.hosts.iter().zip(world.size..);
+        let hosts: Vec<_> =
+            hosts.map(|((_, program), machine)| Outsider::new(&world, machine, program.clone())).collect();
+        hosts.iter().for_each(Outsider::boot);
         machines.iter().for_each(Machine::boot);
         Self {
             world,
             machines,
+            hosts,
             plan,
             began: OnceLock::new(),
             injecting: AtomicBool::new(false),
@@ -90,10 +101,31 @@ impl Cluster {
         self.latest(index).node
     }
 
-    /// The hub of the node that was most recently started on a machine.
+    /// The hub of the node that was most recently started on a machine. Of several hubs, this is the first with durable
+    /// children, or else the first that the service has opened.
     #[must_use]
     pub fn hub(&self, index: usize) -> Hub {
         self.latest(index).hub
+    }
+
+    /// Like [`Cluster::hub`], for any hub of a [service](crate::Simulation::service).
+    ///
+    /// # Panics
+    /// When the service has opened no hub of this name on the machine.
+    #[must_use]
+    pub fn hub_named(&self, index: usize, hub: &str) -> Hub {
+        let hubs = self.latest(index).hubs;
+        hubs.iter().find(|it| it.id().as_str() == hub).cloned().unwrap_or_else(|| {
+            let names = Vec::from_iter(hubs.iter().map(|it| it.id().as_str())).join(", ");
+            panic!("{} has no hub \"{hub}\": use one of {names}", name(index))
+        })
+    }
+
+    /// The names of the checks from outside that have judged a case of this run so far, such as `SINGLE`. A check
+    /// judges only while the hub's settings and the faults meet the conditions of its guarantee.
+    #[must_use]
+    pub fn checks(&self) -> Vec<&'static str> {
+        lock(&self.world.history).judges().into_iter().map(|check| check.name()).collect()
     }
 
     /// The scenario's connection to the run's database.
@@ -209,13 +241,18 @@ impl Cluster {
         }
     }
 
-    /// Waits until every machine that is not down runs its hub and sees exactly `members` members.
+    /// Waits until every machine that is not down runs its hubs and sees exactly `members` members. A hub that only
+    /// some nodes run needs only those.
     ///
     /// # Panics
     /// When that takes more than two simulated minutes.
     pub async fn complete(&self, members: usize) {
+        let is_whole = |hub: &Hub| {
+            let without = self.running().iter().filter(|it| it.named(hub.id()).is_none()).count();
+            hub.members().len() + without == members
+        };
         let complete = |machine: &Arc<Machine>| {
-            machine.process().is_none() || machine.running().is_some_and(|it| it.hub.members().len() == members)
+            machine.process().is_none() || machine.running().is_some_and(|it| it.alive().all(is_whole))
         };
         // Let the simulator end the tasks of a machine that was just killed.
         self.sleep(Duration::from_millis(1)).await;
@@ -228,6 +265,7 @@ impl Cluster {
         let below = cause == Cause::Scenario && self.world.platform.cut(from, to, cut);
         if below { &link.cut_below } else { &link.cut }.set(cause, cut);
         if link.is_cut() != before {
+            self.world.act(Act::Disturbance);
             self.world.log(from, Event::Cut(to, cut));
         }
     }
@@ -261,7 +299,7 @@ impl Cluster {
         self.machines.get(index).unwrap_or_else(|| panic!("there is no machine {index}: use an index below {size}"))
     }
 
-    fn latest(&self, index: usize) -> Running {
+    pub(crate) fn latest(&self, index: usize) -> Running {
         self.machine(index).latest().unwrap_or_else(|| unreachable!("a scenario begins once every node has started"))
     }
 }

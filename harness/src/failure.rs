@@ -46,6 +46,8 @@ pub enum Promise {
     ConsistentBackup,
     /// A message from an application's transaction takes effect after those that were committed before it was sent.
     InboxInOrder,
+    /// The hub keeps each guarantee whose conditions the run meets. The message begins with the name of the check.
+    Guarantees,
 }
 
 impl fmt::Display for Promise {
@@ -67,6 +69,7 @@ impl fmt::Display for Promise {
             Self::OnePerNode => "a node never runs two instances of one child",
             Self::Unnoticed => "planned acts fail no call, cut no attempt short, and cause no long wait",
             Self::ConsistentBackup => "a backup holds all durable children as they were at one moment",
+            Self::Guarantees => "the hub keeps each guarantee whose conditions the run meets",
             Self::InboxInOrder => "the messages of an application's transactions take effect in order",
         })
     }
@@ -112,6 +115,8 @@ pub struct Failure {
     /// The path of the run's HTML page, or why it could not be written. `None` without
     /// [`Simulation::record`](crate::Simulation::record).
     pub page: Option<Result<PathBuf, String>>,
+    /// The checks from outside that have judged the run: see [`Cluster::checks`](crate::Cluster::checks).
+    pub checks: Vec<&'static str>,
     /// The indexes of the lines in `story` that the report leaves out.
     pub(crate) omitted: BTreeSet<usize>,
     /// Whether the time limit has ended the shrinking.
@@ -147,6 +152,9 @@ impl fmt::Display for Failure {
                 [(_, line)] => writeln!(f, "  {line}")?,
                 _ => writeln!(f, "  ({} more lines)", run.len())?,
             }
+        }
+        if !self.checks.is_empty() {
+            writeln!(f, "Judged by {}.", self.checks.join(", "))?;
         }
         match &self.page {
             Some(Ok(path)) => writeln!(f, "Page: {}", path.display())?,

@@ -65,6 +65,12 @@ pub enum Fault {
     /// An operator moves the durable children to another store, once in a run and preferably during a partition. After the
     /// last fault, each node restarts on that store. Calls wait meanwhile, and none may be lost.
     Move,
+    /// The link between a node and a [host](crate::Simulation::host) is cut.
+    HostCut,
+    /// The packets between a host and the nodes are delayed by up to half a second.
+    HostSlow,
+    /// A host crashes, which closes its connections, and restarts later.
+    HostRestart,
 }
 
 impl Fault {
@@ -92,10 +98,17 @@ impl Fault {
         Self::StoreSlow,
         Self::StoreLoss,
         Self::Deadline,
+        Self::HostCut,
+        Self::HostSlow,
+        Self::HostRestart,
     ];
 
     fn is_of_store(self) -> bool {
         matches!(self, Self::StoreDown | Self::StoreCut | Self::StoreSlow | Self::StoreLoss)
+    }
+
+    fn is_of_host(self) -> bool {
+        matches!(self, Self::HostCut | Self::HostSlow | Self::HostRestart)
     }
 
     fn ends_one_node(self) -> bool {
@@ -114,8 +127,8 @@ impl Fault {
 /// Specifies which faults a simulation may inject, how many, and when.
 ///
 /// Each run spares one node from all crashes except a [`Fault::PowerLoss`], because no guarantee covers the loss of all
-/// nodes that know a child. Store faults happen only if the hub has durable children. They are additional to the other
-/// faults, and their limit is half as high.
+/// nodes that know a child. Store faults happen only if the hub has durable children, and host faults only with hosts.
+/// Both are additional to the other faults, and their limits are half as high.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Faults {
@@ -124,6 +137,7 @@ pub struct Faults {
     window: Range<Duration>,
     /// Whether the spared node is also never drained or cordoned.
     keeps_a_taker: bool,
+    follows_marks: bool,
     /// `None` unless durable children must not notice the faults.
     longest_wait: Option<Duration>,
     leave_timeout: Duration,
@@ -160,7 +174,15 @@ impl Faults {
     pub fn only(families: impl IntoIterator<Item = Fault>) -> Self {
         let families = families.into_iter().collect();
         let (window, leave_timeout) = (millis(500)..millis(5_000), millis(15_000));
-        Self { families, most: 12, window, keeps_a_taker: false, longest_wait: None, leave_timeout }
+        Self {
+            families,
+            most: 12,
+            window,
+            keeps_a_taker: false,
+            follows_marks: true,
+            longest_wait: None,
+            leave_timeout,
+        }
     }
 
     /// Switches a family on.
@@ -205,13 +227,30 @@ impl Faults {
         self
     }
 
-    pub(crate) fn draw(&self, seed: u64, size: usize) -> Plan {
+    /// Begins each fault at its drawn time. By default, many faults begin earlier if a node reaches a
+    /// [mark](driver::mark).
+    pub fn ignore_marks(mut self) -> Self {
+        self.follows_marks = false;
+        self
+    }
+
+    pub(crate) fn draw(&self, seed: u64, size: usize, has_hosts: bool) -> Plan {
         let mut rng = stream(seed, "faults");
-        let Self { window, longest_wait, leave_timeout, .. } = self.clone();
-        let mut plan =
-            Plan { spared: rng.random_range(0..size), window, longest_wait, leave_timeout, ..Plan::default() };
+        let Self { window, longest_wait, leave_timeout, keeps_a_taker, follows_marks, .. } = self.clone();
+        let mut plan = Plan {
+            spared: rng.random_range(0..size),
+            window,
+            longest_wait,
+            leave_timeout,
+            keeps_a_taker,
+            follows_marks,
+            ..Plan::default()
+        };
         let possible = self.families.iter().copied().filter(|it| size > 1 || !it.needs_two_nodes());
         let (copies, possible): (Vec<_>, Vec<_>) = possible.partition(|it| matches!(it, Fault::Backup | Fault::Move));
+        let (of_hosts, possible): (Vec<_>, Vec<_>) = possible.into_iter().partition(|it| it.is_of_host());
+        let most = if has_hosts { self.most.div_ceil(2) } else { 0 };
+        plan.host_faults = self.draw_from(&of_hosts, most, &plan, size, &mut stream(seed, "host faults"));
         let possible = possible.into_iter().filter(|it| *it != Fault::Deadline);
         let (of_store, of_nodes): (Vec<_>, Vec<_>) = possible.partition(|it| it.is_of_store());
         plan.faults = self.draw_from(&of_nodes, self.most, &plan, size, &mut rng);
@@ -253,8 +292,7 @@ impl Faults {
                 _ => plan.any_time(rng),
             };
             let other_than = |machine, rng: &mut ChaCha8Rng| (machine + rng.random_range(1..size.max(2))) % size;
-            let spares = family.ends_one_node() || self.keeps_a_taker && matches!(family, Fault::Drain | Fault::Cordon);
-            let machine = if spares { other_than(plan.spared, rng) } else { rng.random_range(0..size) };
+            let machine = if plan.spares(family) { other_than(plan.spared, rng) } else { rng.random_range(0..size) };
             let peer = other_than(machine, rng);
             // Choose a duration that is shorter than the time needed to detect a failed node, about as long, or longer.
             let span = [20..500, 500..2_500, 2_500..6_000][rng.random_range(0..3)].clone();
@@ -286,6 +324,7 @@ pub(crate) struct Planned {
 pub(crate) enum Drawn {
     Fault(usize),
     StoreFault(usize),
+    HostFault(usize),
     Outage,
     Operation(u64),
 }
@@ -294,10 +333,13 @@ pub(crate) enum Drawn {
 pub(crate) struct Plan {
     pub(crate) faults: Vec<Planned>,
     pub(crate) store_faults: Vec<Planned>,
+    pub(crate) host_faults: Vec<Planned>,
     /// From when a [`Fault::Deadline`] may begin, and which deadline it picks.
     pub(crate) outage: Option<(Duration, u16)>,
     /// The machine that goes down only in a power loss.
     pub(crate) spared: usize,
+    pub(crate) keeps_a_taker: bool,
+    pub(crate) follows_marks: bool,
     /// A copy of `Case::timing`, the number that varies a run's delays. It also varies the nodes that callers use.
     pub(crate) timing: u64,
     pub(crate) window: Range<Duration>,
@@ -313,8 +355,11 @@ impl Default for Plan {
         Self {
             faults: Vec::new(),
             store_faults: Vec::new(),
+            host_faults: Vec::new(),
             outage: None,
             spared: 0,
+            keeps_a_taker: false,
+            follows_marks: false,
             timing: 0,
             window: Faults::none().window,
             longest_wait: None,
@@ -329,7 +374,13 @@ impl Plan {
     pub(crate) fn events(&self, uses_store: bool) -> impl Iterator<Item = (Drawn, Planned)> {
         let of_store = self.store_faults.iter().enumerate().filter(move |_| uses_store);
         let of_nodes = self.faults.iter().enumerate().map(|(number, fault)| (Drawn::Fault(number), *fault));
-        of_nodes.chain(of_store.map(|(number, fault)| (Drawn::StoreFault(number), *fault)))
+        let of_hosts = self.host_faults.iter().enumerate().map(|(number, fault)| (Drawn::HostFault(number), *fault));
+        of_nodes.chain(of_store.map(|(number, fault)| (Drawn::StoreFault(number), *fault))).chain(of_hosts)
+    }
+
+    /// Whether faults of this family leave the spared machine alone.
+    pub(crate) fn spares(&self, family: Fault) -> bool {
+        family.ends_one_node() || self.keeps_a_taker && matches!(family, Fault::Drain | Fault::Cordon)
     }
 
     pub(crate) fn keeps(&self, event: Drawn) -> bool {

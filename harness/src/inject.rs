@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use driver::core::steering::SteerError as Why;
-use driver::{LeaveError, NodeHandle, SteerError};
+use driver::{Hub, LeaveError, NodeHandle, SteerError};
 
 use crate::client::overlap;
 use crate::cluster::Cluster;
 use crate::faults::{Fault, Planned};
 use crate::gate::Cause;
+use crate::history::Act;
 use crate::log::Event;
 use crate::machine::{Machine, Release};
 use crate::platform::name;
@@ -28,8 +29,11 @@ pub(crate) async fn inject(cluster: &Cluster) {
     let mut all: Vec<_> = cluster.plan.events(cluster.uses_store()).enumerate().collect();
     all.sort_by_key(|(_, (_, fault))| fault.at);
     let faults = all.into_iter().filter(|(_, (event, _))| cluster.plan.keeps(*event)).map(|(number, (_, fault))| {
-        let injection = Injection { cluster, cause: Cause::Fault(number), fault };
-        (cluster.began() + fault.at, injection.run())
+        let cause = Cause::Fault(number);
+        (
+            cluster.began(),
+            async move { Injection { cluster, cause, fault: cluster.aim(cause, fault).await }.run().await },
+        )
     });
     overlap(&cluster.world, faults.collect()).await;
     complete_rollout(cluster).await;
@@ -43,7 +47,7 @@ async fn complete_rollout(cluster: &Cluster) {
     for machine in &cluster.machines {
         let has = *lock(&machine.release);
         let lacks = Release {
-            upgraded: upgraded && !has.upgraded && machine.software.next_kinds.is_some(),
+            upgraded: upgraded && !has.upgraded && machine.software.next_service.is_some(),
             reconfigured: reconfigured && !has.reconfigured && machine.software.next_settings.is_some(),
             moved: *lock(&cluster.world.store_faults.moving) == Move::Finished,
         };
@@ -133,6 +137,7 @@ impl Injection<'_> {
             Fault::Loss => {
                 let links: Vec<_> =
                     cluster.links_around(&[index]).iter().map(|(from, to)| cluster.world.link(*from, *to)).collect();
+                cluster.world.act(Act::Disturbance);
                 links.iter().for_each(|link| link.reset());
                 let lossy = |on| links.iter().for_each(|link| _ = link.lossy.set(cause, on));
                 self.during(format!("The connections of {node} break, and its new ones lose packets"), lossy).await;
@@ -141,6 +146,7 @@ impl Injection<'_> {
                 self.during("Replies to callers are lost".to_owned(), |on| _ = cluster.replies.set(cause, on)).await;
             }
             Fault::FullDisk => {
+                cluster.world.act(Act::DiskLoss);
                 self.during(format!("The disk of {node} is full"), |on| _ = machine.disk.full.set(cause, on)).await
             }
             Fault::Deadline => unreachable!("the store begins this fault by itself"),
@@ -150,6 +156,9 @@ impl Injection<'_> {
             Fault::Move => cluster.move_store(index).await,
             #[cfg(not(feature = "durable"))]
             Fault::Backup | Fault::Move => unreachable!("only a hub with durable children has a store"),
+            Fault::HostCut | Fault::HostSlow | Fault::HostRestart => {
+                cluster.hosts[usize::from(choice) % cluster.hosts.len()].suffer(cause, self.fault).await;
+            }
             Fault::Clock => self.skew(),
             Fault::Drain | Fault::Cordon | Fault::Migration => self.steer().await,
             Fault::Settings => redeploy(cluster, machine, Release { reconfigured: true, ..Release::default() }).await,
@@ -213,10 +222,11 @@ impl Injection<'_> {
         }
         let wiped = machine.software.disks && self.fault.choice.is_multiple_of(4);
         self.say(format!("{node} crashes{}.", if wiped { " and loses its disk" } else { "" }));
-        machine.kill();
         if wiped {
+            self.cluster.world.act(Act::DiskLoss);
             machine.disk.wipe();
         }
+        machine.kill();
         self.cluster.sleep(self.fault.span).await;
         self.say(format!("{node} restarts."));
         machine.boot();
@@ -228,7 +238,8 @@ impl Injection<'_> {
             .cluster
             .running()
             .iter()
-            .all(|it| spared.disk.children(it.hub.id()).into_iter().eq(it.hub.children().lookups().into_keys()));
+            .flat_map(|it| it.hubs.iter())
+            .all(|hub| spared.disk.children(hub.id()).into_iter().eq(hub.children().lookups().into_keys()));
         if !saved || spared.running().is_none() {
             return;
         }
@@ -253,17 +264,25 @@ impl Injection<'_> {
     fn skew(&self) {
         let jump = i64::from(self.fault.choice % 7_200) - 3_600;
         // Use half of the permitted drift, because two clocks may drift in opposite directions.
-        let most = (self.cluster.hub(self.fault.machine).config().clock_drift_ppm / 2).cast_signed();
+        let hubs = self.cluster.latest(self.fault.machine).hubs;
+        let most = (hubs.iter().map(|hub| hub.config().clock_drift_ppm).min().unwrap_or(0) / 2).cast_signed();
+        self.cluster.world.act(Act::ClockJump);
         let drift = if jump % 2 == 0 { most } else { -most };
         self.say(format!("The clock of {} jumps by {jump} s and drifts by {drift} ppm.", name(self.fault.machine)));
         lock(&self.machine().clock).skew(self.cluster.world.now(), drift, jump * 1_000);
+    }
+
+    /// The hub that an operator's command is for.
+    fn steered(&self) -> Option<Hub> {
+        let hubs = self.machine().running()?.hubs;
+        Some(hubs[usize::from(self.fault.choice >> 8) % hubs.len()].clone())
     }
 
     /// Undoes a drain or a cordon. On a node with a disk both survive a restart, so this retries until the node is
     /// running again.
     async fn undo_steering(&self) {
         for _ in 0..UNDO_ATTEMPTS {
-            let undone = match self.machine().running().map(|running| running.hub) {
+            let undone = match self.steered() {
                 Some(hub) if self.fault.family == Fault::Drain => hub.operator().undrain().await.is_ok(),
                 Some(hub) => hub.operator().uncordon().await.is_ok(),
                 None => false,
@@ -278,12 +297,14 @@ impl Injection<'_> {
     /// Injects a fault that is an operator's command, such as a drain. The hub may reject the command because of other
     /// faults; nothing changes then.
     async fn steer(&self) {
-        let Some(hub) = self.machine().running().map(|running| running.hub) else { return };
+        let Some(hub) = self.steered() else { return };
         let (node, span) = (&hub.member().node, self.fault.span);
         let end = self.cluster.world.sleep(span);
+        let has_several = self.cluster.latest(self.fault.machine).hubs.len() > 1;
+        let place = if has_several { format!("{node} in the hub {}", hub.id()) } else { node.to_string() };
         match self.fault.family {
             Fault::Drain => {
-                self.say_for_span(format!("An operator drains {node}"));
+                self.say_for_span(format!("An operator drains {place}"));
                 let refused = matches!(
                     hub.operator().drain(span).await,
                     Err(SteerError::Refused(Why::Draining | Why::NoTargetNodes | Why::Locked(_)))
@@ -294,7 +315,7 @@ impl Injection<'_> {
                 }
             }
             Fault::Cordon => {
-                self.say_for_span(format!("An operator cordons {node}"));
+                self.say_for_span(format!("An operator cordons {place}"));
                 let _ = hub.operator().cordon().await;
                 end.await;
                 self.undo_steering().await;

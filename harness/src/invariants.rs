@@ -1,11 +1,11 @@
 //! The invariants that a cluster must satisfy once it has settled after the faults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use driver::ChildLookup;
 use driver::core::config::Model;
 use driver::core::id::{ChildId, NodeId};
+use driver::{ChildLookup, Hub};
 use process_hub_checks::Part;
 
 use crate::cluster::{Cluster, TIMEOUT};
@@ -77,12 +77,13 @@ impl Cluster {
         let mut processes = self.machines.iter().filter_map(|machine| machine.process());
         self.world.store_faults.is_disturbed()
             || self.world.links().iter().any(Link::is_cut)
+            || self.hosts.iter().any(|host| host.is_cut())
             || processes.any(|process| process.paused.is_closed())
     }
 
     /// Checks the invariants once. `late` means that the cluster has had time to recover. The check then tolerates
     /// children that keep failing, and a hub that is locked because the scenario took its quorum away.
-    async fn check(&self, late: bool) -> Verdict<Registry> {
+    async fn check(&self, late: bool) -> Verdict<Vec<Registry>> {
         let unsettled = |text: String| Err((Promise::Progress, text));
         if self.is_disturbed() {
             return unsettled(
@@ -97,14 +98,35 @@ impl Cluster {
             }
         }
         let nodes = self.running();
-        let Some(first) = nodes.first() else { return Ok(Registry::new()) };
-        let scenario_took_quorum = self.plan.faults.is_empty() || nodes.len() < self.size();
-        if late && scenario_took_quorum && nodes.iter().any(|node| node.hub.is_locked()) {
-            return Ok(Registry::new());
+        // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
+        // its time waiting for a restart.
+        let recent = |node: &Running| lock(&node.process.last_failure).is_some_and(|at| at + BUSY > self.world.now());
+        let failing = late && nodes.iter().any(recent);
+        let ids: BTreeSet<_> = nodes.iter().flat_map(Running::alive).map(|hub| hub.id().clone()).collect();
+        let mut registries = Vec::new();
+        for id in &ids {
+            let hubs: Vec<_> = nodes.iter().filter_map(|node| node.named(id).cloned()).collect();
+            let scenario_took_quorum = self.plan.faults.is_empty() || hubs.len() < self.size();
+            if !(late && scenario_took_quorum && hubs.iter().any(Hub::is_locked)) {
+                let place = if ids.len() > 1 { format!("in the hub {id}, ") } else { String::new() };
+                let registry = self.check_hub(&hubs, late, failing).await;
+                registries.push(registry.map_err(|(promise, text)| (promise, place + &text))?);
+            }
         }
-        let mut names: Vec<_> = nodes.iter().map(|node| node.hub.member().node.clone()).collect();
+        #[cfg(feature = "durable")]
+        if !nodes.is_empty() && registries.len() == ids.len() {
+            self.check_durable(&nodes)?;
+        }
+        Ok(registries)
+    }
+
+    /// Checks one hub, given its handle on each node.
+    async fn check_hub(&self, hubs: &[Hub], late: bool, failing: bool) -> Verdict<Registry> {
+        let unsettled = |text: String| Err((Promise::Progress, text));
+        let Some(first) = hubs.first() else { return Ok(Registry::new()) };
+        let mut names: Vec<_> = hubs.iter().map(|hub| hub.member().node.clone()).collect();
         names.sort();
-        for Running { hub, .. } in &nodes {
+        for hub in hubs {
             let node = &hub.member().node;
             let view: Vec<_> = hub.members().iter().map(|member| member.node.clone()).collect();
             if view != names {
@@ -114,41 +136,26 @@ impl Cluster {
                 return unsettled(format!("{node} is not ready: {reason}"));
             }
         }
-        // Do not require a running instance if children may still be failing: a child that keeps failing spends most of
-        // its time waiting for a restart.
-        let recent = |node: &Running| lock(&node.process.last_failure).is_some_and(|at| at + BUSY > self.world.now());
-        let failing = late && nodes.iter().any(recent);
-        let has_one_active = first.hub.config().redundancy.model() == Model::ActivePassive;
+        let has_one_active = first.config().redundancy.model() == Model::ActivePassive;
         let mut part = Part::new(names.clone()).one_active(has_one_active && !failing);
-        let registry = first.hub.children().lookups();
-        let most = first.hub.config().redundancy.copies(nodes.len()).min(nodes.len());
+        let registry = first.children().lookups();
+        let most = first.config().redundancy.copies(hubs.len()).min(hubs.len());
         for (id, lookup) in &registry {
             let mut least = if failing { 0 } else { most };
             if lookup.placements.len() < least {
                 // Expect no more instances than the child has owner nodes. Required labels, drains and explicit node
                 // mappings can reduce that number.
-                least = first.hub.operator().explain(id).await.map_or(least, |explained| {
+                least = first.operator().explain(id).await.map_or(least, |explained| {
                     explained.owners.iter().filter(|owner| names.contains(owner)).count().min(least)
                 });
             }
             part.expects(id, least..=most);
         }
-        self.judge(part, &nodes)?;
-        #[cfg(feature = "durable")]
-        self.check_durable(&nodes)?;
-        self.check_subscriptions(&first.hub)?;
-        Ok(registry)
-    }
-
-    /// Compares the nodes' lookups with each other, and with the instances that really run.
-    fn judge(&self, mut part: Part, nodes: &[Running]) -> Verdict {
-        let mut history = lock(&self.world.history);
-        for Running { hub, .. } in nodes {
-            for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
-                part.lists(&hub.member().node, &id, spec.map(|spec| history.start(&spec)), &placements);
-            }
+        if let Some(history) = lock(&self.world.history).of(first.id()) {
+            history.judge(&self.world, part, hubs, late)?;
         }
-        history.judge(&part)
+        self.check_subscriptions(first)?;
+        Ok(registry)
     }
 }
 

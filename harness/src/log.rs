@@ -8,6 +8,7 @@ use driver::ChildSpec;
 use driver::core::CallKey;
 use driver::core::id::{ChildId, HubId};
 use driver::record::Piece;
+use process_hub_checks::Check;
 use process_hub_viewer::What;
 use serde_json::Value;
 
@@ -56,6 +57,10 @@ pub(crate) struct Log {
     /// Whether a `Fault::Deadline` has found a deadline to outlast.
     pub(crate) had_outage: bool,
     pub(crate) paths: Paths,
+    /// The marks that the run has reached.
+    pub(crate) marks: BTreeSet<&'static str>,
+    /// The checks from outside that have judged a case, once the run has ended.
+    pub(crate) judges: BTreeSet<Check>,
     /// Whether the scenario is polling, with queries that the story leaves out.
     pub(crate) is_polling: bool,
     /// The calls that an instance has answered.

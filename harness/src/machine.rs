@@ -15,25 +15,49 @@ use process_hub_viewer::What;
 use crate::database::Database;
 use crate::disk::Disk;
 use crate::gate::Cause;
+use crate::history::Act;
+use crate::hosts::Program;
 use crate::log::Event;
-use crate::platform::{NodeStart, ip, name};
+use crate::platform::{NodeStart, Task, ip, name};
 use crate::process::{Clock, Process};
+use crate::witness::Watcher;
 use crate::world::{World, lock};
 
 pub(crate) const PORT: u16 = 7_400;
 
 type Resources = Arc<dyn Fn(HubBuilder, &Machine) -> HubBuilder + Send + Sync>;
 
-/// The child kinds, settings and resources that every machine boots with.
+/// Opens the hubs of a node. The result lasts as long as the node, as it would in a `main` function.
+pub(crate) type Service = Arc<dyn Fn(NodeHandle) -> Task<Result<Box<dyn Send>, String>> + Send + Sync>;
+
+pub(crate) fn service<T: Send + 'static, E: fmt::Display, F>(
+    open: impl Fn(NodeHandle) -> F + Send + Sync + 'static,
+) -> Service
+where
+    F: Future<Output = Result<T, E>> + Send + 'static,
+{
+    Arc::new(move |node| {
+        let opening = open(node);
+        Box::pin(async { opening.await.map(|it| Box::new(it) as Box<dyn Send>).map_err(|error| error.to_string()) })
+    })
+}
+
+#[expect(clippy::expect_used, reason = "the name is valid")]
+pub(crate) fn one_hub(kinds: fn(HubBuilder) -> HubBuilder) -> Service {
+    service(move |node| kinds(node.hub(HubConfig::new(HubId::new("sim").expect("a name")))).start())
+}
+
+/// The service, settings and resources that every machine boots with.
 #[derive(Clone)]
 pub(crate) struct Software {
-    pub(crate) kinds: fn(HubBuilder) -> HubBuilder,
+    pub(crate) service: Service,
+    pub(crate) hosts: Vec<(String, Program)>,
     pub(crate) settings: fn(&mut HubConfig),
-    pub(crate) next_kinds: Option<fn(HubBuilder) -> HubBuilder>,
+    pub(crate) next_service: Option<Service>,
     pub(crate) next_settings: Option<fn(&mut HubConfig)>,
     pub(crate) resources: Vec<Resources>,
     pub(crate) disks: bool,
-    /// Whether nodes write flight records: logs of their inputs, from which a failed run is replayed.
+    /// Whether all messages pass the core, as flight records need. Only a run that is explained writes those records.
     pub(crate) recorded: bool,
 }
 
@@ -42,11 +66,16 @@ impl UnwindSafe for Software {}
 impl RefUnwindSafe for Software {}
 
 impl Software {
-    pub(crate) fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
+    pub(crate) fn host_names(&self) -> Vec<String> {
+        self.hosts.iter().map(|(name, _)| name.clone()).collect()
+    }
+
+    pub(crate) fn of(service: Service) -> Self {
         Self {
-            kinds,
+            service,
+            hosts: Vec::new(),
             settings: |_| {},
-            next_kinds: None,
+            next_service: None,
             next_settings: None,
             resources: Vec::new(),
             disks: false,
@@ -88,10 +117,25 @@ struct State {
 pub(crate) struct Running {
     pub(crate) process: Process,
     pub(crate) node: NodeHandle,
+    /// The first hub with durable children, or else the first hub.
     pub(crate) hub: Hub,
+    /// The hubs that the service has opened, in that order.
+    pub(crate) hubs: Arc<[Hub]>,
 }
 
 impl Running {
+    pub(crate) fn alive(&self) -> impl Iterator<Item = &Hub> {
+        self.hubs.iter().filter(|hub| hub.is_alive())
+    }
+
+    pub(crate) fn named(&self, id: &HubId) -> Option<&Hub> {
+        self.alive().find(|hub| hub.id() == id)
+    }
+
+    pub(crate) fn is_ready(&self) -> bool {
+        self.alive().all(|hub| hub.readiness().is_ok())
+    }
+
     fn panics(&self) -> u64 {
         let stats = self.node.stats();
         stats.children_panicked + stats.hook_handlers_panicked
@@ -135,9 +179,9 @@ impl Machine {
         self.latest().filter(|running| !running.process.is_killed())
     }
 
-    /// Like `started`, but `None` once the node has left the hub or shut down.
+    /// Like `started`, but `None` once the node has left its hubs or shut down.
     pub(crate) fn running(&self) -> Option<Running> {
-        self.started().filter(|running| running.hub.is_alive())
+        self.started().filter(|running| running.alive().next().is_some())
     }
 
     pub(crate) fn panics(&self) -> u64 {
@@ -158,6 +202,7 @@ impl Machine {
     pub(crate) fn pause(&self, cause: Cause, paused: bool) {
         if self.process().is_some_and(|process| process.paused.set(cause, paused)) {
             self.world.platform.pause(self.index, paused);
+            self.world.act(if paused { Act::Pause(self.index) } else { Act::Resume(self.index) });
             let (what, text) =
                 if paused { (What::Pause, "the process is paused") } else { (What::Resume, "the process resumes") };
             self.world.log(self.index, Event::Process(what, text));
@@ -186,31 +231,40 @@ impl Machine {
         options.join =
             (0..self.world.size).filter(|other| *other != self.index).map(|other| addr(other).into()).collect();
         options.cookies = vec![Cookie::new("only for simulations").expect("a cookie")];
-        options.record = software.recorded.then(|| Sink::new(process.clone()));
-        options.witness = Some(Arc::new(process.clone()));
+        options.record = (software.recorded && lock(&self.world.log).detailed).then(|| Sink::new(process.clone()));
+        let watcher = Arc::new(Watcher::new(&self, process.clone(), release));
+        options.witness = Some(watcher.clone());
         options.store = software.disks.then(|| Store::new(self.disk.clone()));
-        let mut config = HubConfig::new(HubId::new("sim").expect("a name"));
-        (software.settings)(&mut config);
-        // `first_start` declares that the node was never a member. An operator sets it only for the first boot, so
-        // clear it when a node with a disk restarts.
-        config.first_start &= !software.disks || lock(&self.state).incarnations == 1;
-        match software.next_settings {
-            Some(change) if release.reconfigured => change(&mut config),
-            None if release.reconfigured => (options.weight, config.concurrent_moves) = (2, 1),
-            _ => {}
+        if release.reconfigured && software.next_settings.is_none() {
+            options.weight = 2;
         }
-        lock(&self.world.history).watch(&config.id);
         let node = self.world.platform.start_node(NodeStart { options, process: process.clone() }).await;
         let node = node.unwrap_or_else(|error| panic!("{name} cannot start: {error}"));
-        let kinds = software.next_kinds.filter(|_| release.upgraded).unwrap_or(software.kinds);
-        let hub = kinds(node.hub(config).resource(self.database()));
-        let hub = software.resources.iter().fold(hub, |hub, add| add(hub, &self));
+        let open = software.next_service.as_ref().filter(|_| release.upgraded).unwrap_or(&software.service);
+        let _service = open(node.clone()).await.unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
+        let hubs: Arc<[Hub]> = watcher.end_set_up().iter().filter_map(|id| node.get_hub(id)).collect();
+        let first = hubs.first();
         #[cfg(feature = "durable")]
-        let hub = crate::durable::attach(hub, &process, release.moved);
-        let hub = crate::subscriptions::attach(hub, &process);
-        let hub = hub.start().await.unwrap_or_else(|error| panic!("{name} cannot start its hub: {error}"));
-        let mut state = lock(&self.state);
-        state.panics += state.latest.replace(Running { process, node, hub }).map_or(0, |before| before.panics());
+        let first = hubs.iter().find(|hub| process_hub_durable::simulation::unanswered(hub).is_some()).or(first);
+        let hub = first.unwrap_or_else(|| panic!("the service has opened no hub on {name}: await `HubBuilder::start`"));
+        {
+            let running = Running { process, node: node.clone(), hub: hub.clone(), hubs: hubs.clone() };
+            let mut state = lock(&self.state);
+            state.panics += state.latest.replace(running).map_or(0, |before| before.panics());
+        }
+        node.closed().await;
+        lock(&self.world.history).node_ended(&self.world, self.index, "its node shuts down");
+    }
+
+    /// Applies the test's settings to a hub of the service.
+    pub(crate) fn configure(&self, config: &mut HubConfig, release: Release) {
+        (self.software.settings)(config);
+        // `first_start` declares that the node was never a member. An operator sets it only for the first boot, so
+        // clear it when a node with a disk restarts.
+        config.first_start &= !self.software.disks || lock(&self.state).incarnations == 1;
+        if release.reconfigured {
+            self.software.next_settings.unwrap_or(|config| config.concurrent_moves = 1)(config);
+        }
     }
 }
 

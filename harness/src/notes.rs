@@ -1,40 +1,47 @@
-//! Notes that a test adds to the list of events (the story) in a failure report.
+//! The current thread's run, and the notes that a test adds to the list of events (the story) in a failure report.
 
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::fmt::Display;
 use std::sync::{Arc, Weak};
 
 use crate::excerpt::Sort;
 use crate::log::Event;
-use crate::platform::name;
+use crate::process::Process;
 use crate::world::{World, lock};
 
 // The current run is kept in a thread-local. Each run has its own thread, so code such as a fake service can add notes
 // without a handle to the run.
 thread_local! {
     static WORLD: RefCell<Weak<World>> = const { RefCell::new(Weak::new()) };
-    /// The machine whose task is being polled.
-    static MACHINE: Cell<Option<usize>> = const { Cell::new(None) };
+    static PROCESS: RefCell<Option<Process>> = const { RefCell::new(None) };
 }
 
 /// Adds a line to the events in this run's failure report: `note(format_args!("stores {id}"))`. The scenario, a child
-/// or a fake service may call this. If the caller is one of a node's tasks, the line begins with the node's name.
+/// or a fake service may call this. If the caller is a task of a node or a host, the line begins with that name.
 ///
 /// The text is formatted only when a failed run is repeated for its report. Outside a [`Simulation`](crate::Simulation)
 /// this does nothing, so ordinary tests can use the same fake services.
 pub fn note(text: impl Display) {
-    let Ok(Some(world)) = WORLD.try_with(|world| world.borrow().upgrade()) else { return };
-    match MACHINE.get() {
-        Some(machine) => world.log(machine, Event::Custom(Sort::Fake, format!("{}: {text}", name(machine)))),
+    let Some(world) = world().filter(|world| lock(&world.log).detailed) else { return };
+    match process().map(|process| process.machine) {
+        Some(machine) => world.log(machine, Event::Custom(Sort::Fake, format!("{}: {text}", world.name(machine)))),
         None => world.log(0, Event::Custom(Sort::Scenario, text.to_string())),
     }
 }
 
-/// Sends this thread's notes to the log of `world`, if that log keeps events.
+pub(crate) fn world() -> Option<Arc<World>> {
+    WORLD.try_with(|world| world.borrow().upgrade()).ok()?
+}
+
+/// The process whose task is being polled.
+pub(crate) fn process() -> Option<Process> {
+    PROCESS.try_with(|process| process.borrow().clone()).ok()?
+}
+
+/// Sends this thread's notes and marks to `world`.
 pub(crate) fn open(world: &Arc<World>) {
-    if lock(&world.log).detailed {
-        WORLD.set(Arc::downgrade(world));
-    }
+    WORLD.set(Arc::downgrade(world));
+    driver::layer::watch_marks(crate::marks::reached);
 }
 
 /// Discards this thread's further notes. A note needs the simulator's clock, which is about to become unavailable.
@@ -42,10 +49,10 @@ pub(crate) fn close() {
     WORLD.set(Weak::new());
 }
 
-/// Calls `run`, and attributes the notes that it adds to `machine`.
-pub(crate) fn on<T>(machine: usize, run: impl FnOnce() -> T) -> T {
-    let outer = MACHINE.replace(Some(machine));
+/// Calls `run`, and attributes its notes, marks and panics to `process`.
+pub(crate) fn on<T>(process: &Process, run: impl FnOnce() -> T) -> T {
+    let outer = PROCESS.replace(Some(process.clone()));
     let result = run();
-    MACHINE.set(outer);
+    PROCESS.set(outer);
     result
 }

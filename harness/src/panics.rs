@@ -8,11 +8,23 @@ use std::pin::Pin;
 use std::sync::Once;
 use std::task::{Context, Poll};
 
+use crate::excerpt::Sort;
 use crate::failure::{Promise, Violation};
+use crate::log::{Event, Log};
+use crate::notes;
+use crate::world::{World, lock};
 
 pub(crate) type Payload = Box<dyn Any + Send>;
 
+/// Parts of tokio's panics about a missing driver, on turmoil and on madsim.
+const NO_DRIVER: [&str; 2] = ["but IO is disabled", "there is no reactor running"];
+const REAL_IO: &str = "a real socket or another part of the real tokio is used in a simulation: on madsim, depend on \
+                       `madsim-tokio` under the name `tokio`; on turmoil, take sockets from `process_hub::turmoil::net`. \
+                       Run the other end with `Simulation::host`";
+
 thread_local! {
+    /// The panics that the story lacks, each with its machine. The hook cannot log them, because the log may be locked.
+    static UNLOGGED: RefCell<Vec<(Option<usize>, Violation)>> = const { RefCell::new(Vec::new()) };
     static SILENT: Cell<bool> = const { Cell::new(false) };
     /// Whether [`poll`] is running. It catches panics and returns them to its caller, so they are not counted in
     /// `STRAYS`.
@@ -30,15 +42,46 @@ pub(crate) fn watch(silent: bool) {
         let former = take_hook();
         set_hook(Box::new(move |panic| {
             let noted = (text(panic.payload()), panic.location().map(ToString::to_string));
+            let is_real_io = noted.0 == REAL_IO && notes::world().is_some();
+            if notes::world().is_some() {
+                let violation = Violation { promise: Promise::NoPanic, text: noted.0.clone(), place: noted.1.clone() };
+                let _ =
+                    UNLOGGED.try_with(|all| all.borrow_mut().push((notes::process().map(|it| it.machine), violation)));
+            }
             // Ignore the result: `try_with` fails only while the thread is exiting.
             let _ = LAST.try_with(|last| last.replace(noted));
             STRAYS.set(STRAYS.get() + u64::from(!POLLING.get()));
-            if !SILENT.get() {
+            if !SILENT.get() && !is_real_io {
                 former(panic);
             }
         }));
     });
     SILENT.set(silent);
+}
+
+/// Adds the latest panics to the story. A real socket ends the run at once, even if children may panic.
+pub(crate) fn log(world: &World) {
+    for (machine, panic) in UNLOGGED.take() {
+        let on = machine.map(|machine| format!(" on {}", world.name(machine))).unwrap_or_default();
+        let at = panic.place.as_ref().map(|place| format!(" at {place}")).unwrap_or_default();
+        let does = if panic.text == REAL_IO {
+            format!("uses the real tokio{at}")
+        } else {
+            format!("panics{at}: {}", panic.text)
+        };
+        world.log(machine.unwrap_or(0), Event::Custom(Sort::Failure, format!("A task{on} {does}.")));
+        if panic.text == REAL_IO {
+            lock(&world.log).violate(panic);
+        }
+    }
+}
+
+/// Adds a panic that has ended the simulator to the story, at the time of the last event.
+pub(crate) fn log_fatal(log: &mut Log) {
+    for (_, Violation { text, place, .. }) in UNLOGGED.take().into_iter().filter(|(_, it)| it.text != REAL_IO) {
+        let line = format!("A task panics at {}: {text}.", place.unwrap_or_default());
+        log.push(log.end, 0, Event::Custom(Sort::Failure, line));
+    }
 }
 
 pub(crate) fn last() -> (String, Option<String>) {
@@ -63,5 +106,6 @@ pub(crate) fn poll<F: Future>(future: Pin<&mut F>, cx: &mut Context<'_>) -> Poll
 
 fn text(payload: &(dyn Any + Send)) -> String {
     let text = payload.downcast_ref::<String>().map(String::as_str).or_else(|| payload.downcast_ref().copied());
-    text.unwrap_or("a panic without a message").to_owned()
+    let text = text.unwrap_or("a panic without a message");
+    if NO_DRIVER.iter().any(|part| text.contains(part)) { REAL_IO } else { text }.to_owned()
 }

@@ -30,6 +30,8 @@ pub struct Setup {
     pub seed: u64,
     /// The number of machines. See [`name`] and [`ip`].
     pub machines: usize,
+    /// The names of further machines outside the cluster, which are numbered after the others. Each name must resolve.
+    pub hosts: Vec<String>,
     /// The range of a packet's one-way delay. The range is never empty.
     pub latency: Range<Duration>,
 }
@@ -76,6 +78,12 @@ pub trait Platform: Send + Sync {
     /// itself, in which case the harness does.
     fn cut(&self, _from: usize, _to: usize, _cut: bool) -> bool {
         false
+    }
+
+    /// Holds back or releases all packets between a node and one of [`Setup::hosts`].
+    fn hold(&self, node: usize, host: usize, is_held: bool) {
+        let can = self.cut(node, host, is_held) && self.cut(host, node, is_held);
+        assert!(can, "this simulator cannot cut a host off: implement `Platform::hold`");
     }
 
     /// Drops a share of all packets from now on. Returns false if the simulator does not do this itself, in which case

@@ -43,6 +43,9 @@ pub(crate) struct Clock {
 
 impl Clock {
     fn shows(&self, now: Duration) -> u64 {
+        if self.since == 0 {
+            return micros(now);
+        }
         let passed = i128::from(micros(now).saturating_sub(self.since)) * self.rate() / MILLION;
         self.showed.saturating_add(u64::try_from(passed).unwrap_or(u64::MAX))
     }
@@ -75,6 +78,8 @@ pub(crate) struct State {
     pub(crate) world: Arc<World>,
     pub(crate) machine: usize,
     pub(crate) paused: Gate,
+    /// Closed from a mark until its fault has begun.
+    pub(crate) struck: Gate,
     /// When an instance last failed, or failed to start.
     pub(crate) last_failure: Mutex<Option<Duration>>,
     killed: AtomicBool,
@@ -107,8 +112,8 @@ impl Process {
     pub(crate) fn new(world: Arc<World>, machine: usize, incarnation: u64, clock: Arc<Mutex<Clock>>) -> Self {
         let rng = Mutex::new(stream(world.seed, &format!("node {machine} {incarnation}")));
         let origin = lock(&clock).shows(world.now());
-        let (paused, last_failure, killed, tasks) = Default::default();
-        Self(Arc::new(State { world, machine, paused, last_failure, killed, tasks, clock, origin, rng }))
+        let (paused, struck, last_failure, killed, tasks) = Default::default();
+        Self(Arc::new(State { world, machine, paused, struck, last_failure, killed, tasks, clock, origin, rng }))
     }
 
     pub(crate) fn downgrade(&self) -> WeakProcess {
@@ -151,9 +156,12 @@ impl Future for Spawned {
         if process.is_killed() {
             return Poll::Pending;
         }
+        ready!(process.struck.poll_open(cx));
         ready!(process.paused.poll_open(cx));
         let Some(mut task) = lock(&process.tasks).waiting.remove(number) else { return Poll::Ready(()) };
-        match notes::on(process.machine, || panics::poll(Pin::new(&mut task), cx)) {
+        let polled = notes::on(process, || panics::poll(Pin::new(&mut task), cx));
+        panics::log(&process.world);
+        match polled {
             Poll::Pending => {
                 lock(&process.tasks).waiting.insert(*number, task);
                 Poll::Pending

@@ -33,7 +33,7 @@ pub(crate) fn illustrate(failure: &mut Failure, log: &Log, runner: &Runner, dir:
         repeat: format!("SIM_CASE={}", failure.case),
         about: format!("{} nodes. {}", runner.size, failure.size().unwrap_or_default()),
         late_after: 2 * micros(runner.latency.end),
-        lanes: (0..runner.size).map(|machine| (name(machine), false)).collect(),
+        lanes: (0..runner.size).map(name).chain(runner.software.host_names()).map(|name| (name, false)).collect(),
         most_steps: About::MOST_STEPS,
     });
     let (story, sorts, nodes, instances, calls, in_flight) = Default::default();

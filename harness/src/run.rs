@@ -16,9 +16,10 @@ use rand::RngExt;
 use crate::cluster::Cluster;
 use crate::failure::{Promise, Violation};
 use crate::faults::{Drawn, Faults, Plan};
+use crate::history::Act;
 use crate::inject::inject;
 use crate::log::Log;
-use crate::machine::Software;
+use crate::machine::{Running, Software};
 use crate::notes;
 use crate::panics::{self, Payload};
 use crate::platform::{Main, Setup};
@@ -26,6 +27,9 @@ use crate::seeds::Case;
 use crate::store_faults::Outage;
 use crate::transcript::{Difference, Transcript};
 use crate::world::{World, lock, stream};
+
+/// On a slower network, nodes may suspect each other without a fault.
+const HEALTHY_LATENCY: Duration = Duration::from_millis(50);
 
 pub(crate) type Scenario = Arc<dyn Fn(Arc<Cluster>) -> Pin<Box<dyn Future<Output = ()>>> + Send + Sync>;
 
@@ -87,23 +91,28 @@ impl Runner {
         thread.join().unwrap_or_else(|panic| resume_unwind(panic))
     }
 
+    pub(crate) fn plan(&self, seed: u64) -> Plan {
+        self.faults.draw(seed, self.size, !self.software.hosts.is_empty())
+    }
+
     fn run_here(mut self, scenario: Scenario, case: Case, purpose: Purpose) -> Outcome {
         panics::watch(matches!(purpose, Purpose::Shrink | Purpose::Explain));
         self.software.recorded = case.is_recorded();
-        let plan = Plan { kept: case.kept.clone(), timing: case.timing, ..self.faults.draw(case.seed, self.size) };
+        let plan = Plan { kept: case.kept.clone(), timing: case.timing, ..self.plan(case.seed) };
         let (simulator, setup) = (self.simulator, self.setup(&case, &plan));
         let transcript = (purpose == Purpose::Compare).then(Transcript::default);
         let log = Arc::new(Mutex::new(Log { detailed: purpose == Purpose::Explain, transcript, ..Log::default() }));
         let ended = Rc::new(RefCell::new(None));
         let (shared_log, result) = (log.clone(), ended.clone());
         let main: Main = Box::new(move |platform| {
-            let world = World::new(platform, case.seed, self.size, shared_log);
+            let world = World::new(platform, case.seed, self.size, self.software.host_names(), shared_log);
             Box::pin(async move { drop(result.replace(Some(self.main(world, plan, scenario).await))) })
         });
         let ended = catch_unwind(AssertUnwindSafe(|| simulator(setup, main)))
             .and_then(|()| ended.take().unwrap_or_else(|| Err(Box::new("the simulator ended before the scenario"))));
         let mut log = std::mem::take(&mut *lock(&log));
         if let Err(panic) = &ended {
+            panics::log_fatal(&mut log);
             log.violate(panics::violation(Promise::Assertion, panic));
         }
         Outcome { log, ended }
@@ -122,7 +131,7 @@ impl Runner {
         } else {
             self.latency.clone()
         };
-        Setup { seed, machines: self.size, latency }
+        Setup { seed, machines: self.size, hosts: self.software.host_names(), latency }
     }
 
     async fn main(&self, world: Arc<World>, plan: Plan, scenario: Scenario) -> Result<Mark, Payload> {
@@ -133,6 +142,13 @@ impl Runner {
         if self.proxies {
             crate::proxies::install(&world);
         }
+        if self.proxies || self.loss > 0.0 || self.latency.start.max(self.latency.end) > HEALTHY_LATENCY {
+            world.act(Act::Disturbance);
+        }
+        if !self.software.disks {
+            world.act(Act::DiskLoss);
+        }
+        lock(&world.history).judges_children = self.invariants;
         notes::open(&world);
         let cluster = Arc::new(Cluster::boot(world.clone(), &self.software, plan));
         let mut test = pin!(self.test(&cluster, scenario));
@@ -142,8 +158,12 @@ impl Runner {
             lock(&world.log).violate(panics::violation(Promise::Assertion, panic));
         }
         let mark = Mark { took: world.now(), tally: cluster.tally(), random: world.platform.fingerprint() };
+        let judges = lock(&world.history).judges();
+        lock(&world.log).judges = judges;
+        *lock(&world.aims) = Default::default();
         // Kill all machines, or their tasks would leak memory.
         cluster.machines.iter().for_each(|machine| _ = machine.kill());
+        cluster.hosts.iter().for_each(|host| host.kill());
         world.sleep(Duration::from_millis(2)).await;
         ended.map(|()| mark)
     }
@@ -152,9 +172,7 @@ impl Runner {
         cluster.complete(self.size).await;
         let has_faults = cluster.plan.events(cluster.uses_store()).next().is_some();
         if has_faults {
-            cluster
-                .until("all nodes are ready", || cluster.running().iter().all(|it| it.hub.readiness().is_ok()))
-                .await;
+            cluster.until("all nodes are ready", || cluster.running().iter().all(Running::is_ready)).await;
             cluster.injecting.store(true, Ordering::Relaxed);
         }
         let began = cluster.began();
@@ -174,6 +192,7 @@ impl Runner {
             }
         });
         poll_fn(|cx| {
+            panics::log(&cluster.world);
             // The rest of a failed run would only slow shrinking down.
             if lock(&cluster.world.log).violation.is_some() {
                 return Poll::Ready(());

@@ -3,6 +3,7 @@
 use std::env::var;
 use std::fmt;
 use std::ops::Range;
+use std::str::FromStr;
 
 use crate::faults::Drawn;
 
@@ -12,13 +13,16 @@ use crate::faults::Drawn;
 /// When the variable is set but is not a number.
 #[must_use]
 pub fn seed() -> u64 {
-    match var("MADSIM_TEST_SEED") {
-        Ok(text) => text.parse().unwrap_or_else(|_| panic!("MADSIM_TEST_SEED = {text}: it must be a number")),
-        Err(_) => 1,
-    }
+    number("MADSIM_TEST_SEED").unwrap_or(1)
 }
 
-/// The seeds to simulate with: the one in `MADSIM_TEST_SEED`, or else `SIM_SEEDS=A..B`, or else `usual`.
+/// The number in an environment variable. Panics if the variable is set to anything else.
+pub(crate) fn number<T: FromStr>(name: &str) -> Option<T> {
+    var(name).ok().map(|text| text.parse().unwrap_or_else(|_| panic!("{name} = {text}: it must be a number")))
+}
+
+/// The seeds to simulate with: the one in `MADSIM_TEST_SEED`, or else `SIM_SEEDS=A..B`, or else `usual`. `A..` has no
+/// end, and suits a time budget.
 ///
 /// # Panics
 /// When a variable is set and invalid.
@@ -28,7 +32,8 @@ pub fn seeds(usual: Range<u64>) -> Range<u64> {
         return seed()..seed().saturating_add(1);
     }
     let Ok(text) = var("SIM_SEEDS") else { return usual };
-    let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..to.parse().ok()?));
+    let end = |to: &str| if to.is_empty() { Some(u64::MAX) } else { to.parse().ok() };
+    let range = text.split_once("..").and_then(|(from, to)| Some(from.parse().ok()?..end(to)?));
     range
         .filter(|range: &Range<u64>| !range.is_empty())
         .unwrap_or_else(|| panic!("SIM_SEEDS = {text}: it must be a range that is not empty, such as 0..100"))
@@ -61,6 +66,7 @@ impl Case {
         let event = |text: &str| match text.split_at_checked(1)? {
             ("f", number) => number.parse().ok().map(Drawn::Fault),
             ("s", number) => number.parse().ok().map(Drawn::StoreFault),
+            ("h", number) => number.parse().ok().map(Drawn::HostFault),
             ("d", "") => Some(Drawn::Outage),
             ("o", number) => number.parse().ok().map(Drawn::Operation),
             _ => None,
@@ -77,6 +83,7 @@ impl fmt::Display for Case {
         let events = kept.iter().map(|event| match event {
             Drawn::Fault(number) => format!("f{number}"),
             Drawn::StoreFault(number) => format!("s{number}"),
+            Drawn::HostFault(number) => format!("h{number}"),
             Drawn::Outage => "d".to_owned(),
             Drawn::Operation(number) => format!("o{number}"),
         });
@@ -90,7 +97,7 @@ mod tests {
 
     #[test]
     fn cases_round_trip_through_text() {
-        for text in ["7", "7:0:", "7:2:f1,f10,s0,d,o3"] {
+        for text in ["7", "7:0:", "7:2:f1,f10,s0,h2,d,o3"] {
             assert_eq!(Case::parse(text).unwrap().to_string(), text);
         }
         for text in ["", "x", "7:", "7:0", "7:0:g1", "7:0:f", "7:0:é", "7:0:,"] {

@@ -1,31 +1,31 @@
 //! Runs a test scenario under many seeds. Contains the `Simulation` builder and the search for a failing seed.
 
 use std::collections::BTreeSet;
-use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
 use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use std::{fmt, io};
 
-use driver::HubBuilder;
 use driver::core::config::HubConfig;
+use driver::{HubBuilder, NodeHandle};
 
 use crate::cluster::Cluster;
-use crate::excerpt::printable;
 use crate::failure::{Failure, Promise, Violation};
 use crate::faults::{Drawn, Faults};
+use crate::hosts::Host;
 use crate::log::Log;
-use crate::machine::{Machine, Software};
+use crate::machine::{Machine, Service, Software, one_hub, service};
 use crate::panics::Payload;
-use crate::paths::Paths;
 use crate::platform::Simulator;
-use crate::progress::{PERIOD, Progress, print};
+use crate::progress::Progress;
 use crate::replay::illustrate;
 use crate::run::{Outcome, Purpose, Runner, Scenario};
 use crate::seeds::{Case, seeds};
 use crate::shrink::shrink;
+use crate::sweep::{Budget, Summary};
 use crate::transcript::Difference;
 
 /// One in this many seeds runs twice, to check determinism.
@@ -45,6 +45,8 @@ pub struct Simulation<S> {
 struct Search {
     runner: Runner,
     seeds: Range<u64>,
+    budget: Budget,
+    marks: BTreeSet<&'static str>,
     case: Option<String>,
     disks: Option<bool>,
     shrink_runs: usize,
@@ -65,9 +67,24 @@ impl<S: Simulator> Simulation<S> {
     /// Creates a simulation with the defaults: three nodes, seeds 0 to 15, and no faults. Each node runs the hub `sim`
     /// with the child kinds that `kinds` registers.
     pub fn of(kinds: fn(HubBuilder) -> HubBuilder) -> Self {
+        Self::new(one_hub(kinds))
+    }
+
+    /// Like [`Simulation::of`], but whenever a node boots, `open` opens its hubs. Pass the function that your `main`
+    /// calls. Its result is kept while the node runs, and its error fails the run.
+    pub fn service<T: Send + 'static, E: fmt::Display, F>(
+        open: impl Fn(NodeHandle) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        Self::new(service(open))
+    }
+
+    fn new(service: Service) -> Self {
         let runner = Runner {
             simulator: S::run,
-            software: Software::of(kinds),
+            software: Software::of(service),
             size: 3,
             faults: Faults::none(),
             loss: 0.0,
@@ -78,7 +95,18 @@ impl<S: Simulator> Simulation<S> {
         };
         let case = std::env::var("SIM_CASE").ok();
         let (shrink_runs, shrink_time) = (400, Duration::from_secs(60));
-        let search = Search { runner, seeds: seeds(0..16), case, disks: None, shrink_runs, shrink_time, record: None };
+        let (budget, marks) = (Budget { threads: 1, time: Duration::MAX }, BTreeSet::new());
+        let search = Search {
+            runner,
+            seeds: seeds(0..16),
+            budget,
+            marks,
+            case,
+            disks: None,
+            shrink_runs,
+            shrink_time,
+            record: None,
+        };
         Self { search, simulator: PhantomData }
     }
 
@@ -88,13 +116,54 @@ impl<S: Simulator> Simulation<S> {
         self
     }
 
-    /// Changes the hub's configuration.
+    /// Adds a host outside the cluster, such as a device or a provider, which children reach at `NAME:PORT` over the
+    /// simulator's TCP. The host runs `program` whenever it boots, and an error of `program` fails the run.
+    ///
+    /// # Panics
+    /// When the name is taken, or does not consist of a letter followed by letters, digits, `-` and `.`.
+    pub fn host<F>(mut self, name: &str, program: impl Fn(Host) -> F + Send + Sync + 'static) -> Self
+    where
+        F: Future<Output = io::Result<()>> + Send + 'static,
+    {
+        let hosts = &mut self.search.runner.software.hosts;
+        let is_valid = name.starts_with(char::is_alphabetic)
+            && name.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c));
+        assert!(is_valid, "{name:?} is no host name: write a name without a port, such as \"bank.example\"");
+        let is_node = name.strip_prefix('n').is_some_and(|number| number.parse::<u8>().is_ok());
+        let is_taken = is_node || ["test", "localhost"].contains(&name) || hosts.iter().any(|(other, _)| other == name);
+        assert!(!is_taken, "the host name {name:?} is taken: choose another");
+        hosts.push((name.to_owned(), Arc::new(move |host| Box::pin(program(host)))));
+        self
+    }
+
+    /// Names the [marks](driver::mark) in your code, so that a passing simulation can report those that no seed has
+    /// reached. Faults aim at all marks, named or not.
+    pub fn marks(mut self, marks: impl IntoIterator<Item = &'static str>) -> Self {
+        self.search.marks.extend(marks);
+        self
+    }
+
+    /// Runs this many seeds at a time, or with 0 one for each core. The failure is that of the lowest failing seed in
+    /// any case. Default 1. `SIM_THREADS` overrides the number.
+    pub fn threads(mut self, threads: usize) -> Self {
+        self.search.budget.threads = threads;
+        self
+    }
+
+    /// Begins no further seed after this much real time. At least one seed runs. `SIM_SECONDS` overrides the limit.
+    pub fn time_budget(mut self, limit: Duration) -> Self {
+        self.search.budget.time = limit;
+        self
+    }
+
+    /// Changes the configuration of each hub.
     pub fn hub(mut self, settings: fn(&mut HubConfig)) -> Self {
         self.search.runner.software.settings = settings;
         self
     }
 
-    /// Adds resources to the hub whenever a machine boots. Every hub has a [`Database`](crate::Database) already.
+    /// Adds resources to each hub whenever a machine boots, in place of the service's own of the same type.
+    /// Every hub has a [`Database`](crate::Database) already.
     pub fn resources(mut self, add: impl Fn(HubBuilder, &Machine) -> HubBuilder + Send + Sync + 'static) -> Self {
         self.search.runner.software.resources.push(Arc::new(add));
         self
@@ -122,7 +191,19 @@ impl<S: Simulator> Simulation<S> {
     /// fault upgrades a node, the others are upgraded after the last fault. Default: the node restarts with the same
     /// kinds.
     pub fn upgrade(mut self, kinds: fn(HubBuilder) -> HubBuilder) -> Self {
-        self.search.runner.software.next_kinds = Some(kinds);
+        self.search.runner.software.next_service = Some(one_hub(kinds));
+        self
+    }
+
+    /// [`Simulation::upgrade`] for a [service](Simulation::service): `open` opens the hubs of the next version.
+    pub fn upgrade_service<T: Send + 'static, E: fmt::Display, F>(
+        mut self,
+        open: impl Fn(NodeHandle) -> F + Send + Sync + 'static,
+    ) -> Self
+    where
+        F: Future<Output = Result<T, E>> + Send + 'static,
+    {
+        self.search.runner.software.next_service = Some(service(open));
         self
     }
 
@@ -142,7 +223,7 @@ impl<S: Simulator> Simulation<S> {
     }
 
     /// Whether each run ends with the checks of [`Cluster::quiet`]. Default: yes, unless the scenario leaves a link cut
-    /// or a node paused.
+    /// or a node paused. `false` also switches [`Promise::Guarantees`] off.
     pub fn invariants(mut self, check: bool) -> Self {
         self.search.runner.invariants = check;
         self
@@ -245,6 +326,15 @@ const FURTHER_SEEDS: usize = 50;
 /// with them. This many are tried even when the time for shrinking is over.
 const TIMINGS_IN_ANY_CASE: u64 = 2;
 
+/// A failed run, before shrinking.
+struct Found {
+    case: Case,
+    log: Log,
+    violation: Violation,
+    panic: Payload,
+    difference: Option<Difference>,
+}
+
 impl Search {
     fn run(mut self, scenario: Scenario) -> Result<Ran, (Box<Failure>, Payload)> {
         self.runner.software.disks = self.disks.unwrap_or(self.runner.faults != Faults::none());
@@ -254,46 +344,43 @@ impl Search {
             })
         });
         assert!(only.is_some() || !self.seeds.is_empty(), "there are no seeds to simulate with: nothing was tested");
-        let seeds = if only.is_some() { 0..0 } else { self.seeds.clone() };
-        let mut ran = Ran { seeds: 0, twice: 0 };
-        let (mut paths, mut printed) = (Paths::default(), Instant::now());
-        for case in only.into_iter().chain(seeds.map(Case::whole)) {
-            let purpose = if case.seed.is_multiple_of(TWICE) { Purpose::Compare } else { Purpose::Search };
-            let mut once = self.runner.run(&scenario, &case, purpose);
-            ran.seeds += 1;
-            let mut difference = None;
-            if purpose == Purpose::Compare && once.log.violation.is_none() {
-                let again = self.runner.run(&scenario, &case, purpose);
-                ran.twice += 1;
-                difference = once.difference(&again).filter(|_| again.log.violation.is_none());
-                once.log.violation = again.log.violation;
+        let mut summary = Summary::new(self.marks.clone());
+        let searched = match only {
+            Some(case) => self.attempt(&scenario, case).map(|log| summary.add(log)),
+            None => {
+                let attempt = |seed| self.attempt(&scenario, Case::whole(seed));
+                self.budget.sweep(self.seeds.clone(), attempt, |log| summary.add(log))
             }
-            let Outcome { mut log, ended } = once;
-            if let Some(Difference { sentence, .. }) = &difference {
-                let text = format!("seed {} gives two different runs: {sentence}; {OUTSIDE}", case.seed);
-                log.violate(Violation { promise: Promise::Deterministic, text, place: None });
-            }
-            if let Some(violation) = log.violation.take() {
-                let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
-                let is_whole = self.case.is_none() && self.shrink_runs > 0;
-                let mut progress = Progress::begin(&case, &violation, self.shrink_time);
-                let mut failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
-                failure.story.extend(difference.into_iter().flat_map(|difference| difference.story));
-                let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
-                let smaller =
-                    hard_to_read.then(|| self.smaller(&scenario, &failure, &violation, &mut progress)).flatten();
-                return Err(smaller.unwrap_or((failure, panic)));
-            }
-            paths.merge(log.paths);
-            if printed.elapsed() >= 2 * PERIOD {
-                printed = Instant::now();
-                print(format_args!("{} seeds have passed", ran.seeds));
-            }
+        };
+        let Err(found) = searched else { return Ok(summary.report(self.runner.faults != Faults::none())) };
+        let Found { case, log, violation, panic, difference } = *found;
+        let is_whole = self.case.is_none() && self.shrink_runs > 0;
+        let mut progress = Progress::begin(&case, &violation, self.shrink_time);
+        let mut failure = self.explain(&scenario, case, &log, violation.clone(), &mut progress);
+        failure.story.extend(difference.into_iter().flat_map(|difference| difference.story));
+        let hard_to_read = is_whole && failure.events > READABLE && failure.promise != Promise::Deterministic;
+        let smaller = hard_to_read.then(|| self.smaller(&scenario, &failure, &violation, &mut progress)).flatten();
+        Err(smaller.unwrap_or((failure, panic)))
+    }
+
+    /// Runs a case, and some cases twice.
+    fn attempt(&self, scenario: &Scenario, case: Case) -> Result<Log, Box<Found>> {
+        let purpose = if case.seed.is_multiple_of(TWICE) { Purpose::Compare } else { Purpose::Search };
+        let mut once = self.runner.run(scenario, &case, purpose);
+        let mut difference = None;
+        if purpose == Purpose::Compare && once.log.violation.is_none() {
+            let again = self.runner.run(scenario, &case, purpose);
+            difference = once.difference(&again).filter(|_| again.log.violation.is_none());
+            once.log.violation = again.log.violation;
         }
-        if let Some(missed) = paths.missed() {
-            print(format_args!("{} seeds have passed, but none has run {}", ran.seeds, printable(&missed)));
+        let Outcome { mut log, ended } = once;
+        if let Some(Difference { sentence, .. }) = &difference {
+            let text = format!("seed {} gives two different runs: {sentence}; {OUTSIDE}", case.seed);
+            log.violate(Violation { promise: Promise::Deterministic, text, place: None });
         }
-        Ok(ran)
+        let Some(violation) = log.violation.take() else { return Ok(log) };
+        let panic = ended.err().unwrap_or_else(|| Box::new(violation.text.clone()));
+        Err(Box::new(Found { case, log, violation, panic, difference }))
     }
 
     /// Finds the next seed that fails in the same way, and returns its failure if that shrinks to fewer events than
@@ -326,7 +413,7 @@ impl Search {
         found: Violation,
         progress: &mut Progress,
     ) -> Box<Failure> {
-        let plan = self.runner.faults.draw(case.seed, self.runner.size);
+        let plan = self.runner.plan(case.seed);
         let faults =
             plan.events(failed.uses_store).map(|(event, _)| event).chain(failed.had_outage.then_some(Drawn::Outage));
         let events: Vec<_> = faults.chain((0..failed.operations).map(Drawn::Operation)).collect();
@@ -370,6 +457,7 @@ impl Search {
             drawn,
             events: case.kept.as_ref().map_or(drawn, Vec::len),
             story: Vec::new(),
+            checks: log.as_ref().unwrap_or(failed).judges.iter().map(|check| check.name()).collect(),
             omitted: BTreeSet::new(),
             is_out_of_time: progress.is_over(),
             case: case.to_string(),

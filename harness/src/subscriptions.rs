@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use driver::layer::{Observer, Position, Seen};
-use driver::{ChildId, Hub, HubBuilder};
+use driver::{ChildId, Hub, HubBuilder, HubId};
 
 use crate::cluster::Cluster;
 use crate::failure::Promise;
@@ -21,8 +21,16 @@ use crate::world::lock;
 /// publishing would never count as settled.
 const SLACK: Duration = Duration::from_secs(1);
 
-/// Identifies a publisher: its kind if it is a durable child (otherwise `None`), and its id.
-type Source = (Option<String>, ChildId);
+/// Identifies a publisher.
+type Source = (Scope, ChildId);
+
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Scope {
+    /// The kind of a durable child.
+    Kind(String),
+    /// The hub of an ordinary child.
+    Hub(HubId),
+}
 
 #[derive(Default)]
 pub(crate) struct Oracle {
@@ -72,14 +80,14 @@ impl Oracle {
     /// Records a durable child's event once the store has applied the write that contains it. The event's number is
     /// computed here, independently of the child.
     pub(crate) fn stored(&mut self, at: Duration, kind: &str, id: &ChildId, epoch: u64, event: &Bytes) {
-        let source = (Some(kind.to_owned()), id.clone());
+        let source = (Scope::Kind(kind.to_owned()), id.clone());
         let number = self.count(&source, epoch) + 1;
         self.publish(at, source, Position { epoch, number }, event);
     }
 
     /// A move has given a durable child a new epoch, in which the numbers of its events go on.
     pub(crate) fn moved(&mut self, kind: &str, id: &ChildId, former: u64, epoch: u64) {
-        let source = (Some(kind.to_owned()), id.clone());
+        let source = (Scope::Kind(kind.to_owned()), id.clone());
         let count = self.count(&source, former);
         self.moved.insert((source, epoch), count);
     }
@@ -113,7 +121,7 @@ impl Oracle {
 impl Subscriber {
     fn problem(&self, published: &BTreeMap<(u64, u64), Published>, at: Position, event: &Bytes) -> Option<String> {
         if published.get(&(at.epoch, at.number)).is_none_or(|published| published.event != event) {
-            let act = if self.source.0.is_some() { "stored" } else { "published" };
+            let act = if matches!(self.source.0, Scope::Kind(_)) { "stored" } else { "published" };
             return Some(format!("which was not {act} under that number"));
         }
         if self.seen.get(&at.epoch) >= Some(&at.number) {
@@ -133,8 +141,9 @@ impl Subscriber {
     }
 
     fn name(&self) -> String {
-        let (kind, id) = &self.source;
-        format!("subscriber of {} \"{id}\" on {}", kind.as_deref().unwrap_or("child"), name(self.machine))
+        let (scope, id) = &self.source;
+        let kind = if let Scope::Kind(kind) = scope { kind } else { "child" };
+        format!("subscriber of {kind} \"{id}\" on {}", name(self.machine))
     }
 
     fn fails(&self, text: &str) -> Verdict {
@@ -151,8 +160,9 @@ impl Cluster {
             // Choose the epochs (event numberings) whose events the subscriber must receive. Replicas and duplicates of
             // an ordinary child may publish too, but a subscriber follows only one instance.
             let epochs: Vec<_> = match &subscriber.source {
-                (Some(_), _) => published.keys().map(|(epoch, _)| *epoch).collect(),
-                (None, id) => {
+                (Scope::Kind(_), _) => published.keys().map(|(epoch, _)| *epoch).collect(),
+                (Scope::Hub(other), _) if other != hub.id() => continue,
+                (Scope::Hub(_), id) => {
                     let active = hub.child(id).pid().map(|pid| Position::start_of(&pid).epoch);
                     active.into_iter().chain(subscriber.epoch).collect()
                 }
@@ -167,22 +177,22 @@ impl Cluster {
 }
 
 /// Registers an observer that reports the hub's publishers and subscribers to the checks in `Oracle`.
-pub(crate) fn attach(hub: HubBuilder, process: &Process) -> HubBuilder {
-    hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher(process.clone())))
+pub(crate) fn attach(hub: HubBuilder, id: &HubId, process: &Process) -> HubBuilder {
+    hub.resource::<Arc<dyn Observer>>(Arc::new(Watcher(process.clone(), Scope::Hub(id.clone()))))
 }
 
-struct Watcher(Process);
+struct Watcher(Process, Scope);
 
 impl Observer for Watcher {
     fn published(&self, child: &ChildId, position: Position, event: &Bytes) {
         let world = &self.0.world;
-        lock(&world.subscriptions).publish(world.now(), (None, child.clone()), position, event);
+        lock(&world.subscriptions).publish(world.now(), (self.1.clone(), child.clone()), position, event);
     }
 
     fn subscribed(&self, kind: Option<&str>, child: &ChildId) -> u64 {
         let (mut oracle, process) = (lock(&self.0.world.subscriptions), self.0.downgrade());
         let subscriber = Subscriber {
-            source: (kind.map(str::to_owned), child.clone()),
+            source: (kind.map_or_else(|| self.1.clone(), |kind| Scope::Kind(kind.to_owned())), child.clone()),
             machine: self.0.machine,
             process,
             since: oracle.tick(),

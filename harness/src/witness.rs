@@ -1,22 +1,102 @@
-//! Passes the steps of a node, and the calls of its custom strategies, to the checks.
+//! Connects a node's hubs to the run, and passes their steps and the calls of their custom strategies to the checks.
 
 use std::fmt::Debug;
+use std::ops::Deref;
+use std::sync::{Arc, Mutex, Weak};
 
 use bytes::Bytes;
-use driver::HubId;
-use driver::core::driver::{ChildEvent, Effects, Input};
-use driver::core::{ExitReason, Node};
+use driver::core::driver::{ChildEvent, Effects, Input, Trace};
+use driver::core::{CallKey, ExitReason, Node};
 use driver::layer::{Question, Witness};
+use driver::{HubBuilder, HubConfig, HubId};
 
 use crate::failure::Promise;
+use crate::history::HubHistory;
+use crate::machine::{Machine, Release};
 use crate::platform::name;
 use crate::process::Process;
 use crate::strategies;
 use crate::world::lock;
 
-impl Witness for Process {
+#[derive(Debug)]
+pub(crate) struct Watcher {
+    process: Process,
+    owner: Weak<Machine>,
+    release: Release,
+    is_recorded: bool,
+    /// The service's hubs so far. `None` after its set-up: the harness leaves a scenario's own hubs alone.
+    opened: Mutex<Option<Vec<HubId>>>,
+}
+
+impl Deref for Watcher {
+    type Target = Process;
+
+    fn deref(&self) -> &Process {
+        &self.process
+    }
+}
+
+impl Watcher {
+    pub(crate) fn new(machine: &Arc<Machine>, process: Process, release: Release) -> Self {
+        let (owner, is_recorded) = (Arc::downgrade(machine), machine.software.recorded);
+        Self { process, owner, release, is_recorded, opened: Mutex::new(Some(Vec::new())) }
+    }
+
+    /// Returns the names of the service's hubs.
+    pub(crate) fn end_set_up(&self) -> Vec<HubId> {
+        lock(&self.opened).take().unwrap_or_default()
+    }
+
+    fn in_set_up(&self) -> Option<Arc<Machine>> {
+        self.owner.upgrade().filter(|_| lock(&self.opened).is_some())
+    }
+
+    fn record(&self, hub: &HubId, record: impl FnOnce(&mut HubHistory)) {
+        if let Some(history) = lock(&self.world.history).of(hub).filter(|_| !self.is_killed()) {
+            record(history);
+        }
+    }
+}
+
+impl Witness for Watcher {
+    fn configure(&self, config: &mut HubConfig) {
+        self.in_set_up().iter().for_each(|machine| machine.configure(config, self.release));
+    }
+
+    fn equip(&self, id: &HubId, mut hub: HubBuilder) -> HubBuilder {
+        if let Some(machine) = self.in_set_up() {
+            lock(&self.opened).iter_mut().for_each(|opened| opened.push(id.clone()));
+            lock(&self.world.history).watch(id);
+            hub =
+                machine.software.resources.iter().fold(hub.resource(machine.database()), |hub, add| add(hub, &machine));
+            #[cfg(feature = "durable")]
+            {
+                hub = crate::durable::attach(hub, self, self.release.moved);
+            }
+            hub = crate::subscriptions::attach(hub, id, self);
+        }
+        if self.is_recorded { hub.direct_messages(false) } else { hub }
+    }
+
+    fn label(&self, input: &mut Input) {
+        if let Input::Request { id, request } = input
+            && self.is_recorded
+            && !self.is_killed()
+        {
+            lock(&self.world.history).label(&self.world, self.machine, *id, request);
+        }
+    }
+
+    fn handles(&self, hub: &HubId, sequence: u64, call: Option<&CallKey>, trace: &Trace) {
+        self.record(hub, |history| history.handles(&self.world, (self.machine, sequence), call, trace));
+    }
+
     fn input(&self, input: &Input) {
-        let (Input::Child { hub, sequence, event }, false) = (input, self.is_killed()) else { return };
+        if self.is_killed() {
+            return;
+        }
+        lock(&self.world.history).input(&self.world, self.machine, input);
+        let Input::Child { hub, sequence, event } = input else { return };
         match event {
             ChildEvent::StartFailed { .. } | ChildEvent::Exited { reason: ExitReason::Error(_) } => {
                 *lock(&self.last_failure) = Some(self.world.now());
@@ -32,20 +112,16 @@ impl Witness for Process {
             }
             _ => {}
         }
-        lock(&self.world.history).report(&self.world, self.machine, hub, *sequence, event);
     }
 
     fn effects(&self, node: &Node, effects: &Effects) {
         if !self.is_killed() {
-            let mut history = lock(&self.world.history);
-            effects.iter().for_each(|effect| history.effect(&self.world, self.machine, node, effect));
+            lock(&self.world.history).effects(&self.world, self.machine, node, effects);
         }
     }
 
     fn delivered(&self, hub: &HubId, sequence: u64, payload: &Bytes) {
-        if !self.is_killed() {
-            lock(&self.world.history).delivered(&self.world, self.machine, hub, sequence, payload);
-        }
+        self.record(hub, |history| history.transcribe(&self.world, (self.machine, sequence), "receives", payload));
     }
 
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug) {

@@ -14,8 +14,9 @@ use serde_json::Value;
 use crate::failure::{Promise, Violation};
 use crate::history::History;
 use crate::log::{Event, Log};
+use crate::marks::Aims;
 use crate::network::Link;
-use crate::platform::{Platform, Task};
+use crate::platform::{Platform, Task, name};
 use crate::store_faults::StoreFaults;
 use crate::strategies::Answers;
 
@@ -40,6 +41,9 @@ pub(crate) struct World {
     pub(crate) platform: Arc<dyn Platform>,
     pub(crate) seed: u64,
     pub(crate) size: usize,
+    /// The names of the machines outside the cluster.
+    pub(crate) hosts: Vec<String>,
+    pub(crate) aims: Mutex<Aims>,
     pub(crate) log: Arc<Mutex<Log>>,
     pub(crate) rows: Mutex<BTreeMap<String, Value>>,
     #[cfg(feature = "durable")]
@@ -55,25 +59,38 @@ pub(crate) struct World {
 }
 
 impl World {
-    pub(crate) fn new(platform: Arc<dyn Platform>, seed: u64, size: usize, log: Arc<Mutex<Log>>) -> Arc<Self> {
+    pub(crate) fn new(
+        platform: Arc<dyn Platform>,
+        seed: u64,
+        size: usize,
+        hosts: Vec<String>,
+        log: Arc<Mutex<Log>>,
+    ) -> Arc<Self> {
         let links = (0..size * size).map(|link| Link::new(stream(seed, &format!("link {link}")))).collect();
-        let (history, answers, subscriptions, rows, shared) = Default::default();
+        let (aims, answers, subscriptions, rows, shared) = Default::default();
         Arc::new(Self {
             platform,
             seed,
             size,
+            hosts,
+            aims,
             log,
             rows,
             #[cfg(feature = "durable")]
             store: crate::durable::Store::new(seed),
             store_faults: StoreFaults::new(size),
-            history,
+            history: Mutex::new(History::new(size)),
             answers,
             subscriptions,
             longest_wait: Mutex::default(),
             links,
             shared,
         })
+    }
+
+    /// The name of a node or a host.
+    pub(crate) fn name(&self, machine: usize) -> String {
+        machine.checked_sub(self.size).map_or_else(|| name(machine), |host| self.hosts[host].clone())
     }
 
     pub(crate) fn now(&self) -> Duration {

@@ -59,15 +59,15 @@ pub mod client {
 }
 
 /// Tests your children in a [simulated cluster](turmoil::Simulation), under crashes and partitions. Needs the feature
-/// `turmoil`, which belongs in `[dev-dependencies]`.
-#[cfg(feature = "turmoil")]
+/// `turmoil`, which belongs in `[dev-dependencies]`. `turmoil-ordinary` leaves durable children out.
+#[cfg(feature = "turmoil-ordinary")]
 pub mod turmoil {
     pub use process_hub_turmoil::*;
 }
 
 /// The same simulations as in `turmoil`, on madsim. Needs the feature `madsim`, which belongs in `[dev-dependencies]`,
-/// and the compiler flag `--cfg madsim`.
-#[cfg(feature = "madsim")]
+/// and the compiler flag `--cfg madsim`. `madsim-ordinary` leaves durable children out.
+#[cfg(feature = "madsim-ordinary")]
 pub mod madsim {
     pub use process_hub_madsim::*;
 }

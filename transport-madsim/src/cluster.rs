@@ -51,5 +51,5 @@ pub async fn until(what: &str, mut done: impl FnMut() -> bool) {
 /// Starts `size` nodes that join each other, each with the hub `sim` and the kinds that `kinds` registers. Returns once
 /// all are in each other's view. For random faults and failure reports, use [`crate::Simulation`].
 pub async fn cluster(size: usize, kinds: fn(HubBuilder) -> HubBuilder) -> Cluster {
-    Cluster::on(Machines::create(size), Handle::current().seed(), size, kinds).await
+    Cluster::on(Machines::create(size, &[]), Handle::current().seed(), size, kinds).await
 }

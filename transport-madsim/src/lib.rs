@@ -34,9 +34,12 @@ mod transport;
 
 #[cfg(madsim)]
 pub use cluster::{cluster, simulate, until};
+/// The simulator, in the version that this crate uses, and its sockets.
+#[cfg(madsim)]
+pub use madsim::{self, net};
 #[cfg(madsim)]
 pub use process_hub_harness::{
-    Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, note, platform::LONGEST, seed, seeds,
+    Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, note, platform::LONGEST, seed, seeds,
 };
 #[cfg(madsim)]
 pub use runtime::Madsim;

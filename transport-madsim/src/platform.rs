@@ -1,5 +1,6 @@
 //! madsim as the harness's simulator.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use process_hub_harness::platform::{LONGEST, Main, NodeStart, Platform, Setup, S
 
 use crate::{Madsim, MadsimTcp};
 
+const FIRST_HOST: Ipv4Addr = Ipv4Addr::new(192, 168, 0, 1);
+
 pub(crate) fn runtime(seed: u64) -> Runtime {
     let mut runtime = Runtime::with_seed_and_config(seed, Default::default());
     // Without a limit, the nodes' timers would keep the run going forever if its scenario hangs.
@@ -23,7 +26,7 @@ impl Simulator for Madsim {
     fn run(setup: Setup, main: Main) {
         runtime(setup.seed).block_on(async move {
             NetSim::current().update_config(|config| config.send_latency = setup.latency);
-            main(Machines::create(setup.machines)).await;
+            main(Machines::create(setup.machines, &setup.hosts)).await;
         });
     }
 }
@@ -34,9 +37,15 @@ pub(crate) struct Machines {
 }
 
 impl Machines {
-    pub(crate) fn create(count: usize) -> Arc<Self> {
-        let create = |machine| Handle::current().create_node().name(name(machine)).ip(ip(machine)).build().id();
-        Arc::new(Self { ids: (0..count).map(create).collect(), origin: Instant::now() })
+    pub(crate) fn create(nodes: usize, hosts: &[String]) -> Arc<Self> {
+        let create = |name: &str, ip| Handle::current().create_node().name(name).ip(ip).build().id();
+        let mut ids: Vec<_> = (0..nodes).map(|machine| create(&name(machine), ip(machine))).collect();
+        for (host, bits) in hosts.iter().zip(FIRST_HOST.to_bits()..) {
+            let ip = Ipv4Addr::from_bits(bits).into();
+            NetSim::current().add_dns_record(host, ip);
+            ids.push(create(host, ip));
+        }
+        Arc::new(Self { ids, origin: Instant::now() })
     }
 }
 
@@ -46,7 +55,7 @@ impl Platform for Machines {
     }
 
     fn sleep_until(&self, at: Duration) -> Task {
-        Box::pin(madsim::time::sleep_until(self.origin + at.min(2 * LONGEST)))
+        Box::pin(crate::runtime::sleep_until(self.origin + at.min(2 * LONGEST)))
     }
 
     fn spawn(&self, task: Task) {

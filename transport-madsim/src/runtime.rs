@@ -1,6 +1,8 @@
 //! madsim as a runtime.
 
-use std::future::Future;
+use std::future::{Future, poll_fn};
+use std::pin::Pin;
+use std::task::{Poll, Waker};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use driver::Runtime;
@@ -25,6 +27,18 @@ impl Madsim {
     }
 }
 
+/// Sleeps with one timer. madsim's own future adds a timer at each poll.
+pub(crate) fn sleep_until(at: Instant) -> impl Future<Output = ()> + Send + 'static {
+    let (mut sleep, mut waker) = (madsim::time::sleep_until(at), None::<Waker>);
+    poll_fn(move |cx| {
+        if !sleep.is_elapsed() && waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            return Poll::Pending;
+        }
+        waker = Some(cx.waker().clone());
+        Pin::new(&mut sleep).poll(cx)
+    })
+}
+
 impl Runtime for Madsim {
     fn spawn<F: Future<Output = ()> + Send + 'static>(&self, future: F) {
         madsim::task::spawn(future);
@@ -35,7 +49,7 @@ impl Runtime for Madsim {
     }
 
     fn sleep_until(&self, at: Time) -> impl Future<Output = ()> + Send + 'static {
-        madsim::time::sleep_until(self.origin + Duration::from_micros(at.0))
+        sleep_until(self.origin + Duration::from_micros(at.0))
     }
 
     fn wall_clock_ms(&self) -> u64 {

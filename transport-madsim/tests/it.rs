@@ -26,4 +26,4 @@ mod stand_ins;
 #[cfg(madsim)]
 mod stopping;
 #[cfg(madsim)]
-use process_hub_madsim as sim;
+use {::real_tokio, process_hub_madsim as sim};

@@ -20,9 +20,11 @@ mod platform;
 mod runtime;
 mod transport;
 
-pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Machine, Promise, Ran, note, seeds};
+pub use process_hub_harness::{Cluster, Database, Failure, Fault, Faults, Host, Machine, Promise, Ran, note, seeds};
 pub use runtime::Turmoil;
 pub use transport::{TurmoilListener, TurmoilTcp};
+/// The simulator, in the version that this crate uses, and its sockets.
+pub use turmoil::{self, net};
 
 /// Simulates a cluster on turmoil under many seeds.
 pub type Simulation = process_hub_harness::Simulation<Turmoil>;

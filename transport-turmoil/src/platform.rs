@@ -1,6 +1,7 @@
 //! turmoil as the harness's simulator.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -13,20 +14,21 @@ use crate::{Turmoil, TurmoilTcp, runtime};
 /// turmoil's default capacity allows.
 const TCP_CAPACITY: usize = 1 << 16;
 
-/// For each simulated host that must restart, the program that it runs next. Restarts are queued here because turmoil
-/// can restart a host only between two simulation steps.
-#[derive(Default)]
-struct Hosts(Mutex<BTreeMap<usize, Task>>);
+struct Hosts {
+    ips: Vec<IpAddr>,
+    /// For each simulated host that must restart, the program that it runs next. Restarts are queued here because
+    /// turmoil can restart a host only between two simulation steps.
+    restarts: Mutex<BTreeMap<usize, Task>>,
+}
 
 impl Hosts {
     fn restarts(&self) -> MutexGuard<'_, BTreeMap<usize, Task>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.restarts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Simulator for Turmoil {
     fn run(setup: Setup, main: Main) {
-        let hosts = Arc::new(Hosts::default());
         let mut sim = turmoil::Builder::new()
             .rng_seed(setup.seed)
             .epoch(UNIX_EPOCH)
@@ -36,9 +38,11 @@ impl Simulator for Turmoil {
             .tcp_capacity(TCP_CAPACITY)
             .enable_random_order()
             .build();
-        for machine in 0..setup.machines {
+        let ips = (0..setup.machines).map(ip).chain(setup.hosts.iter().map(|name| sim.lookup(name.as_str()))).collect();
+        let hosts = Arc::new(Hosts { ips, restarts: Mutex::default() });
+        for (machine, ip) in hosts.ips.iter().enumerate() {
             let hosts = hosts.clone();
-            sim.host(ip(machine), move || {
+            sim.host(*ip, move || {
                 let program = hosts.restarts().remove(&machine);
                 async move {
                     if let Some(program) = program {
@@ -55,7 +59,7 @@ impl Simulator for Turmoil {
         });
         while !sim.step().unwrap_or_else(|error| panic!("the simulation cannot continue: {error}")) {
             let restarts: Vec<_> = hosts.restarts().keys().copied().collect();
-            restarts.into_iter().for_each(|machine| sim.bounce(ip(machine)));
+            restarts.into_iter().for_each(|machine| sim.bounce(hosts.ips[machine]));
         }
     }
 }
@@ -81,6 +85,11 @@ impl Platform for Hosts {
     /// does after a process has crashed.
     fn kill(&self, machine: usize) {
         self.boot(machine, Box::pin(async {}));
+    }
+
+    fn hold(&self, node: usize, host: usize, is_held: bool) {
+        let (node, host) = (self.ips[node], self.ips[host]);
+        if is_held { turmoil::hold(node, host) } else { turmoil::release(node, host) }
     }
 
     fn start_node(&self, node: NodeStart) -> Task<Result<NodeHandle, StartNodeError>> {

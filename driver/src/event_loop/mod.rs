@@ -490,7 +490,8 @@ impl Driver {
         self.settle(now);
     }
 
-    fn step(&mut self, now: Time, input: Input) {
+    fn step(&mut self, now: Time, mut input: Input) {
+        self.shared.witness.iter().for_each(|witness| witness.label(&mut input));
         // The caller may have read the clock before a stall, and other steps may have run since.
         let now = if now < self.node.now() { self.now() } else { now };
         self.recall_for(now, &input);

@@ -53,7 +53,8 @@ pub struct HubBuilder {
 }
 
 impl HubBuilder {
-    pub(crate) fn new(node: Arc<NodeShared>, config: HubConfig) -> Self {
+    pub(crate) fn new(node: Arc<NodeShared>, mut config: HubConfig) -> Self {
+        node.witness.iter().for_each(|witness| witness.configure(&mut config));
         let config = contained(config, node.witness.as_ref());
         Self {
             node,
@@ -205,7 +206,10 @@ impl HubBuilder {
     ///
     /// # Errors
     /// See [`OpenHubError`]; the node is unchanged.
-    pub async fn start(self) -> Result<Hub, OpenHubError> {
+    pub async fn start(mut self) -> Result<Hub, OpenHubError> {
+        if let Some(witness) = self.node.witness.clone() {
+            self = witness.equip(&self.config.id.clone(), self);
+        }
         let Self { node, config, kinds, hooks: changes, children, resources, needs, min_nodes, .. } = self;
         config.check()?;
         needs.iter().try_for_each(|(kind, needs)| resources.check(kind, needs))?;

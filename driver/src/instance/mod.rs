@@ -247,6 +247,7 @@ impl<C: Child> Alive<C> {
                     let todo = poll_fn(|cx| self.poll_todo(cx)).await;
                     self.mailbox.progress.callback_begins();
                     self.last_was_message = matches!(todo, Todo::Inbox(Next::Message(_)));
+                    self.show_trace(&todo);
                     if crate::spans::are_on() { self.traced_callback(todo) } else { self.callback(todo) }
                 }
             };

@@ -1,4 +1,4 @@
-//! Runs an instance's callbacks in tracing spans. The instance's task uses this module only while [`spans::are_on`]
+//! Runs an instance's callbacks in tracing spans. The instance's task opens spans only while [`spans::are_on`]
 //! returns true.
 
 use std::pin::Pin;
@@ -9,7 +9,7 @@ use process_hub_core::id::ChildId;
 
 use crate::child::{Child, has_begin_serving};
 use crate::instance::background::Event;
-use crate::instance::mailbox::{Next, Take};
+use crate::instance::mailbox::{Envelope, Letter, Next, Take};
 use crate::instance::{Alive, Outcome, Todo};
 use crate::shared::Hub;
 use crate::spans::{self, Callback, Scope};
@@ -40,6 +40,17 @@ fn scope<C: Child>(hub: &Hub, id: &ChildId, callback: Callback, sender: Option<T
 }
 
 impl<C: Child> Alive<C> {
+    /// Shows the trace of the next message to a simulation.
+    #[inline]
+    pub(super) fn show_trace(&self, todo: &Todo<C>) {
+        if process_hub_core::CHECKS_INVARIANTS
+            && let Todo::Inbox(Next::Message(Letter::Encoded(Envelope { call, trace: Some(trace), .. }))) = todo
+            && let Some(witness) = &self.ctx.hub().shared().node.witness
+        {
+            witness.handles(self.ctx.hub().id(), self.ctx.sequence(), call.as_ref(), trace);
+        }
+    }
+
     /// Like [`Alive::callback`], but runs the callback inside its tracing span.
     pub(super) fn traced_callback(&mut self, mut todo: Todo<C>) -> Boxed<'_, Outcome> {
         let (callback, sender) = match &mut todo {

@@ -52,7 +52,7 @@ impl Cluster {
     /// Checks that the durable children of a settled cluster have no unanswered call, overdue alarm or undelivered
     /// message.
     pub(crate) fn check_durable(&self, nodes: &[Running]) -> Verdict {
-        for Running { hub, .. } in nodes {
+        for hub in nodes.iter().flat_map(Running::alive) {
             if let Some(calls @ 1..) = unanswered(hub) {
                 return Err((
                     Promise::Progress,

@@ -6,8 +6,10 @@
 mod direct;
 pub(crate) mod durable;
 mod families;
+mod hosts;
 pub(crate) mod ledger;
 mod promises;
 pub(crate) mod rows;
+mod services;
 mod stories;
 pub(crate) mod streams;

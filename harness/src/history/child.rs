@@ -1,0 +1,93 @@
+//! Tells the starts and the states of one child apart, and has that child's checker.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use driver::{ChildSpec, Pid, Token};
+use process_hub_checks::Check::{self, *};
+use process_hub_checks::Checker;
+
+/// The checks that one checker makes for a whole hub. It counts an instance only once that has started.
+pub(super) const OF_HUB: [Check; 4] = [Local, Agree, Truth, Rest];
+/// The checks that hold even if two starts have one number.
+const OF_ANY_START: [Check; 3] = [Calls, State, Tokens];
+/// Further checks that hold if concurrent starts have one number, as long as none of those starts is removed.
+const OF_LASTING_STARTS: [Check; 5] = [Started, Undone, Listed, Survives, Stopped];
+
+pub(super) struct Child {
+    pub(super) checker: Checker,
+    /// The position of a spec, from 1, is the number of its start.
+    starts: Vec<Start>,
+    /// The machines that list the child.
+    pub(super) listed_on: BTreeSet<usize>,
+    /// Whether a start may have been removed.
+    is_removed: bool,
+    pub(super) snapshots: Vec<Snapshot>,
+}
+
+struct Start {
+    spec: ChildSpec,
+    /// How often the spec may have been declared.
+    declarations: u64,
+}
+
+#[derive(Clone)]
+pub(super) struct Snapshot {
+    pub(super) bytes: Bytes,
+    pub(super) of: Pid,
+    pub(super) token: Token,
+    pub(super) operations: Vec<u64>,
+}
+
+impl Default for Child {
+    fn default() -> Self {
+        let checker = Checker::new(Check::ALL.iter().copied().filter(|check| !OF_HUB.contains(check)));
+        Self { checker, starts: Vec::new(), listed_on: BTreeSet::new(), is_removed: false, snapshots: Vec::new() }
+    }
+}
+
+impl Child {
+    /// The number of the start with this spec. Metadata can change, and so does not count.
+    pub(super) fn start(&mut self, spec: &ChildSpec) -> u64 {
+        let known = self.starts.iter().position(|it| it.spec.kind == spec.kind && it.spec.args == spec.args);
+        self.starts.extend(known.is_none().then(|| Start { spec: spec.clone(), declarations: 0 }));
+        known.map_or(self.starts.len(), |at| at + 1) as u64
+    }
+
+    /// Changes how often a start may have been declared, and returns the new count.
+    pub(super) fn count(&mut self, start: u64, change: i64) -> u64 {
+        let count = &mut self.starts[start as usize - 1].declarations;
+        *count = count.saturating_add_signed(change);
+        let count = *count;
+        self.mind_repeats();
+        count
+    }
+
+    pub(super) fn may_be_removed(&mut self) {
+        self.is_removed = true;
+        self.mind_repeats();
+    }
+
+    /// A node knows several starts of the child at once.
+    pub(super) fn has_concurrent_starts(&mut self) {
+        if self.has_repeats() {
+            self.checker.keep_only(&[&OF_ANY_START[..], &OF_LASTING_STARTS].concat());
+        }
+    }
+
+    fn has_repeats(&self) -> bool {
+        self.starts.iter().any(|start| start.declarations > 1)
+    }
+
+    /// A new start with the spec of a removed one looks like that start's return.
+    fn mind_repeats(&mut self) {
+        if self.is_removed && self.has_repeats() {
+            self.checker.keep_only(&OF_ANY_START);
+        }
+    }
+
+    /// The snapshot with these bytes. Of equal ones, this prefers an instance outside `merged`, and then the latest.
+    pub(super) fn snapshot(&self, bytes: &Bytes, merged: &[Pid]) -> Option<&Snapshot> {
+        self.snapshots.iter().filter(|it| it.bytes == bytes).max_by_key(|it| (!merged.contains(&it.of), &it.token))
+    }
+}

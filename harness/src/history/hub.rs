@@ -1,0 +1,390 @@
+//! Follows the instances and the lookups of one hub.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use driver::core::driver::{ChildEvent, Effect, Effects, Input};
+use driver::core::{ExitReason, Node, StateUse};
+use driver::{ChildId, ChildLookup, ChildSpec, Hub, HubId, NodeId, Pid, Restart, Role, Token};
+use process_hub_checks::{Check, Checker, Event, Part, Violation};
+
+use super::child::{Child, OF_HUB, Snapshot};
+use super::contract::Contract;
+use super::dropped::{States, hands_over};
+use super::requests::{Requests, operation_of};
+use crate::excerpt::Sort;
+use crate::failure::Promise;
+use crate::invariants::Verdict;
+use crate::log;
+use crate::platform::name;
+use crate::transcript::Content;
+use crate::world::{World, lock};
+
+/// A callback that takes longer holds its child's move up.
+const PROMPT: Duration = Duration::from_millis(500);
+
+/// The machine and the sequence number of an instance.
+pub(super) type Key = (usize, u64);
+
+pub(crate) struct HubHistory {
+    pub(super) id: HubId,
+    pub(super) contract: Contract,
+    pub(super) requests: Requests,
+    /// The instances that have not ended.
+    pub(super) instances: BTreeMap<Key, Instance>,
+    /// The children that are no shards. Durable children have checks of their own for their messages.
+    pub(super) ordinary: BTreeSet<ChildId>,
+    checker: Checker,
+    children: BTreeMap<ChildId, Child>,
+    judges_children: bool,
+    /// Since when a node has waited for a callback of each instance.
+    awaited: BTreeMap<Key, Duration>,
+    states: States,
+}
+
+pub(super) struct Instance {
+    pub(super) spec: Arc<ChildSpec>,
+    pub(super) pid: Pid,
+    /// The messages that have gone into the instance's state.
+    pub(super) operations: BTreeSet<u64>,
+    start: u64,
+    role: Role,
+    token: Token,
+    /// Whether the instance has yet to get the order to serve.
+    is_standby: bool,
+    hands_over: bool,
+    serves: bool,
+    is_stopping: bool,
+    /// The states that the instance is to take.
+    given: VecDeque<(Bytes, StateUse)>,
+    merged: Vec<Pid>,
+}
+
+pub(super) fn node(machine: usize) -> NodeId {
+    NodeId::new(name(machine)).unwrap_or_else(|_| unreachable!("the name is valid"))
+}
+
+impl HubHistory {
+    pub(super) fn new(id: HubId, size: usize, judges_children: bool) -> Self {
+        let (requests, instances, ordinary, children, awaited, states) = Default::default();
+        let (contract, checker) = (Contract::new(size), Checker::new(OF_HUB));
+        Self { id, contract, requests, instances, ordinary, checker, children, judges_children, awaited, states }
+    }
+
+    pub(super) fn has_judged(&self, check: Check) -> bool {
+        self.children.values().map(|child| &child.checker).chain([&self.checker]).any(|it| it.judged(check) > 0)
+    }
+
+    /// Judges the lookups of a cluster that should be at rest. `late` means that the cluster has had time for that.
+    pub(crate) fn judge(&mut self, world: &World, mut part: Part, hubs: &[Hub], late: bool) -> Verdict {
+        let (mut specs, first) = (BTreeMap::new(), &hubs[0].member().node);
+        for hub in hubs {
+            for (id, ChildLookup { spec, placements, .. }) in hub.children().lookups() {
+                let node = &hub.member().node;
+                part.lists(node, &id, spec.as_ref().map(|spec| self.child(&id).start(spec)), &placements);
+                if spec.is_some_and(|spec| *specs.entry(id.clone()).or_insert_with(|| spec.clone()) != spec) {
+                    let text = format!("AGREE: child {id}: {first} and {node} list different specs");
+                    return Err((Promise::RegistriesAgree, text));
+                }
+            }
+        }
+        self.checker.judge(&part).map_err(broken)?;
+        // Children may go on sending messages to each other, or never get to those in their mailboxes.
+        let is_busy = self.requests.last_sent + PROMPT > world.now() || !self.requests.delivered.is_empty();
+        self.contract.may_fail_messages |= late && is_busy;
+        let checks = self.checks(world);
+        for (id, child) in &mut self.children {
+            let mut part = Part::new(hubs.iter().map(|hub| hub.member().node.clone())).knows_all(true);
+            let start = specs.get(id).map(|spec| child.start(spec));
+            hubs.iter().for_each(|hub| part.lists(&hub.member().node, id, start, &[]));
+            child.checker.keep_only(&checks);
+            child.checker.judge(&part).map_err(broken)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn node_ended(&mut self, world: &World, machine: usize, has_crashed: bool, cause: &str) {
+        let node = node(machine);
+        self.contract.end(machine, has_crashed, world.now());
+        self.instances.retain(|key, _| key.0 != machine);
+        self.awaited.retain(|key, _| key.0 != machine);
+        self.requests.open.retain(|key, _| key.0 != machine);
+        self.checker.process_ended(&node, has_crashed);
+        for child in self.children.values_mut() {
+            child.checker.process_ended(&node, has_crashed);
+            child.listed_on.remove(&machine);
+        }
+        self.states.node_ended(world, machine, cause);
+    }
+
+    pub(super) fn input(&mut self, world: &World, machine: usize, input: &Input) {
+        match input {
+            Input::Request { id, request } => self.asked(world, machine, *id, request),
+            Input::Child { hub, sequence, event } if *hub == self.id => self.report(world, (machine, *sequence), event),
+            Input::DeferMove { hub, .. } | Input::Unreadable { hub, .. } | Input::CannotRun { hub, .. }
+                if *hub == self.id =>
+            {
+                self.contract.disturb();
+            }
+            Input::Cancel { hub, .. } if *hub == self.id => self.contract.may_fail_messages = true,
+            _ => {}
+        }
+    }
+
+    fn report(&mut self, world: &World, key: Key, event: &ChildEvent) {
+        self.mind_slow_callbacks(world);
+        let Some(it) = self.instances.get_mut(&key) else { return };
+        let (id, instance, start) = (&it.spec.id.clone(), &it.pid.clone(), it.start);
+        match event {
+            ChildEvent::Started => {
+                it.serves = !it.is_standby;
+                report(world, self.checker.record(id, Event::Began { instance, start }));
+                self.changed(world, key);
+            }
+            ChildEvent::Replied { call, reply: Ok(reply) } => {
+                let operation = self.requests.handling.remove(call);
+                self.requests.delivered.extend(operation.map(|operation| (operation, Some(reply.clone()))));
+                return self.transcribe(world, key, "replies", reply);
+            }
+            ChildEvent::State { state: Ok(bytes), .. } | ChildEvent::TracedState { state: Ok(bytes), .. } => {
+                if !it.serves {
+                    self.states.given(key.0, id);
+                }
+                let (token, operations) = (it.token.clone(), it.operations.iter().copied().collect());
+                self.child(id).snapshots.push(Snapshot {
+                    bytes: bytes.clone(),
+                    of: instance.clone(),
+                    token,
+                    operations,
+                });
+            }
+            ChildEvent::State { .. } | ChildEvent::TracedState { .. } => self.contract.disturb(),
+            ChildEvent::StateTaken { result } => self.took(world, key, result.is_ok()),
+            ChildEvent::StartFailed { .. } => self.ended(world, key),
+            ChildEvent::Ending { .. } => return self.finished(world, key.0, id),
+            ChildEvent::Exited { reason } => {
+                if it.spec.restart != Restart::Permanent && !matches!(reason, ExitReason::Shutdown | ExitReason::Killed)
+                {
+                    self.finished(world, key.0, id);
+                }
+                self.ended(world, key);
+                self.states.exited(world, key.0, id, reason);
+            }
+            _ => return,
+        }
+        self.awaited.remove(&key);
+    }
+
+    fn took(&mut self, world: &World, key: Key, has_accepted: bool) {
+        let Some(it) = self.instances.get_mut(&key) else { return };
+        let Some((bytes, why)) = it.given.pop_front().filter(|_| has_accepted) else { return self.contract.disturb() };
+        let (id, instance) = (&it.spec.id.clone(), &it.pid.clone());
+        // No message has the number 0, so the checker rejects a state that no instance has given.
+        let snapshot = self.children.get(id).and_then(|child| child.snapshot(&bytes, &it.merged)).cloned();
+        let (from, state) = &snapshot.map_or_else(|| (instance.clone(), vec![0]), |it| (it.of, it.operations));
+        let event = if why == StateUse::Handover {
+            it.operations.clear();
+            Event::Adopted { instance, state }
+        } else {
+            it.merged.push(from.clone());
+            Event::Merged { instance, from, state }
+        };
+        it.operations.extend(state);
+        self.record(world, id, event);
+        self.states.taken(id);
+    }
+
+    fn finished(&mut self, world: &World, machine: usize, id: &ChildId) {
+        self.child(id).may_be_removed();
+        self.record(world, id, Event::Finished { node: &node(machine) });
+    }
+
+    fn ended(&mut self, world: &World, key: Key) {
+        let Some(it) = self.instances.remove(&key) else { return };
+        if !it.is_stopping {
+            self.contract.disturb();
+        }
+        let event = Event::Ended { instance: &it.pid, by_itself: !it.is_stopping };
+        report(world, self.checker.record(&it.spec.id, event));
+        self.record(world, &it.spec.id, event);
+    }
+
+    pub(super) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
+        for effect in effects.iter() {
+            self.states.effect(world, machine, node, &self.id, effect);
+            self.effect(world, machine, node, effect);
+        }
+        let ready = node.hub(&self.id).filter(|core| core.readiness().is_ok());
+        self.contract.observe(machine, ready.map(|core| (core.view_hash(), core.registry().declared_digest())));
+    }
+
+    fn effect(&mut self, world: &World, machine: usize, node: &Node, effect: &Effect) {
+        match effect {
+            Effect::Reply { id, reply } => self.answered(world, machine, *id, reply),
+            Effect::Trace(trace) => self.requests.next_delivered = operation_of(trace),
+            Effect::Deliver { hub, sequence, payload, .. } => {
+                let operation = self.requests.next_delivered.take();
+                if *hub == self.id {
+                    self.requests.delivered.extend(operation.map(|operation| (operation, None)));
+                    self.transcribe(world, (machine, *sequence), "receives", payload);
+                }
+            }
+            Effect::RegistryChanged { hub, id } if *hub == self.id => drop(self.look_up(world, machine, node, id)),
+            Effect::Start { hub, spec, pid, token, role, standby } if *hub == self.id => {
+                // Hook handlers may have altered the instance's own spec.
+                let spec = self.look_up(world, machine, node, &spec.id).unwrap_or_else(|| spec.clone());
+                let start = self.child(&spec.id).start(&spec);
+                self.record(world, &spec.id, Event::Began { instance: pid, start });
+                if *role == Role::Active && !standby {
+                    self.record(world, &spec.id, Event::Granted { token });
+                }
+                let it = Instance {
+                    hands_over: node.hub(hub).is_some_and(|core| hands_over(core.config(), &spec)),
+                    spec,
+                    pid: pid.clone(),
+                    operations: BTreeSet::new(),
+                    start,
+                    role: *role,
+                    token: token.clone(),
+                    is_standby: *standby,
+                    serves: false,
+                    is_stopping: false,
+                    given: VecDeque::new(),
+                    merged: Vec::new(),
+                };
+                self.instances.insert((machine, pid.sequence), it);
+                self.awaited.insert((machine, pid.sequence), world.now());
+            }
+            Effect::Serve { hub, sequence, .. }
+            | Effect::SetRole { hub, sequence, .. }
+            | Effect::TakeState { hub, sequence, .. }
+            | Effect::GiveState { hub, sequence, .. }
+            | Effect::Stop { hub, sequence, .. }
+                if *hub == self.id =>
+            {
+                self.ordered(world, (machine, *sequence), effect);
+            }
+            // The hub waits for the user's hook handlers.
+            Effect::Alter { hub, .. } | Effect::BeforeMove { hub, .. } if *hub == self.id => self.contract.disturb(),
+            Effect::HubClosed { hub } if *hub == self.id => {
+                self.node_ended(world, machine, false, "its node leaves the hub")
+            }
+            _ => {}
+        }
+    }
+
+    /// Handles a node's order to an instance.
+    fn ordered(&mut self, world: &World, key: Key, order: &Effect) {
+        let Some(it) = self.instances.get_mut(&key) else { return };
+        let mut is_granted = false;
+        match order {
+            // A resumed instance may keep its token.
+            Effect::Serve { token, .. } => {
+                (it.token, it.serves, is_granted) = (token.clone(), true, std::mem::take(&mut it.is_standby));
+            }
+            Effect::SetRole { role, token, .. } => (it.role, it.token, is_granted) = (*role, token.clone(), true),
+            Effect::TakeState { .. } => it.serves = false,
+            Effect::GiveState { state, why, .. } => it.given.push_back((state.clone(), why.clone())),
+            _ => it.is_stopping = true,
+        }
+        if is_granted && it.role == Role::Active {
+            let (id, token) = (it.spec.id.clone(), &it.token.clone());
+            self.record(world, &id, Event::Granted { token });
+        }
+        if !matches!(order, Effect::Serve { .. } | Effect::SetRole { .. }) {
+            self.awaited.entry(key).or_insert(world.now());
+        }
+        if !matches!(order, Effect::GiveState { .. } | Effect::Stop { .. }) {
+            self.changed(world, key);
+        }
+    }
+
+    /// Records whether and how an instance serves now.
+    fn changed(&mut self, world: &World, key: Key) {
+        let Some(it) = self.instances.get(&key) else { return };
+        let (id, instance, token) = (&it.spec.id.clone(), &it.pid.clone(), &it.token.clone());
+        let serves = it.serves && !it.is_stopping;
+        let event = if serves { Event::Serves { instance, role: it.role, token } } else { Event::Frozen { instance } };
+        if serves && it.hands_over {
+            self.states.serves(world, key.0, &it.spec);
+        }
+        report(world, self.checker.record(id, event));
+        self.record(world, id, event);
+    }
+
+    /// Records and returns the spec that a node lists.
+    fn look_up(&mut self, world: &World, machine: usize, node: &Node, id: &ChildId) -> Option<Arc<ChildSpec>> {
+        let mut declared = node.hub(&self.id)?.registry().declared(id);
+        let (spec, child) = (declared.next().cloned(), self.child(id));
+        if declared.next().is_some() {
+            child.has_concurrent_starts();
+        }
+        let start = spec.as_ref().map(|spec| child.start(spec));
+        match &spec {
+            Some(spec) if child.listed_on.insert(machine) && !lock(&world.log).is_shard(spec) => {
+                self.ordinary.insert(id.clone());
+            }
+            None if child.listed_on.remove(&machine) => child.may_be_removed(),
+            _ => {}
+        }
+        self.record(world, id, Event::Listed { node: &node.member().node, start });
+        spec
+    }
+
+    pub(super) fn child(&mut self, id: &ChildId) -> &mut Child {
+        self.children.entry(id.clone()).or_default()
+    }
+
+    pub(super) fn record(&mut self, world: &World, id: &ChildId, event: Event<'_>) {
+        let (checks, checker) = (self.checks(world), &mut self.child(id).checker);
+        checker.keep_only(&checks);
+        report(world, checker.record(id, event));
+    }
+
+    fn checks(&mut self, world: &World) -> Vec<Check> {
+        self.mind_slow_callbacks(world);
+        if self.judges_children { self.contract.checks(world.now()) } else { Vec::new() }
+    }
+
+    fn mind_slow_callbacks(&mut self, world: &World) {
+        if self.awaited.values().min().is_some_and(|since| *since + PROMPT < world.now()) {
+            self.contract.disturb();
+        }
+    }
+
+    pub(crate) fn transcribe(&self, world: &World, key: Key, verb: &str, bytes: &Bytes) {
+        // The callers of durable children transcribe their replies themselves.
+        if let Some(Instance { spec, pid, .. }) =
+            self.instances.get(&key).filter(|it| !lock(&world.log).is_shard(&it.spec))
+        {
+            world.transcribe(format_args!("{} on {} {verb}", spec.id, pid.node), || Content::of_bytes(bytes));
+        }
+    }
+
+    pub(crate) fn results_dropped(&self, world: &World, key: Key, count: usize) {
+        if let Some(Instance { spec, pid, .. }) =
+            self.instances.get(&key).filter(|it| self.ordinary.contains(&it.spec.id))
+        {
+            let results =
+                if count == 1 { "1 result of a task is".to_owned() } else { format!("{count} results of tasks are") };
+            let text = format!("{} on {} ends, and {results} dropped unhandled.", spec.id, pid.node);
+            world.log(key.0, log::Event::Custom(Sort::Failure, text));
+        }
+    }
+}
+
+fn report(world: &World, verdict: Result<(), Violation>) {
+    verdict.map_err(broken).unwrap_or_else(|(promise, text)| world.violate(promise, text));
+}
+
+fn broken(violation: Violation) -> (Promise, String) {
+    let promise = match violation.check {
+        Check::Local => Promise::OnePerNode,
+        Check::Rest => Promise::EachChildOnce,
+        Check::Agree | Check::Truth => Promise::RegistriesAgree,
+        _ => Promise::Guarantees,
+    };
+    (promise, violation.to_string())
+}

@@ -1,0 +1,85 @@
+//! Records the history of each simulated hub for the checks of `process-hub-checks`.
+//!
+//! Those checks know starts, messages and states by numbers, which a user's children do not carry. So a start is known by
+//! its spec, a message by a trace that the harness adds, and a state by the bytes of its snapshot.
+
+mod child;
+mod contract;
+mod dropped;
+mod hub;
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use driver::HubId;
+use driver::core::Node;
+use driver::core::driver::{Effects, Input, Request};
+use driver::core::id::RequestId;
+use process_hub_checks::Check;
+
+pub(crate) use self::contract::Act;
+pub(crate) use self::hub::HubHistory;
+use crate::world::{World, lock};
+
+pub(crate) struct History {
+    size: usize,
+    /// Whether the checks of `child` are on. Outside a `Simulation`, a test injects faults that no contract knows of.
+    pub(crate) judges_children: bool,
+    hubs: BTreeMap<HubId, HubHistory>,
+    /// The acts whose effect lasts, for the hubs that open later.
+    acts: BTreeSet<Act>,
+}
+
+impl World {
+    /// Weakens the contracts of all hubs as far as this act demands.
+    pub(crate) fn act(&self, act: Act) {
+        let mut history = lock(&self.history);
+        history.acts.insert(if let Act::Pause(_) | Act::Resume(_) = act { Act::Disturbance } else { act });
+        history.hubs.values_mut().for_each(|hub| hub.contract.act(act, self.now()));
+    }
+}
+
+impl History {
+    pub(crate) fn new(size: usize) -> Self {
+        Self { size, judges_children: false, hubs: BTreeMap::new(), acts: BTreeSet::new() }
+    }
+
+    /// Names a hub to follow. The scenario may open others.
+    pub(crate) fn watch(&mut self, id: &HubId) {
+        self.hubs.entry(id.clone()).or_insert_with(|| {
+            let mut hub = HubHistory::new(id.clone(), self.size, self.judges_children);
+            self.acts.iter().for_each(|act| hub.contract.act(*act, Default::default()));
+            hub
+        });
+    }
+
+    pub(crate) fn of(&mut self, hub: &HubId) -> Option<&mut HubHistory> {
+        self.hubs.get_mut(hub)
+    }
+
+    /// The checks that have judged a case.
+    pub(crate) fn judges(&self) -> BTreeSet<Check> {
+        Check::ALL.iter().copied().filter(|check| self.hubs.values().any(|hub| hub.has_judged(*check))).collect()
+    }
+
+    /// All instances on a machine have ended at once.
+    pub(crate) fn node_ended(&mut self, world: &World, machine: usize, cause: &str) {
+        self.hubs.values_mut().for_each(|hub| hub.node_ended(world, machine, true, cause));
+    }
+
+    pub(crate) fn label(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
+        if let Request::Call { hub, .. } | Request::Cast { hub, .. } = request
+            && let Some(hub) = self.hubs.get_mut(hub)
+        {
+            hub.label(world, machine, id, request);
+        }
+    }
+
+    pub(crate) fn input(&mut self, world: &World, machine: usize, input: &Input) {
+        self.hubs.values_mut().for_each(|hub| hub.input(world, machine, input));
+    }
+
+    pub(crate) fn effects(&mut self, world: &World, machine: usize, node: &Node, effects: &Effects) {
+        self.hubs.values_mut().for_each(|hub| hub.effects(world, machine, node, effects));
+    }
+}

@@ -1,0 +1,169 @@
+//! Records the requests to a hub, and their replies.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use driver::core::CallKey;
+use driver::core::driver::{Reply, Request, Trace, TraceContext};
+use driver::core::id::RequestId;
+use driver::core::request::{CallError, GetOrStartOutcome};
+use driver::core::steering::Steer;
+use driver::{ChildId, ChildSpec, Target};
+use process_hub_checks::{Event, Outcome};
+
+use super::contract::AMPLE;
+use super::hub::{HubHistory, Key, node};
+use crate::world::World;
+
+#[derive(Default)]
+pub(super) struct Requests {
+    pub(super) open: BTreeMap<(usize, RequestId), Open>,
+    /// The number of the latest message, and (`last_sent`) its time.
+    sent: u64,
+    pub(super) last_sent: Duration,
+    /// The unhandled casts and the open calls that have reached a mailbox, each with its reply once there is one.
+    pub(super) delivered: BTreeMap<u64, Option<Bytes>>,
+    /// The message whose trace is the latest effect. Its delivery is the next effect.
+    pub(super) next_delivered: Option<u64>,
+    /// The calls that instances are handling.
+    pub(super) handling: BTreeMap<CallKey, u64>,
+}
+
+pub(super) enum Open {
+    Start(Vec<(ChildId, u64)>),
+    GetOrStart(ChildId, u64),
+    Stop(Vec<ChildId>),
+    Message { child: ChildId, operation: u64, has_time: bool },
+    Leave,
+}
+
+fn trace_of(operation: u64) -> Option<Trace> {
+    TraceContext::new(u128::from(operation).to_le_bytes(), operation.to_le_bytes(), 0, "").map(Trace::from)
+}
+
+pub(super) fn operation_of(trace: &Trace) -> Option<u64> {
+    let (context, operation) = trace.context().map(|it| (it, u64::from_le_bytes(it.span_id())))?;
+    (u128::from_le_bytes(context.trace_id()) == u128::from(operation)).then_some(operation)
+}
+
+impl HubHistory {
+    /// Numbers a message to a child, and puts the number into its trace.
+    pub(super) fn label(&mut self, world: &World, machine: usize, id: RequestId, request: &mut Request) {
+        let (Request::Call { to: Target::Child(child), .. } | Request::Cast { to: Target::Child(child), .. }) = request
+        else {
+            return;
+        };
+        let (child, operation) = (child.clone(), self.requests.sent + 1);
+        let Some(trace) = trace_of(operation).filter(|_| self.ordinary.contains(&child)) else { return };
+        let has_time = !matches!(request, Request::Call { timeout, .. } if *timeout < AMPLE);
+        *request = match request.clone() {
+            Request::Call { hub, to, payload, timeout } => Request::TracedCall { hub, to, payload, timeout, trace },
+            Request::Cast { hub, to, payload } => Request::TracedCast { hub, to, payload, trace },
+            other => other,
+        };
+        (self.requests.sent, self.requests.last_sent) = (operation, world.now());
+        self.contract.may_fail_messages |= !self.contract.is_ready(machine);
+        self.record(world, &child, Event::Send { node: &node(machine), operation });
+        self.requests.open.insert((machine, id), Open::Message { child, operation, has_time });
+    }
+
+    pub(crate) fn handles(&mut self, world: &World, key: Key, call: Option<&CallKey>, trace: &Trace) {
+        let Some((it, operation)) = self.instances.get_mut(&key).zip(operation_of(trace)) else { return };
+        it.operations.insert(operation);
+        let (child, instance) = (it.spec.id.clone(), &it.pid.clone());
+        match call {
+            Some(call) => drop(self.requests.handling.insert(call.clone(), operation)),
+            None => drop(self.requests.delivered.remove(&operation)),
+        }
+        self.record(world, &child, Event::Handled { instance, operation });
+    }
+
+    pub(super) fn asked(&mut self, world: &World, machine: usize, id: RequestId, request: &Request) {
+        let open = match request {
+            Request::OpenHub(config, _) if config.id == self.id => return self.contract.open(machine, config),
+            Request::Start { hub, children, .. } if *hub == self.id => {
+                let starts = children.iter().map(|spec| (spec.id.clone(), self.requested(world, machine, spec, 1)));
+                Open::Start(starts.collect())
+            }
+            // One get-or-start may declare its child several times.
+            Request::GetOrStart { hub, spec, .. } if *hub == self.id => {
+                Open::GetOrStart(spec.id.clone(), self.requested(world, machine, spec, 2))
+            }
+            Request::Stop { hub, ids, .. } if *hub == self.id => {
+                for child in ids {
+                    self.child(child).may_be_removed();
+                    self.record(world, child, Event::Stop { node: &node(machine), request: id.0 });
+                }
+                Open::Stop(ids.clone())
+            }
+            Request::LeaveHub { hub, .. } | Request::TryLeave { hub: Some(hub), .. } if *hub != self.id => return,
+            Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
+                self.contract.leave(machine, *deadline);
+                Open::Leave
+            }
+            Request::ResetClusterSize { hub, .. } if *hub == self.id => return self.contract.overrule(),
+            Request::Steer { hub, act } if *hub == self.id => {
+                return match act {
+                    Steer::Cordon | Steer::Drain { .. } | Steer::Weight(_) => self.contract.close(machine),
+                    Steer::Forget { .. } | Steer::Set { .. } => self.contract.overrule(),
+                    _ => {}
+                };
+            }
+            _ => return,
+        };
+        self.requests.open.insert((machine, id), open);
+    }
+
+    fn requested(&mut self, world: &World, machine: usize, spec: &ChildSpec, declarations: u32) -> u64 {
+        if !spec.requires.is_empty() {
+            self.contract.disturb();
+        }
+        let start = self.child(&spec.id).start(spec);
+        if self.child(&spec.id).count(start, declarations.into()) == u64::from(declarations) {
+            // This also replaces the refusal of an earlier request with the same spec.
+            self.record(world, &spec.id, Event::Started { node: &node(machine), start, outcome: Outcome::Unknown });
+        }
+        start
+    }
+
+    pub(super) fn answered(&mut self, world: &World, machine: usize, id: RequestId, reply: &Reply) {
+        let Some(open) = self.requests.open.remove(&(machine, id)) else { return };
+        let node = &node(machine);
+        match (open, reply) {
+            (Open::Start(starts), Reply::Start(reply)) => {
+                for (child, start) in starts {
+                    let outcome = Outcome::of_start(reply, &child);
+                    let is_refused = outcome == Outcome::Refused;
+                    let is_only = self.child(&child).count(start, -i64::from(is_refused)) == u64::from(!is_refused);
+                    if is_only || outcome == Outcome::Succeeded {
+                        self.record(world, &child, Event::Started { node, start, outcome });
+                    }
+                }
+            }
+            (Open::GetOrStart(child, start), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
+                self.record(world, &child, Event::Started { node, start, outcome: Outcome::Succeeded });
+            }
+            (Open::Stop(children), Reply::Stop(reply)) => {
+                for child in children {
+                    let outcome = Outcome::of_stop(reply, &child);
+                    self.record(world, &child, Event::Stopped { node, request: id.0, outcome });
+                }
+            }
+            (Open::Message { child, operation, .. }, Reply::Call(Ok(reply))) => {
+                let is_own = self.requests.delivered.remove(&operation).flatten().as_ref() == Some(reply);
+                self.record(world, &child, Event::Replied { operation, to: if is_own { operation } else { 0 } });
+            }
+            (Open::Message { child, operation, has_time }, Reply::Call(Err(error)) | Reply::Cast(Err(error))) => {
+                // The hub answers for the way to a mailbox, and not for a child that is slow or overloaded.
+                self.contract.may_fail_messages |= self.requests.delivered.contains_key(&operation)
+                    || matches!(error, CallError::Overloaded(_) | CallError::TooLarge { .. })
+                    || !has_time;
+                let may_have_been_handled = error.may_have_been_handled();
+                self.record(world, &child, Event::Failed { operation, may_have_been_handled });
+            }
+            (Open::Leave, Reply::Stayed(_)) => self.contract.disturb(),
+            _ => {}
+        }
+    }
+}

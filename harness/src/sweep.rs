@@ -1,0 +1,124 @@
+//! Runs seeds on several threads and within a time budget, and sums up the seeds that have passed.
+
+use std::collections::BTreeSet;
+use std::num::NonZero;
+use std::ops::Range;
+use std::sync::{Mutex, mpsc};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use process_hub_checks::Check;
+
+use crate::excerpt::printable;
+use crate::log::Log;
+use crate::paths::Paths;
+use crate::progress::{PERIOD, print};
+use crate::seeds::number;
+use crate::simulation::Ran;
+use crate::world::lock;
+
+/// The processors and the time that a search may use. Environment variables override both.
+#[derive(Clone, Copy)]
+pub(crate) struct Budget {
+    /// Zero stands for all cores.
+    pub(crate) threads: usize,
+    pub(crate) time: Duration,
+}
+
+impl Budget {
+    /// Begins the seeds in ascending order, and finishes each one that has begun. So the error is that of the lowest
+    /// failing seed, for any number of threads.
+    pub(crate) fn sweep<T: Send, E: Send>(
+        self,
+        seeds: Range<u64>,
+        run: impl Fn(u64) -> Result<T, E> + Sync,
+        mut passed: impl FnMut(T),
+    ) -> Result<(), E> {
+        let threads = NonZero::new(number("SIM_THREADS").unwrap_or(self.threads));
+        let threads = threads.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
+        let time = number("SIM_SECONDS").map_or(self.time, Duration::from_secs);
+        let (began, left, (sender, results)) = (Instant::now(), Mutex::new(seeds.clone()), mpsc::channel());
+        let work = |sender: mpsc::Sender<_>| loop {
+            let Some(seed) = lock(&left).next() else { return };
+            let result = run(seed);
+            if result.is_err() || began.elapsed() >= time {
+                lock(&left).end = 0;
+            }
+            let _ = sender.send((seed, result));
+        };
+        thread::scope(|scope| {
+            for (sender, _) in std::iter::repeat_n(sender, threads).zip(seeds) {
+                scope.spawn(|| work(sender));
+            }
+            let failures = results.iter().filter_map(|(seed, result)| Some((seed, result.map(&mut passed).err()?)));
+            failures.min_by_key(|(seed, _)| *seed).map_or(Ok(()), |(_, error)| Err(error))
+        })
+    }
+}
+
+/// The sum of the seeds that have passed.
+pub(crate) struct Summary {
+    ran: Ran,
+    paths: Paths,
+    unreached: BTreeSet<&'static str>,
+    judges: BTreeSet<Check>,
+    printed: Instant,
+}
+
+impl Summary {
+    pub(crate) fn new(marks: BTreeSet<&'static str>) -> Self {
+        let (paths, judges) = Default::default();
+        Self { ran: Ran { seeds: 0, twice: 0 }, paths, unreached: marks, judges, printed: Instant::now() }
+    }
+
+    pub(crate) fn add(&mut self, log: Log) {
+        self.ran.seeds += 1;
+        self.ran.twice += u64::from(log.transcript.is_some());
+        self.paths.merge(log.paths);
+        self.unreached.retain(|mark| !log.marks.contains(mark));
+        self.judges.extend(log.judges);
+        if self.printed.elapsed() >= 2 * PERIOD {
+            self.printed = Instant::now();
+            print(format_args!("{} seeds have passed", self.ran.seeds));
+        }
+    }
+
+    pub(crate) fn report(self, names_checks: bool) -> Ran {
+        let seeds = self.ran.seeds;
+        if names_checks && !self.judges.is_empty() {
+            let names = Vec::from_iter(self.judges.iter().map(|check| check.name())).join(", ");
+            print(format_args!("{seeds} seeds have passed, judged by {names}"));
+        }
+        if let Some(missed) = self.paths.missed() {
+            print(format_args!("{seeds} seeds have passed, but none has run {}", printable(&missed)));
+        }
+        for mark in self.unreached {
+            print(format_args!("{seeds} seeds have passed, but none has reached the mark \"{}\"", printable(mark)));
+        }
+        self.ran
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Barrier;
+
+    use super::*;
+
+    #[test]
+    fn the_lowest_failing_seed_wins_over_a_later_seed_that_runs_beside_it() {
+        let (both, mut passed) = (Barrier::new(2), Vec::new());
+        let run = |seed| if seed == 2 || seed == 5 { Err((both.wait(), seed).1) } else { Ok(seed) };
+        let budget = Budget { threads: 2, time: Duration::MAX };
+        assert_eq!(budget.sweep(0..u64::MAX, run, |seed| passed.push(seed)), Err(2));
+        passed.sort_unstable();
+        assert_eq!(passed, [0, 1, 3, 4]);
+    }
+
+    #[test]
+    fn a_spent_budget_still_runs_one_seed() {
+        let (budget, mut passed) = (Budget { threads: 1, time: Duration::ZERO }, Vec::new());
+        assert_eq!(budget.sweep(7..u64::MAX, Ok::<_, ()>, |seed| passed.push(seed)), Ok(()));
+        assert_eq!(passed, [7]);
+    }
+}
