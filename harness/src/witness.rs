@@ -124,6 +124,10 @@ impl Witness for Watcher {
         self.record(hub, |history| history.transcribe(&self.world, (self.machine, sequence), "receives", payload));
     }
 
+    fn results_dropped(&self, hub: &HubId, sequence: u64, count: usize) {
+        self.record(hub, |history| history.results_dropped(&self.world, (self.machine, sequence), count));
+    }
+
     fn strategy_answered(&self, question: &Question<'_>, answer: &dyn Debug) {
         let verdict = lock(&self.world.answers).check(self.machine, question, answer);
         verdict.unwrap_or_else(|(promise, text)| self.world.violate(promise, text));

@@ -19,6 +19,8 @@ use process_hub::core::id::NodeId;
 use process_hub::core::spec::ChildSpec;
 use process_hub::{Child, ChildError, Context, Cookie, NodeOptions, SpecExt};
 use process_hub_turmoil::{self as sim, Simulation, Turmoil, TurmoilTcp};
+#[cfg(unix)]
+use tokio as real_tokio;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::sleep;
 use turmoil::net::{TcpListener, TcpStream};

@@ -8,13 +8,16 @@ use process_hub::{Hub, NodeHandle};
 
 /// Reading standard input blocks, so the console gets a thread.
 pub fn spawn(node: NodeHandle, hub: Hub) {
-    let runtime = tokio::runtime::Handle::current();
+    let (sender, mut lines) = tokio::sync::mpsc::channel(1);
     std::thread::spawn(move || {
-        if runtime.block_on(node.ready()).is_ok() {
+        std::io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.blocking_send(line))
+    });
+    tokio::spawn(async move {
+        if node.ready().await.is_ok() {
             println!("ready");
         }
-        for line in std::io::stdin().lines().map_while(Result::ok) {
-            println!("{}", runtime.block_on(run(&hub, &line)).unwrap_or_else(|error| format!("error: {error}")));
+        while let Some(line) = lines.recv().await {
+            println!("{}", run(&hub, &line).await.unwrap_or_else(|error| format!("error: {error}")));
         }
     });
 }

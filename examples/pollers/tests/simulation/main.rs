@@ -1,0 +1,61 @@
+//! The service under faults, on madsim. `bugs.rs` shows that these scenarios find mistakes.
+#![cfg(madsim)]
+
+mod bugs;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use pollers::poller::{Poller, PollerCalls, Totals};
+use pollers::site::Site;
+use process_hub::ChildRef;
+use process_hub::madsim::{Cluster, Faults, Host, Simulation};
+use tokio::net::TcpListener;
+
+const SITE: &str = "site:4000";
+const DEVICES: [&str; 3] = ["dev0", "dev1", "dev2"];
+
+async fn site(host: Host) -> std::io::Result<()> {
+    Site::clone(&host.shared()).serve(TcpListener::bind("0.0.0.0:4000").await?).await
+}
+
+fn service() -> Simulation {
+    Simulation::service(async |node| pollers::open(&node, SITE, DEVICES.len()).await)
+        .host("site", site)
+        .marks(["counted, not yet reported"])
+        .record(concat!(env!("CARGO_TARGET_TMPDIR"), "/sim-runs"))
+}
+
+/// After the faults, each device is read again.
+async fn reading_goes_on(cluster: Arc<Cluster>) {
+    cluster.quiet().await;
+    for device in DEVICES {
+        let read = || cluster.shared::<Site>().stats().acknowledged.get(device).copied();
+        let before = read();
+        cluster.until(&format!("{device} is read again"), || read() > before).await;
+    }
+}
+
+async fn no_reading_is_lost(cluster: Arc<Cluster>) {
+    reading_goes_on(cluster.clone()).await;
+    for device in DEVICES {
+        let Totals { last, count, .. } = cluster.ask(device, async |it: ChildRef<Poller>| it.totals().await).await;
+        assert!(count == last, "{device} has counted {count} of {last} readings");
+    }
+}
+
+#[test]
+fn planned_acts_lose_no_reading() {
+    service().faults(Faults::planned()).run(no_reading_is_lost);
+}
+
+#[test]
+fn the_service_recovers_from_any_fault() {
+    service().faults(Faults::any()).run(async |cluster| {
+        reading_goes_on(cluster.clone()).await;
+        let report = || cluster.shared::<Site>().stats().report;
+        let before = report();
+        cluster.sleep(Duration::from_secs(3)).await;
+        assert_ne!(report(), before, "the watchdog has not reported");
+    });
+}
