@@ -1,0 +1,38 @@
+# A GitHub workflow to copy into .github/workflows/ of your service. docs/core/simulations-in-ci.md explains the steps.
+name: Simulate
+
+on:
+  push:
+  pull_request:
+  schedule:
+    - cron: "17 3 * * *"
+
+permissions:
+  contents: read
+
+jobs:
+  simulate:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      RUSTFLAGS: --cfg madsim
+      SIM_THREADS: 0
+    steps:
+      - uses: actions/checkout@v7
+      - uses: Swatinem/rust-cache@v2
+      - name: Choose fresh seeds at night
+        if: github.event_name == 'schedule'
+        run: |
+          echo "SIM_SEEDS=$((GITHUB_RUN_NUMBER * 1000000)).." >> "$GITHUB_ENV"
+          echo "SIM_SECONDS=600" >> "$GITHUB_ENV"
+      # Naming the shell turns on `pipefail`.
+      - shell: bash
+        run: cargo test --locked --profile sim --test simulation -- --test-threads 1 2>&1 | tee simulation.log
+      - name: Keep the seed and the page of a failure
+        if: failure()
+        uses: actions/upload-artifact@v7
+        with:
+          name: simulation
+          path: |
+            simulation.log
+            target/tmp/sim-runs
