@@ -81,6 +81,15 @@ enum Event {
     Input(Input),
 }
 
+/// Whether another process with the peer's name has connected during the peer's handshake.
+fn has_lost_name(peer: &Peer, node: &Node, pending: &VecDeque<Event>) -> bool {
+    let is_rival = |other: &Peer| {
+        other.member.node == peer.member.node && other.member.boot != peer.member.boot && other.addr != peer.addr
+    };
+    holder(&node.members(), &peer.member, &peer.addr).is_some()
+        || pending.iter().any(|event| matches!(event, Event::Proved(_, other, _) if is_rival(other)))
+}
+
 impl Links {
     /// Creates the links of a node. `config` holds the node's name, its address and the cluster's secret (cookie).
     /// `seed` is used to generate handshake nonces: each process must take a fresh seed from the operating system's
@@ -122,6 +131,10 @@ impl Links {
             Stage::Opening(opening) => match opening.receive(bytes, &node.members(), &mut stream.out) {
                 Ok(None) => return,
                 Ok(Some(Proved { peer, frames })) => {
+                    if has_lost_name(&peer, node, &self.events) {
+                        // The handshake of the peer's next dial gives the reason.
+                        return self.end(link, DialFailure::Duplicate);
+                    }
                     self.events.push_back(Event::Proved(link, peer.clone(), stream.dialled.take()));
                     stream.stage = Stage::Open { peer, frames, queue: SendQueue::new(OUTBOUND_BYTES) };
                 }

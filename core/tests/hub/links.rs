@@ -179,6 +179,19 @@ fn wrong_cookie_and_duplicate_name_are_rejected() {
 }
 
 #[test]
+fn only_one_of_two_simultaneous_namesakes_gets_a_link() {
+    for delay in 0..4 {
+        let mut net = Net::default();
+        net.start("a", "a", 5, SECRET, &[]);
+        net.start("b", "first", 5, SECRET, &["a"]);
+        net.run_for(delay);
+        net.start("b", "second", 9, SECRET, &["a"]);
+        net.run_for(2_000);
+        assert_eq!(net.saw("a", |event| matches!(event, LinkEvent::Up { .. })), 1, "{delay}");
+    }
+}
+
+#[test]
 fn congestion_and_drain_are_reported_once() {
     let mut net = Net::pair(None);
     net.full.insert("a".into());
