@@ -91,6 +91,7 @@ async fn begin(args: &NodeArgs, store: Option<&AnyStore>, children: Option<Child
     let bound = admin::bind(args).await?;
     let gateway = gateway::bind(args.gateway.as_deref(), store.is_some()).await?;
     let node = start(args, membership).await?;
+    tracing::info!(version = crate::args::VERSION, "the program starts");
     let mut first = None;
     for hub in hubs {
         let hub = programs.register(kinds::register(node.hub(hub).startup_nodes(args.startup_nodes)));

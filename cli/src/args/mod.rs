@@ -90,9 +90,16 @@ fn from_home(path: PathBuf) -> PathBuf {
     expanded.filter(|_| !path.exists()).unwrap_or(path)
 }
 
+/// A build with the simulator, such as `cargo build --release --workspace`, turns the core's assertions on.
+pub(crate) const VERSION: &str = if process_hub_core::CHECKS_INVARIANTS {
+    concat!(env!("CARGO_PKG_VERSION"), " (with test features; for production, build with -p process-hub-cli)")
+} else {
+    env!("CARGO_PKG_VERSION")
+};
+
 /// Runs supervised children on a cluster of nodes, and operates the cluster.
 #[derive(Debug, Parser)]
-#[command(name = "process-hub", version, propagate_version = true, arg_required_else_help = true)]
+#[command(name = "process-hub", version = VERSION, propagate_version = true, arg_required_else_help = true)]
 #[command(after_help = "Exit status: 0 done, 1 the operation failed, 2 usage, 3 the node cannot be reached.")]
 pub(crate) struct Cli {
     #[command(subcommand)]

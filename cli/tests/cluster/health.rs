@@ -227,3 +227,10 @@ fn hanging_children_full_mailboxes_and_unequal_options_are_reported() {
     client(&n1, &["stop", "stuck", "unborn"]);
     until("the findings end", || when(faults(&n1).iter().all(|check| !check.ends_with("hanging")), ()));
 }
+
+#[test]
+fn a_program_with_test_features_says_so() {
+    let version = String::from_utf8(crate::support::process::run(&["--version"]).stdout).unwrap();
+    assert!(version.contains("with test features"), "{version}");
+    Node::start("n1", &[]).logs(&["with test features"]);
+}
