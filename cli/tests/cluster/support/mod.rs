@@ -57,7 +57,7 @@ pub(crate) fn when<T>(holds: bool, found: T) -> Result<T, T> {
 pub(crate) fn new_database(name: &str) -> Option<String> {
     let Ok(server) = std::env::var("TEST_POSTGRES") else {
         // Avoid `eprintln!`: the test harness hides its output when the test passes.
-        let text = b"SKIPPED: PostgreSQL needs a server; `.ci/run stores` starts one\n";
+        let text = b"SKIPPED: PostgreSQL needs a server; `.ci/run store_processes` starts one\n";
         let _ = std::io::Write::write_all(&mut std::io::stderr(), text);
         return None;
     };
