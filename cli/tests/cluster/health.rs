@@ -234,3 +234,19 @@ fn a_program_with_test_features_says_so() {
     assert!(version.contains("with test features"), "{version}");
     Node::start("n1", &[]).logs(&["with test features"]);
 }
+
+/// The fixture of the format: the addresses to join, one in a line.
+#[test]
+fn the_mark_of_a_last_node_keeps_its_format() {
+    let (dir, unused) = (tempfile::tempdir().unwrap(), ports::closed().to_string());
+    let n1 = with_disk(dir.path(), "n1", &unused, &[]);
+    let n2 = with_disk(dir.path(), "n2", &n1.listen, &[]);
+    start_counters(&n1, "c", 12);
+    agreed(&[&n1, &n2], 12);
+    stop(n1);
+    n2.kill();
+    std::fs::write(dir.path().join("n1/demo-07f72fb3af456330.phlast"), format!("seed:7000\n{unused}")).unwrap();
+    let [n1, n2] = ["n1", "n2"].map(|name| with_disk(dir.path(), name, &unused, &[]));
+    doctor_says(&n2, &["peers_missing"]);
+    assert!(!faults(&n1).contains("peers_missing"));
+}
