@@ -7,11 +7,12 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{self, ExitCode};
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
 
 use clap::{ArgGroup, Args, CommandFactory, Parser, Subcommand};
 use process_hub_core::config::Partition;
 use process_hub_simtests::decisions::Decisions;
-use process_hub_simtests::scenario::traffic_table;
+use process_hub_simtests::scenario::{Load, traffic_table};
 use process_hub_simtests::{
     Branch, Drill, Focus, History, Options, Profile, Report, Shrunk, Summary, beside, record, repeat, replay,
     replay_with_history, run, run_with_history, short_chains, shrink, story, sweep,
@@ -116,6 +117,19 @@ enum Command {
         /// The partition strategy, such as `majority:32`.
         #[arg(long, default_value = "divergence")]
         partition: Partition,
+    },
+    /// Checks that a tenth of the processor at most doubles the dials and messages of a start, a join, a takeover and
+    /// a heal.
+    Load {
+        /// How many nodes.
+        #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(5..=128))]
+        nodes: u16,
+        /// The partition strategy, such as `majority:20`.
+        #[arg(long, default_value = "divergence")]
+        partition: Partition,
+        /// The microseconds that a slow host takes for an input.
+        #[arg(long, default_value_t = 5_000, value_parser = clap::value_parser!(u64).range(10..=100_000))]
+        micros: u64,
     },
     /// Writes the trace hashes of some seeds of each profile.
     Golden {
@@ -273,6 +287,12 @@ fn main() -> ExitCode {
         Command::Traffic { nodes, partition } => {
             return known("traffic", &traffic_table(usize::from(*nodes), partition), None);
         }
+        Command::Load { nodes, partition, micros } => {
+            let load = Load::measure(usize::from(*nodes), partition, Duration::from_micros(*micros));
+            println!("{}", load.table());
+            load.violations().iter().for_each(|violation| println!("VIOLATION {violation}"));
+            return verdict(load.violations().len() as u64, false);
+        }
         Command::Golden { check } => {
             let traces = process_hub_simtests::golden_traces(process_hub_simtests::GOLDEN_SEEDS);
             return known("golden", &traces, check.as_deref());
@@ -308,6 +328,7 @@ fn main() -> ExitCode {
         }
         Command::PartitionTable { .. }
         | Command::Traffic { .. }
+        | Command::Load { .. }
         | Command::Chains { .. }
         | Command::Golden { .. }
         | Command::Replay { .. }

@@ -1,7 +1,9 @@
 //! The messages that changes of the view cost in a large hub, and the time that they take.
 
+use std::time::Duration;
+
 use process_hub_core::config::Partition;
-use process_hub_simtests::scenario::{Cluster, Cost};
+use process_hub_simtests::scenario::{Cluster, Cost, Load};
 
 /// In a smaller hub, a newcomer's hold can end before the newcomer has met all members.
 const NODES: usize = 20;
@@ -37,4 +39,10 @@ fn nodes_that_start_together_share_their_rounds_of_marks() {
 fn a_crash_ends_the_hold_of_marks() {
     let cost = cluster().crash_amid_joins(NODES);
     assert!(cost.took().as_millis() < 10, "{cost:?}");
+}
+
+#[test]
+fn slow_processors_do_not_multiply_dials_or_messages() {
+    let load = Load::measure(NODES, &Partition::Divergence, Duration::from_millis(5));
+    assert!(load.violations().is_empty(), "{:?}\n{}", load.violations(), load.table());
 }

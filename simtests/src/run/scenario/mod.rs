@@ -15,6 +15,7 @@
 
 mod counts;
 mod homes;
+mod load;
 mod moves;
 mod outages;
 mod traffic;
@@ -34,6 +35,7 @@ use process_hub_core::request::{
 use process_hub_core::spec::{ChildSpec, Restart, Role};
 use process_hub_core::steering::{Steer, SteerError};
 
+pub use self::load::Load;
 pub use self::traffic::{Cost, traffic_table};
 use crate::base::HostId;
 use crate::base::names::{address, counter, hub_id};

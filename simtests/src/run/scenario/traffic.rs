@@ -22,6 +22,7 @@ const CHILDREN_PER_NODE: usize = 10;
 #[derive(Clone, Debug)]
 pub struct Cost {
     traffic: Traffic,
+    dials: u64,
     took: Duration,
 }
 
@@ -30,6 +31,16 @@ impl Cost {
     #[must_use]
     pub fn messages(&self) -> u64 {
         self.traffic.iter().filter(|(sort, _)| **sort != Sort::Membership).map(|(_, count)| count).sum()
+    }
+
+    /// The number of messages between hubs, without the periodic ones that renew leases.
+    pub(super) fn work(&self) -> u64 {
+        self.messages() - self.traffic.get(&Sort::Quorum).unwrap_or(&0)
+    }
+
+    /// The number of dials to running nodes. The dials to a dead node are periodic.
+    pub(super) fn dials(&self) -> u64 {
+        self.dials
     }
 
     /// The time from the event until all nodes had settled in one view.
@@ -53,13 +64,15 @@ impl Cluster {
 
     /// Causes an event, waits until the cluster has settled, and returns the cost.
     pub fn cost_of(&mut self, event: impl FnOnce(&mut Self)) -> Cost {
-        let began = self.now();
+        let (began, dialled) = (self.now(), self.world.net.dials.len());
         self.world.traffic = Some(Traffic::new());
         event(self);
         self.settle();
         let took = self.now() - began;
         self.run_for(TAIL);
-        Cost { traffic: self.world.traffic.take().unwrap_or_default(), took }
+        let dials = self.world.net.dials[dialled..].iter().filter_map(|dial| dial.to);
+        let dials = dials.filter(|to| self.world.is_up(*to)).count() as u64;
+        Cost { traffic: self.world.traffic.take().unwrap_or_default(), dials, took }
     }
 
     /// Boots the first `nodes` nodes, 20 ms apart. The first founds the cluster, and the others join at its address.
@@ -113,10 +126,15 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
     }
 
     costs.push(("crash in joins", new().crash_amid_joins(nodes)));
+    table(nodes, &costs)
+}
 
+/// A Markdown table with a column for each cost.
+pub(super) fn table(nodes: usize, costs: &[(impl AsRef<str>, Cost)]) -> String {
     let mut table = String::new();
     let mut row = |name: &str, cell: &dyn Fn(&str, &Cost) -> String| {
-        let cells: Vec<String> = costs.iter().map(|(event, cost)| format!("{:>14}", cell(event, cost))).collect();
+        let cells: Vec<String> =
+            costs.iter().map(|(event, cost)| format!("{:>14}", cell(event.as_ref(), cost))).collect();
         // Writing to a String cannot fail.
         let _ = writeln!(table, "| {name:<14} | {} |", cells.join(" | "));
     };
@@ -126,6 +144,7 @@ pub fn traffic_table(nodes: usize, partition: &Partition) -> String {
         row(&format!("{sort:?}").to_lowercase(), &|_, cost| cost.traffic.get(sort).unwrap_or(&0).to_string());
     }
     row("all of the hub", &|_, cost| cost.messages().to_string());
+    row("dials", &|_, cost| cost.dials.to_string());
     row("ms to agree", &|_, cost| cost.took.as_millis().to_string());
     table
 }
