@@ -41,6 +41,8 @@ pub(crate) struct Client {
     sooner: Option<(u64, HostId)>,
     /// The children that the current flurry (a quick series of requests) targets, and how many of its requests remain.
     flurry: (Vec<usize>, u64),
+    /// The host and the child of the last call.
+    called: Option<(HostId, usize)>,
     getters: Getters,
 }
 
@@ -68,6 +70,7 @@ impl Client {
             awaits: None,
             sooner: None,
             flurry: (Vec::new(), 0),
+            called: None,
             getters,
         }
     }
@@ -187,7 +190,11 @@ impl Client {
                 // Some calls use the longest timeout. The oracles allow a serving child almost that long to answer, so
                 // they cannot judge calls that time out sooner.
                 let timeout = if operation.is_multiple_of(4) { self.plan.timeout } else { timeout };
-                Act::Call { host, child: self.child(), operation, timeout }
+                // Only a repeated call finds a shortcut.
+                let again = self.called.filter(|_| self.flurry.1 == 0 && self.random.coin());
+                let (host, child) = again.unwrap_or_else(|| (host, self.child()));
+                self.called = Some((host, child));
+                Act::Call { host, child, operation, timeout }
             }
             _ => Act::Cast { host, child: self.child(), operation: self.number() },
         }

@@ -191,6 +191,7 @@ impl Running {
 pub(crate) struct Life {
     pub(crate) number: u32,
     pub(crate) node: Node,
+    pub(crate) shortcuts: super::shortcuts::Shortcuts,
     pub(crate) instances: BTreeMap<u64, Running>,
     /// The cluster size that the hub last reported.
     pub(crate) size: u32,

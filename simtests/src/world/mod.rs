@@ -34,6 +34,7 @@ mod rollout;
 mod roster;
 mod second_hub;
 mod settings;
+mod shortcuts;
 mod slow_host;
 mod state_file;
 mod steering;
@@ -58,7 +59,7 @@ use self::contract::Terms;
 use self::dice::{Dice, Occasion, Oddity};
 use self::event::{Event, Queue};
 use self::history::Tap;
-use self::host::{Arrival, Clock, Host};
+use self::host::{Arrival, Clock, Host, Life};
 use self::moment::{Moment, Reached};
 use self::net::{Letter, Net};
 use self::rollout::Rollout;
@@ -417,7 +418,7 @@ impl World {
             self.hosts[host].tick_at = Some(until);
             return self.queue.push(until, Event::Tick { host });
         }
-        let Some(wanted) = self.node(host).and_then(Node::next_timeout) else { return };
+        let Some(wanted) = this.life.as_ref().and_then(Life::next_timeout) else { return };
         if this.clock.at(self.now) < wanted {
             return self.plan_tick(host);
         }
@@ -432,7 +433,7 @@ impl World {
     /// Schedules a tick for the node's next timeout.
     pub(crate) fn plan_tick(&mut self, host: HostId) {
         let this = &self.hosts[host];
-        let Some(wanted) = self.node(host).and_then(Node::next_timeout) else { return };
+        let Some(wanted) = this.life.as_ref().and_then(Life::next_timeout) else { return };
         // An expired timeout fires a microsecond later, because real drivers also take time.
         let at = this.clock.when(wanted).max(self.now + 1);
         if this.tick_at.is_none_or(|planned| planned > at) {
@@ -462,9 +463,8 @@ impl World {
         let of_hub = |hub: &Hub| (hub.looked(), hub.held_changes(), hub.waiting().0);
         let (before, held, unacknowledged) = self.hub(host).map_or((0, 0, 0), of_hub);
         let lister = multipart::lister(&input).filter(|_| self.want_moments);
-        let Some(life) = self.hosts[host].life.as_mut() else { return };
         let is_tick = matches!(input, Input::Tick);
-        life.node.step(time, input, &mut effects);
+        self.handle(host, time, input, &mut effects);
         for branch in take_rare_branches() {
             let now = self.has_mishaps().then_some(self.now);
             self.reached.entry(branch).or_default().add(now);

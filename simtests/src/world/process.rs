@@ -65,6 +65,7 @@ impl World {
         this.life = Some(Life {
             number,
             node,
+            shortcuts: Default::default(),
             instances,
             size: 0,
             lease: None,

@@ -1,0 +1,194 @@
+//! The simulated driver's duties towards the core's [shortcuts](process_hub_core::shortcut).
+//!
+//! A message that a shortcut takes has the effects that a step of the core would have, so all checks judge both paths.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::driver::{ChildEvent, Effect, Effects, Input, Lane, LinkEvent, QueuedMessage, Request};
+use process_hub_core::id::{ChildId, HubId, Member, RequestId};
+use process_hub_core::shortcut::{Concern, Outgoing, PERIOD, RemoteCopy, Shortcut, Taken, Traffic};
+use process_hub_core::{Node, Time};
+
+use super::World;
+use super::host::{Life, Stage};
+use crate::base::HostId;
+
+/// In one seed in this many all calls go through the core, as on an embedded node or with a flight recorder.
+const WITHOUT: u64 = 5;
+
+/// The shortcuts of one node's first hub.
+#[derive(Debug, Default)]
+pub(crate) struct Shortcuts {
+    open: BTreeMap<Member, Shortcut<RequestId>>,
+    /// The shortcuts to open, renew or remove after the step.
+    due: BTreeSet<Member>,
+    /// The remote copies that the core has called, and the local instances to which the core has delivered.
+    routes: BTreeMap<ChildId, (Member, RemoteCopy)>,
+    mailboxes: BTreeMap<ChildId, u64>,
+    recall_at: Option<Time>,
+}
+
+impl Life {
+    /// When the node or its shortcuts need a tick.
+    pub(super) fn next_timeout(&self) -> Option<Time> {
+        self.node.next_timeout().into_iter().chain(self.shortcuts.recall_at).min()
+    }
+}
+
+impl World {
+    /// Passes an input to a shortcut, or else to the core.
+    pub(super) fn handle(&mut self, host: HostId, now: Time, input: Input, effects: &mut Effects) {
+        let has_shortcuts = !self.astray && !self.config.seed.is_multiple_of(WITHOUT);
+        if has_shortcuts && let Some(taken) = self.offer(host, now, &input, effects) {
+            return self.count(taken);
+        }
+        let (Some(Life { node, shortcuts, .. }), hub) = (&mut self.hosts[host].life, &self.config.hub.id) else {
+            return;
+        };
+        if !has_shortcuts {
+            return node.step(now, input, effects);
+        }
+        let is_periodic = matches!(input, Input::Tick) && shortcuts.recall_at.take_if(|at| *at <= now).is_some();
+        let recalled = shortcuts.before_step(node, now, &input, is_periodic, effects);
+        // A needless tick would hide a timer that the core has forgotten.
+        if !is_periodic || node.next_timeout().is_some_and(|at| at <= now) {
+            node.step(now, input, effects);
+        }
+        effects.iter().for_each(|effect| shortcuts.follow(node, hub, effect));
+        shortcuts.lend(node, hub, now, effects);
+        if recalled > 0 {
+            self.count("shortcut_recalled");
+        }
+    }
+
+    /// Offers an input to its shortcut. Returns the name under which a taken input is counted.
+    fn offer(&mut self, host: HostId, now: Time, input: &Input, effects: &mut Effects) -> Option<&'static str> {
+        let Life { node, shortcuts, instances, .. } = self.hosts[host].life.as_mut()?;
+        let (Shortcuts { open, routes, mailboxes, recall_at, .. }, ours) = (shortcuts, &self.config.hub.id);
+        let serves = || {
+            let hub = node.hub(ours).filter(|hub| !hub.is_locked());
+            hub.is_some_and(|hub| !hub.config().partition.is_leased() || hub.leased_until() > Some(now))
+        };
+        let mut send = |to: &Member, message| {
+            let link = self.watch.truth.members.get(to).and_then(|(peer, _)| self.net.slot(host, *peer));
+            let link = link.and_then(|link| self.net.links.get(&link));
+            let has_room = link.is_some_and(|link| !link.dirs[usize::from(link.ends[0].host != host)].congested);
+            if has_room {
+                effects.push(Effect::Send { to: to.clone(), lane: Lane::Bulk, message });
+            }
+            has_room
+        };
+        let taken = match input {
+            Input::Request { id, request: Request::Call { hub, to, payload, timeout } } if hub == ours && serves() => {
+                let (peer, copy) = routes.get(to.id())?;
+                let call = Outgoing { to, payload, trace: None, timeout: *timeout };
+                open.get_mut(peer)?.call(now, *copy, call, *id, |packet| send(peer, packet)).ok()?;
+                "shortcut_called"
+            }
+            Input::Child { hub, sequence, event: ChildEvent::Replied { call, reply: Ok(reply) } } if hub == ours => {
+                let send = |packet| send(&call.caller, packet);
+                return open
+                    .get_mut(&call.caller)?
+                    .reply(now, *sequence, call.number, reply, send)
+                    .then_some("shortcut_replied");
+            }
+            Input::Message { from, message } if message.traffic() != Traffic::Other => {
+                let deliver = |id: &ChildId, sequence, QueuedMessage { call, payload, .. }| {
+                    let instance = instances.get(&sequence).filter(|_| mailboxes.get(id) == Some(&sequence));
+                    let fits =
+                        serves() && instance.is_some_and(|it| it.stage == Stage::Up && it.mailbox.len() < self.mailbox);
+                    if fits {
+                        effects.push(Effect::Deliver { hub: ours.clone(), id: id.clone(), sequence, call, payload });
+                    }
+                    fits
+                };
+                if let Taken::Answered(id, reply) = open.get_mut(from)?.receive(message, deliver)? {
+                    effects.push(Effect::Reply { id, reply });
+                    return Some("shortcut_answered");
+                }
+                "shortcut_delivered"
+            }
+            _ => return None,
+        };
+        recall_at.get_or_insert(now + PERIOD);
+        Some(taken)
+    }
+}
+
+fn recall(node: &mut Node, now: Time, shortcut: &mut Shortcut<RequestId>, effects: &mut Effects) {
+    for (id, reply) in node.recall(now, shortcut, |id| id) {
+        effects.push(Effect::Reply { id, reply });
+    }
+}
+
+impl Shortcuts {
+    /// Recalls `all` calls, or those that the core needs for the input. Returns their number.
+    fn before_step(&mut self, node: &mut Node, now: Time, input: &Input, all: bool, effects: &mut Effects) -> usize {
+        match input {
+            Input::Message { from, message } if matches!(message.traffic(), Traffic::ToChild { .. }) => {
+                self.due.insert(from.clone());
+            }
+            Input::Link(LinkEvent::Up { member, .. } | LinkEvent::Down { member }) => self.close(Some(member)),
+            _ => {}
+        }
+        let (concern, mut calls) = (Concern::of(input), 0);
+        for (peer, shortcut) in &mut self.open {
+            if all || concern.is_some_and(|concern| shortcut.has(&concern)) {
+                calls += shortcut.sent() + shortcut.delivered();
+                recall(node, now, shortcut, effects);
+                self.due.insert(peer.clone());
+            }
+        }
+        calls
+    }
+
+    /// Opens and closes routes as an effect of the core demands.
+    fn follow(&mut self, node: &Node, ours: &HubId, effect: &Effect) {
+        match effect {
+            Effect::Send { to, message, .. } => {
+                let traffic = message.traffic();
+                if matches!(traffic, Traffic::ToChild { hub, .. } | Traffic::ToNode { hub } if hub == ours) {
+                    self.open.get_mut(to).into_iter().for_each(Shortcut::overtake);
+                    self.due.insert(to.clone());
+                }
+                if let Traffic::ToChild { id, reply: true, .. } = traffic
+                    && let Some((peer, copy)) = node.remote_copy(ours, id)
+                {
+                    self.routes.insert(id.clone(), (peer.clone(), copy));
+                }
+            }
+            Effect::Deliver { hub, id, sequence, .. } if hub == ours => {
+                _ = self.mailboxes.insert(id.clone(), *sequence)
+            }
+            Effect::Stop { id, .. } | Effect::SetRole { id, .. } | Effect::TakeState { id, .. } => {
+                self.mailboxes.remove(id);
+            }
+            Effect::RegistryChanged { id, .. } => {
+                self.mailboxes.remove(id);
+                self.routes.remove(id);
+            }
+            Effect::Hangup { member, .. } => self.close(Some(member)),
+            Effect::ViewChanged { .. } | Effect::HubClosed { .. } => self.close(None),
+            _ => {}
+        }
+    }
+
+    /// Closes the shortcut to one node, or all shortcuts.
+    fn close(&mut self, only: Option<&Member>) {
+        for (peer, shortcut) in self.open.iter_mut().filter(|(peer, _)| only.is_none_or(|it| it.node == peer.node)) {
+            shortcut.close();
+            self.due.insert(peer.clone());
+        }
+    }
+
+    fn lend(&mut self, node: &mut Node, hub: &HubId, now: Time, effects: &mut Effects) {
+        while let Some(peer) = self.due.pop_first() {
+            let shortcut = self.open.entry(peer.clone()).or_insert_with(|| Shortcut::new(hub.clone(), peer.clone()));
+            if !node.lend(shortcut) {
+                recall(node, now, shortcut, effects);
+                self.open.remove(&peer);
+                self.routes.retain(|_, (to, _)| *to != peer);
+            }
+        }
+    }
+}
