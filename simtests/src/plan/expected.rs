@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 90] = [
+pub(crate) const EXPECTED: [&str; 96] = [
     "crash",
     "silent_crash",
     "restart",
@@ -81,6 +81,12 @@ pub(crate) const EXPECTED: [&str; 90] = [
     "getter_failed",
     "getter_cancelled",
     "sequel",
+    "relapse",
+    "shortcut_called",
+    "shortcut_delivered",
+    "shortcut_replied",
+    "shortcut_answered",
+    "shortcut_recalled",
     "name_server_lost",
     "timed_cut",
     "timed_stall",

@@ -66,6 +66,10 @@ pub(crate) enum Family {
     Lag,
     /// A hazard, such as a change of identity or a stalled disk, strikes amid the requests that it endangers.
     Hazard,
+    /// Each direction of each link gets its own speed.
+    Uneven,
+    /// A second fault inside the recovery from the first.
+    Relapse,
 }
 
 impl Family {

@@ -242,6 +242,12 @@ impl World {
         {
             self.moments.extend(self.host_named(&to.node).map(|target| (target, Moment::Commit)));
         }
+        if let Effect::Send { to, message: Packet(Message::Hub { body, .. }), .. } = effect
+            && let Some(moment) = Moment::of_exchange(body)
+        {
+            let receiver = self.host_named(&to.node).filter(|_| self.inputs.is_multiple_of(2));
+            self.moments.push((receiver.unwrap_or(host), moment));
+        }
         let is_receipt = match effect {
             Effect::Send { message: Packet(Message::Hub { body: HubMessage::Handover { step, .. }, .. }), .. } => {
                 matches!(step, HandoverStep::Taken(_) | HandoverStep::Commit)

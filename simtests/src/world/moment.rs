@@ -1,5 +1,7 @@
 //! Protocol steps at which a fault or a request is most likely to expose a bug.
 
+use process_hub_core::internals::HubMessage;
+
 /// A protocol step that a fault can be timed to hit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Moment {
@@ -22,10 +24,31 @@ pub(crate) enum Moment {
     Receipt,
     /// The `Commit` message of a handover is on its way to this node, whose standby copy is about to take over.
     Commit,
+    /// A call is on its way from or to this node.
+    Call,
+    /// A message of a recovery is on its way from or to this node.
+    Recovery(Recovery),
+}
+
+/// An exchange that follows a fault, and is over within a round trip.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Recovery {
+    Stream,
+    Comparison,
+    Mark,
+    Grant,
+    History,
+    Inquiry,
+    Roster,
+}
+
+impl Recovery {
+    pub(crate) const ALL: [Self; 7] =
+        [Self::Stream, Self::Comparison, Self::Mark, Self::Grant, Self::History, Self::Inquiry, Self::Roster];
 }
 
 impl Moment {
-    pub(crate) const ALL: [Moment; 11] = [
+    pub(crate) const ALL: [Moment; 12] = [
         Moment::Batch,
         Moment::Hello,
         Moment::Stop,
@@ -37,7 +60,23 @@ impl Moment {
         Moment::Boot,
         Moment::Leave,
         Moment::Part,
+        Moment::Call,
     ];
+
+    /// The step at which a fault of either end interrupts this message.
+    pub(super) fn of_exchange(body: &HubMessage) -> Option<Self> {
+        Some(Self::Recovery(match body {
+            HubMessage::Call { .. } => return Some(Self::Call),
+            HubMessage::Batch { number: 0, .. } | HubMessage::Resync { .. } => Recovery::Stream,
+            HubMessage::Batch { batch, .. } if !batch.grants.is_empty() => Recovery::Grant,
+            HubMessage::Batch { batch, .. } if batch.installed.is_some() => Recovery::Mark,
+            HubMessage::Digests { .. } | HubMessage::PullRange { .. } => Recovery::Comparison,
+            HubMessage::HistoryAsk { .. } | HubMessage::History { .. } => Recovery::History,
+            HubMessage::CallInquiry(_) | HubMessage::CallReport(_) => Recovery::Inquiry,
+            HubMessage::Memory(_) | HubMessage::Reset(_) | HubMessage::Retire { .. } => Recovery::Roster,
+            _ => return None,
+        }))
+    }
 
     /// How long after this step a fault may strike, in microseconds.
     pub(crate) fn lasts(self) -> u64 {

@@ -101,7 +101,7 @@ impl Plan {
 
     pub(super) fn long_chain(options: &Options) -> Plan {
         let mut random = Random::new(options.seed, Stream::Chain);
-        let nodes = if random.chance(250_000) { 5 } else { 3 };
+        let nodes = if random.chance(400_000) { 5 } else { 3 };
         let mut plan = Plan::before_chain(options, nodes, &[]);
         let phases = (0..random.between(4, 6)).map(|_| {
             let parts = if random.chance(200_000) { 3 } else { 2 };
@@ -113,7 +113,9 @@ impl Plan {
         let cut_short = || random.chance(400_000).then(|| random.log_between(SECOND / 10, 12 * SECOND));
         let (moments, faults) = (plan.follow(&phases, nodes, cut_short), plan.small_faults());
         let step = |at| (at + random.log_between(1, SECOND), random.pick(&faults).filter(|_| random.chance(200_000)));
-        plan.steps = moments.into_iter().map(step).collect();
+        plan.steps = moments.iter().copied().map(step).collect();
+        let uneven = moments.into_iter().filter(|_| nodes == 5 && random.coin());
+        plan.steps.extend(uneven.map(|at| (at + 1, Some(Family::Uneven))));
         plan.steps.sort_unstable();
         (plan.client.opening, plan.client.every) = (Some(OPENING), 3 * plan.client.every);
         plan

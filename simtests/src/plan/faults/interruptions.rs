@@ -44,7 +44,7 @@ impl Chaos {
         self.isolate(world, now, host, until);
     }
 
-    fn disconnect(&mut self, world: &World, now: u64, host: HostId) {
+    pub(super) fn disconnect(&mut self, world: &World, now: u64, host: HostId) {
         for peer in (0..world.hosts.len()).filter(|peer| *peer != host) {
             self.at(now, Act::Disconnect { from: host, to: peer });
         }

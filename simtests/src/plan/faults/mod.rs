@@ -23,6 +23,7 @@ mod rolling_restarts;
 mod sequels;
 mod serving;
 mod settings;
+mod uneven;
 
 pub(crate) use hazards::{all_meetings, meetings};
 pub(crate) use outages::{Outage, around_a_timeout, short_enough};
@@ -265,7 +266,7 @@ impl Chaos {
         let others: Vec<_> = (0..world.hosts.len()).filter(|other| *other != host).collect();
         let Some(peer) = self.random.pick(&others) else { return };
         let until = self.ends(now);
-        if self.sequels > 0 && family != Family::Save {
+        if !matches!(family, Family::Save | Family::Relapse) {
             self.plan_sequel(world, (now, until), [host, peer]);
         }
         match family {
@@ -275,6 +276,8 @@ impl Chaos {
             Family::Isolate => self.isolate(world, now, host, until),
             Family::Forget => self.forget(world, now, [host, peer]),
             Family::Reset => self.at(now, Act::ResetSize { host, size: u32::try_from(others.len() + 1).unwrap_or(1) }),
+            Family::Uneven => self.uneven(world, now, host, until),
+            Family::Relapse => self.relapse(world, now, host, until),
             Family::Lag => self.lag(world, now, [host, peer], until),
             Family::Hazard => self.hazard(world, now, [host, peer], until),
             Family::Backup => self.restore_backup(now, host, until),

@@ -6,6 +6,7 @@ use crate::base::HostId;
 use crate::base::random::{Purpose, Random};
 use crate::plan::Family;
 use crate::world::World;
+use crate::world::moment::{Moment, Recovery};
 
 /// The fault families that may follow another fault. The last one needs disks.
 const SEQUELS: [Family; 7] = [
@@ -18,10 +19,28 @@ const SEQUELS: [Family; 7] = [
     Family::Blackout,
 ];
 
+/// The share of faults whose recovery is interrupted, in millionths. Only small runs and runs with sequels have any.
+const RELAPSES: u32 = 300_000;
+
 impl Chaos {
-    /// Sometimes schedules a fault on one of `hosts`, soon after the current fault begins or ends.
+    /// Strikes one end of an exchange by which the cluster recovers.
+    pub(super) fn relapse(&mut self, world: &mut World, now: u64, host: HostId, until: u64) {
+        world.count("relapse");
+        match self.random.below(6) {
+            0 | 1 => self.disconnect(world, now, host),
+            2 => self.isolate(world, now, host, until),
+            3 => self.leave(world, now, host, until),
+            _ => self.fire(world, now, Family::Crash, Some(host)),
+        }
+    }
+
+    /// Sometimes schedules a fault on one of `hosts`, soon after the current fault begins or ends, or inside its recovery.
     pub(super) fn plan_sequel(&mut self, world: &mut World, (now, until): (u64, u64), hosts: [HostId; 2]) {
         let mut random = Random::keyed(self.seed, Purpose::Sequels, [u64::from(self.fault)]);
+        let relapses = (self.sequels > 0 || !self.steps.is_empty()) && random.chance(RELAPSES);
+        if let Some(recovery) = random.pick(&Recovery::ALL).filter(|_| relapses) {
+            self.await_moment(Family::Relapse, Moment::Recovery(recovery));
+        }
         let families = &SEQUELS[..SEQUELS.len() - usize::from(!world.disks)];
         let Some(family) = random.pick(families).filter(|_| random.chance(self.sequels)) else { return };
         world.count("sequel");
