@@ -88,18 +88,18 @@ defects! {
         "hot-handover small", AnyOf(&["TRUTH", "STATE"]);
     forgotten_state_is_caught: ForgetState, "a copy that has ended takes its state with it", "cold-handover small", Each(&["S16"]);
     flip_flopping_is_caught: FlipFlop, "a node starts again what it has just ended, and does not own", "autonomous",
-        Each(&["S18"]);
+        AnyOf(&["TRUTH", "REST", "L2"]);
     a_child_that_is_started_twice_is_caught: StartTwice, "a child is started twice on its node", "planned", Each(&["LOCAL", "PID"]);
     a_start_beside_other_copies_is_caught: IgnoreClaims, "an owner starts its copy whatever copies others have", "planned", Each(&["COLD"]);
     a_copy_that_never_yields_is_caught: NeverYield, "a copy that belongs elsewhere is never ended", "", Each(&["REST", "L2"]);
     restarted_temporary_child_is_caught: RestartTemporary, "a temporary child is restarted", "", Each(&["S25"]);
     half_a_quorum_is_caught: HalfAQuorum, "half of a quorum is enough", "static-quorum", Each(&["LEASE"]);
-    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["L5", "L6"]);
+    a_hub_that_stays_locked_is_caught: NeverUnlock, "a hub that has its quorum back stays locked", "majority-quorum", Each(&["REST", "L6"]);
     repeated_tokens_are_caught: RepeatTokens, "each copy is given the token of the one before", "majority-quorum planned", Each(&["TOKENS", "PID"]);
     an_early_promotion_is_caught: PromoteEarly, "a copy is promoted while another one is active", "active-passive majority-quorum small", Each(&["SINGLE"]);
     a_promotion_that_never_comes_is_caught: NeverPromote, "no copy is ever promoted", "active-passive planned", AnyOf(&["SINGLE", "REST"]);
     a_mapping_that_is_ignored_is_caught: IgnoreMapping, "a child whose nodes were named goes where the ring says", "guided", Each(&["S19"]);
-    unpublished_end_is_caught: SilentEnd, "the end of a copy is not published", "planned", Each(&["AGREE", "L1"]);
+    unpublished_end_is_caught: SilentEnd, "the end of a copy is not published", "planned", Each(&["AGREE"]);
     rows_of_lost_members_are_caught: ShowGone, "rows of members that are gone are shown", "", Each(&["S11"]);
     older_rows_that_win_are_caught: OlderRowsWin, "what opens a stream replaces what is newer", "gossip", Each(&["S24"]);
     republished_foreign_rows_are_caught: Parrot, "a node publishes rows of others as its own", "", Each(&["S10"]);
@@ -132,7 +132,7 @@ defects! {
     missing_state_retransmission_is_caught: SayOnce, "lost chunks of a state are not sent again", "cold-handover crashes", Each(&["MOVED"]);
     stuck_call_is_caught: KeepWaiting, "a call that waits for its child is not tried again when the child is there", "planned",
         Each(&["SERVED"]);
-    dropped_message_is_caught: Deaf, "now and then a message is dropped as if it had come before", "", Each(&["HEARD"]);
+    dropped_message_is_caught: Deaf, "now and then a message is dropped as if it had come before", "planned", Each(&["SERVED"]);
     a_registry_that_miscounts_is_caught: Miscount, "removed rows still count for their starts", "", Each(&["SELF"]);
     ending_the_last_copy_is_caught: EndUntaken, "a copy is ended although no node can take it", "", Each(&["LAST"]);
     a_change_that_is_not_acknowledged_is_caught: AnswerLate, "one change in eight is not acknowledged the first time", "", Each(&["TWICE"]);

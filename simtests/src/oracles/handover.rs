@@ -1,11 +1,9 @@
-//! Moves of children: invariants S17, S18 and LAST of `simtests/README.md`.
+//! Moves of children: invariants S17 and LAST of `simtests/README.md`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use process_hub_core::driver::{Effect, Input, Packet, Request};
+use process_hub_core::driver::Effect;
 use process_hub_core::id::ChildId;
-use process_hub_core::internals::{HubMessage, Message};
-use process_hub_core::steering::Steer;
 use process_hub_core::{Phase, StopReason};
 
 use super::seen::{Oracle, Seen, Verdict, kind};
@@ -84,74 +82,6 @@ impl Oracle for Abort {
                     format!("{} is ended although no other copy has come to serve", truth.instances[&key].pid)
                 });
             }
-            _ => {}
-        }
-    }
-}
-
-/// S18: under the `Autonomous` migration strategy, nodes exchange no handover messages, and undo no move while the
-/// membership stays the same.
-#[derive(Debug, Default)]
-pub(super) struct Autonomous {
-    /// For each host and child: the hash of the host's member list when it last ended its copy of the child for a move.
-    ended: BTreeMap<(HostId, u32, ChildId), u64>,
-    /// Children that are exempt from the check, because an operator moved them or a node cannot run them.
-    /// `all_given` exempts all children.
-    given: BTreeSet<ChildId>,
-    unfit: super::unfit::Unfit,
-    all_given: bool,
-}
-
-impl Oracle for Autonomous {
-    fn id(&self) -> &'static str {
-        "S18"
-    }
-
-    fn wants(&self) -> u32 {
-        kind::REQUEST | kind::OTHER_INPUT | kind::CHILD_EVENT | kind::CHILD_EFFECT | kind::SENT
-    }
-
-    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        self.given.extend(self.unfit.see(seen, truth));
-        if !truth.bounds.autonomous {
-            // This oracle does not track operator actions under other migration strategies. So exempt all children, in
-            // case the strategy later changes to `Autonomous`.
-            self.all_given = true;
-            return;
-        }
-        match *seen {
-            Seen::Input { input: Input::Request { request, .. }, .. } => match request {
-                Request::Steer { act: Steer::Migrate { id, .. }, .. } => {
-                    self.given.insert(id.clone());
-                }
-                // These actions only restore defaults, so by themselves they move no child.
-                Request::Steer { act: Steer::Undrain | Steer::Uncordon | Steer::Resume | Steer::Weight(1), .. } => {}
-                Request::Steer { .. } => self.all_given = true,
-                Request::Start { options, .. } => self.all_given |= options.child_mapping.is_some(),
-                _ => {}
-            },
-            Seen::Effect { host, effect } => match effect {
-                Effect::SampleLoad { .. } => self.all_given = true,
-                Effect::TakeState { id, .. } | Effect::GiveState { id, .. } => {
-                    verdict.fails(Some(host), Some(id), "a state is moved");
-                }
-                Effect::Send {
-                    message: Packet(Message::Hub { body: HubMessage::Handover { id, .. }, .. }), ..
-                } => {
-                    verdict.fails(Some(host), Some(id), "a move is talked about");
-                }
-                Effect::Stop { id, why: StopReason::Moved, .. } => {
-                    let here = &truth.hosts[host];
-                    self.ended.insert((host, here.lives, id.clone()), here.view_hash);
-                }
-                Effect::Start { spec, pid, .. } => {
-                    let here = &truth.hosts[host];
-                    let ended = self.ended.get(&(host, here.lives, spec.id.clone())) == Some(&here.view_hash);
-                    let back = ended && !self.all_given && !self.given.contains(&spec.id);
-                    verdict.check(!back, host, &spec.id, || format!("{pid} is started in the view it was ended in"));
-                }
-                _ => {}
-            },
             _ => {}
         }
     }

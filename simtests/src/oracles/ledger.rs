@@ -70,14 +70,12 @@ pub(crate) struct Start {
     /// The start was accepted.
     accepted: bool,
     /// An awaited start has succeeded.
-    has_succeeded: bool,
+    pub(crate) has_succeeded: bool,
     /// The start may no longer be in force: a node that may have known of it stopped the child, or the start may have
     /// been abandoned.
     pub(crate) maybe_stopped: bool,
     /// A node that certainly knew of this start has stopped the child.
     pub(crate) stopped: bool,
-    /// The start's batch was rolled back.
-    pub(crate) rolled_back: bool,
     /// The node incarnations whose registry has ever shown this start as declared.
     pub(crate) holders: Vec<LifeKey>,
 }
@@ -338,7 +336,6 @@ fn reply_seen(truth: &mut Truth, host: HostId, id: RequestId, reply: &Reply) {
                     }
                     Ok(StartOutcome::Done(result)) => {
                         start.accepted = true;
-                        start.rolled_back = result.rollback;
                         start.maybe_stopped |= result.rollback;
                         let failure = result.errors.iter().find(|failure| failure.id == *child);
                         match failure.map(|failure| &failure.reason) {

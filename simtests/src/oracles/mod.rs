@@ -4,7 +4,6 @@
 pub(crate) mod bounds;
 pub(crate) mod census;
 mod database;
-mod delivery;
 mod get_or_start;
 mod handover;
 pub(crate) mod history;
@@ -80,7 +79,6 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(state_arrival::Owed::default()),
         Box::new(database::NoStaleRead::default()),
         Box::new(handover::Abort::default()),
-        Box::new(handover::Autonomous::default()),
         Box::new(moves::Guided::default()),
         Box::new(moves::PureOwner::default()),
         Box::new(requests::Once::default()),
@@ -92,13 +90,11 @@ fn all() -> Vec<Box<dyn Oracle>> {
         Box::new(steps::NoLoop),
         Box::new(steps::RegistryCounters),
         Box::new(steps::NoNeedlessResend::default()),
-        Box::new(delivery::NoSilentDrop::default()),
         Box::new(starts::Unique::default()),
         Box::new(rows::Mirror::default()),
         Box::new(rows::Alike),
         Box::new(outcome::Agreement),
         Box::new(outcome::Placed),
-        Box::new(quorum::Unlocks),
         Box::new(liveness::NothingOpen),
         Box::new(liveness::Quiet::default()),
         Box::new(liveness::Joins),

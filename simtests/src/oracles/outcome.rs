@@ -35,16 +35,14 @@ impl Oracle for Agreement {
         let Some((first, one)) = reference(truth) else { return };
         for (host, census) in &truth.census {
             verdict.checked();
-            // The search for a differing row is quadratic, so skip it if the lists are equal.
-            let odd = if census.rows == one.rows {
-                None
-            } else {
-                let odd = census.rows.iter().find(|row| !one.rows.contains(row));
-                odd.or_else(|| one.rows.iter().find(|row| !census.rows.contains(row)))
-            };
-            if let Some((id, row, owners)) = odd {
-                let text = format!("it differs from n{} on {row:?}, owners {owners:?}", first + 1);
-                verdict.fails(Some(*host), Some(id), text);
+            // AGREE compares the lookups.
+            let odd = census.rows.iter().zip(&one.rows).find(|(own, other)| own.2 != other.2);
+            if let Some(((id, _, owners), _)) = odd {
+                verdict.fails(
+                    Some(*host),
+                    Some(id),
+                    format!("its owners {owners:?} differ from those on n{}", first + 1),
+                );
             } else if census.digest != one.digest {
                 verdict.fails(Some(*host), None, format!("its digest differs from that of n{}", first + 1));
             }

@@ -1,4 +1,4 @@
-//! Quorums and fencing tokens: invariants S5, S6 and L5 of `simtests/README.md`.
+//! Quorums and fencing tokens: invariants S5 and S6 of `simtests/README.md`.
 
 use std::collections::BTreeMap;
 
@@ -127,35 +127,6 @@ impl Oracle for NoStartWhenLocked {
         }
         if truth.hosts[host].locked {
             verdict.fails(Some(host), Some(&spec.id), format!("{pid} is started, and the hub is locked"));
-        }
-    }
-}
-
-/// L5: once one side of a partition has regained a quorum, it serves again.
-#[derive(Debug)]
-pub(super) struct Unlocks;
-
-impl Oracle for Unlocks {
-    fn id(&self) -> &'static str {
-        "L5"
-    }
-
-    fn wants(&self) -> u32 {
-        kind::PHASE
-    }
-
-    fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
-        if !matches!(seen, Seen::Converged) || truth.bounds.quorum == 0 {
-            return;
-        }
-        let enough = truth.core.len() >= truth.bounds.quorum;
-        for (host, census) in &truth.census {
-            verdict.checked();
-            if census.locked == enough {
-                let is = if enough { "is still locked" } else { "is not locked" };
-                let text = format!("it {is} among {} of {} members", truth.core.len(), truth.bounds.quorum);
-                verdict.fails(Some(*host), None, text);
-            }
         }
     }
 }

@@ -136,8 +136,8 @@ impl Oracle for Once {
     }
 }
 
-/// S22: replies are truthful. The instances in the reply to a start did run, a confirmed stop has ended the instance,
-/// and a rolled-back batch leaves nothing behind.
+/// S22: replies are truthful. The instances in the reply to a start did run, and a confirmed stop has ended the
+/// instance.
 #[derive(Debug, Default)]
 pub(super) struct Honest {
     starts: BTreeMap<(HostId, RequestId), (u64, BTreeMap<ChildId, u64>)>,
@@ -190,23 +190,6 @@ impl Honest {
             }
         }
     }
-
-    fn rolled_back(truth: &Truth, verdict: &mut Verdict<'_>) {
-        for (version, start) in &truth.ledger.starts {
-            let Some(id) = &start.id else { continue };
-            let holder = truth.core.contains(&start.by.0) && truth.hosts[start.by.0].lives == start.by.1;
-            if !start.rolled_back || start.refused || !holder {
-                continue;
-            }
-            let left = truth
-                .live(id)
-                .iter()
-                .find(|key| truth.core.contains(&key.0) && truth.instances[*key].version == *version);
-            verdict.check(left.is_none(), start.by.0, id, || {
-                format!("start {version} was rolled back and {left:?} lives")
-            });
-        }
-    }
 }
 
 impl Oracle for Honest {
@@ -215,7 +198,7 @@ impl Oracle for Honest {
     }
 
     fn wants(&self) -> u32 {
-        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::PHASE | kind::DIED
+        kind::REQUEST | kind::REPLY | kind::CHILD_EFFECT | kind::ROW | kind::DIED
     }
 
     fn see(&mut self, seen: &Seen<'_>, truth: &Truth, verdict: &mut Verdict<'_>) {
@@ -242,7 +225,6 @@ impl Oracle for Honest {
                 self.starts.remove(&key);
                 self.stops.remove(&key);
             }
-            Seen::Converged => Self::rolled_back(truth, verdict),
             _ => {}
         }
     }

@@ -107,8 +107,6 @@ pub(crate) struct HostTruth {
     pub(crate) disturbed: u64,
     /// Since when all members of its view have been ready and connected, with that same view.
     pub(crate) settled: Option<u64>,
-    /// For each other host, when it was last removed from this host's view while still running.
-    pub(crate) lost: Vec<u64>,
     /// The members that were in the view of this incarnation while its hub was joining.
     pub(crate) met: BTreeSet<Member>,
 }
@@ -179,11 +177,10 @@ impl Truth {
     /// Creates the ground truth for `hosts` hosts, none of which has booted yet.
     #[must_use]
     pub(crate) fn new(hosts: usize, bounds: Bounds) -> Self {
-        let host = HostTruth { lost: vec![0; hosts], ..HostTruth::default() };
         Self {
             bounds,
             names: (0..hosts).map(node_name).collect(),
-            hosts: vec![host; hosts],
+            hosts: vec![HostTruth::default(); hosts],
             ledger: Ledger::new(hosts),
             cuts: vec![false; hosts * hosts],
             ..Self::default()
@@ -194,10 +191,7 @@ impl Truth {
     pub(crate) fn add_host(&mut self) {
         let hosts = self.hosts.len();
         self.cuts = widened(&self.cuts, hosts, &false);
-        for host in &mut self.hosts {
-            host.lost.push(0);
-        }
-        self.hosts.push(HostTruth { lost: vec![0; hosts + 1], ..HostTruth::default() });
+        self.hosts.push(HostTruth::default());
         self.names.push(node_name(hosts));
         self.ledger.add_host();
     }
@@ -278,16 +272,9 @@ impl Truth {
             Seen::Booted { host, member } => {
                 let lives = self.hosts[host].lives + 1;
                 let encoding = self.hosts[host].encoding;
-                let lost = std::mem::take(&mut self.hosts[host].lost);
                 self.members.insert(member.clone(), (host, lives));
-                self.hosts[host] = HostTruth {
-                    lives,
-                    encoding,
-                    member: Some(member.clone()),
-                    disturbed: now,
-                    lost,
-                    ..HostTruth::default()
-                };
+                self.hosts[host] =
+                    HostTruth { lives, encoding, member: Some(member.clone()), disturbed: now, ..HostTruth::default() };
                 self.settle();
             }
             Seen::Speaks { host, encoding } => self.hosts[host].encoding = encoding,
@@ -433,13 +420,6 @@ impl Truth {
     fn viewed(&mut self, host: HostId, member: &Member, view: &[Member], hash: u64, phase: Phase) {
         if phase == Phase::Joining {
             self.hosts[host].met.extend(view.iter().cloned());
-        }
-        let before = &self.hosts[host];
-        let is_lost = |other: &HostId| {
-            self.hosts[*other].member.as_ref().is_some_and(|it| before.view.contains(it) && !view.contains(it))
-        };
-        for other in Vec::from_iter((0..self.hosts.len()).filter(is_lost)) {
-            self.hosts[host].lost[other] = self.now;
         }
         let truth = &mut self.hosts[host];
         self.members.insert(member.clone(), (host, truth.lives));

@@ -81,7 +81,7 @@ impl Profile {
         const USUAL: &str = "CALLS LOCAL STARTED UNDONE LISTED AGREE TRUTH REST S9 S10 S11 S20 S21 S22 S23 S24 S25 S26 \
             S27 S28 L1 L2 L6 L8 L9 L10 crash restart pause partition leave left roll_out aimed";
         /// The checks that run only after convergence.
-        const AFTERWARDS: &str = "AGREE TRUTH REST SURVIVES L1 L2 L5 L6 L8 L9 L10 MIR PROMPT rests_steered";
+        const AFTERWARDS: &str = "AGREE TRUTH REST SURVIVES L1 L2 L6 L8 L9 L10 MIR PROMPT rests_steered";
         let is_in = |list: &str| list.split(' ').any(|name| name == oracle_or_fault);
         if EXPECTED_OF_INSIDERS.contains(&oracle_or_fault) {
             return self == Profile::Insider;
@@ -117,7 +117,7 @@ impl Profile {
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),
             // The steps of a small run are there for the oracles of quorums and handovers.
             Profile::Small | Profile::Chain | Profile::LongChain | Profile::Script => {
-                ["SINGLE", "TOKENS", "S6", "S16", "L5", "request_forget"].contains(&oracle_or_fault)
+                ["SINGLE", "TOKENS", "S6", "S16", "request_forget"].contains(&oracle_or_fault)
             }
             Profile::Planned => ["left", "rolled_out"].contains(&oracle_or_fault),
             Profile::Crashes => ["STOPPED", "SINGLE", "crash"].contains(&oracle_or_fault),

@@ -4,7 +4,7 @@ use process_hub_simtests::decisions::*;
 
 /// The quorum rule allows five nodes, and four run. Two restart, and so forget the leases that they granted. An
 /// operator then resets the cluster size, which begins a new epoch. The two restarted nodes learn the new epoch from
-/// the answers to their lease requests, before the reset itself arrives. They must still apply the reset (L5 in
+/// the answers to their lease requests, before the reset itself arrives. They must still apply the reset (REST in
 /// `simtests/README.md`).
 #[test]
 #[ignore = "long"]

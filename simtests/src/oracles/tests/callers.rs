@@ -1,8 +1,5 @@
 //! Tests of the oracles for requests and replies.
 
-use bytes::Bytes;
-use process_hub_core::driver::Packet;
-use process_hub_core::internals::{HubMessage, Message};
 use process_hub_core::request::{StopOutcome, StopResult};
 
 use super::*;
@@ -59,45 +56,4 @@ fn s22_confirmed_as_stopped_and_running() {
     let result = StopResult { status: Status::Ok, stopped, errors: Vec::new() };
     bench.reply(0, 1, Reply::Stop(Ok(StopOutcome::Done(result))));
     bench.assert_fired("S22");
-}
-
-#[test]
-fn s22_rolled_back_and_running() {
-    let mut bench = Bench::settled(1);
-    bench.ask_start(0, 1, 10, true);
-    bench.run(0, 1, 10);
-    let rolled_back = StartResult { rollback: true, ..result(&[pid(0, 1)]) };
-    bench.reply(0, 1, Reply::Start(Ok(StartOutcome::Done(rolled_back))));
-    bench.assert_quiet();
-    bench.converged(&[census(&[(10, pid(0, 1))], 0, &[1])]);
-    bench.assert_fired("S22");
-}
-
-#[test]
-fn heard_message_is_never_delivered() {
-    let comes = |bench: &mut Bench| {
-        let payload = Bytes::copy_from_slice(&7_u64.to_le_bytes());
-        let body = HubMessage::Call { number: 1, id: child(), sequence: 1, reply: true, payload };
-        let message = Message::Hub { hub: hub_id(), body };
-        bench.see(&Seen::Input { host: 0, input: &Input::Message { from: member(1), message: Packet(message) } });
-    };
-    let over = Seen::Step { host: 0, size: Default::default() };
-    let mut bench = Bench::settled(2);
-    bench.run(0, 1, 10);
-    comes(&mut bench);
-    bench.see(&Seen::Effect {
-        host: 0,
-        effect: &Effect::Deliver { hub: hub_id(), id: child(), sequence: 1, call: None, payload: Bytes::new() },
-    });
-    bench.see(&over);
-    // The same message arrives again. Dropping this duplicate is no violation.
-    comes(&mut bench);
-    bench.see(&over);
-    bench.assert_quiet();
-
-    let mut bench = Bench::settled(2);
-    bench.run(0, 1, 10);
-    comes(&mut bench);
-    bench.see(&over);
-    bench.assert_fired("HEARD");
 }

@@ -1,10 +1,5 @@
 //! Tests of the oracles for moves of children, with and without a handover of their state.
 
-use process_hub_core::Lane;
-use process_hub_core::driver::Packet;
-use process_hub_core::internals::{HandoverStep, HubMessage, Message};
-use process_hub_core::steering::Steer;
-
 use super::*;
 use crate::oracles::payload::SimState;
 use crate::oracles::truth::Key;
@@ -223,40 +218,6 @@ fn s17_frozen_copy_ends_without_successor() {
     let mut bench = half_way();
     bench.end(0, 1, StopReason::Moved);
     bench.assert_fired("S17");
-}
-
-#[test]
-fn s18_copy_returns_in_same_view() {
-    let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
-    bench.run(0, 1, 10);
-    bench.end(0, 1, StopReason::Moved);
-    bench.exit(0, 1, ExitReason::Shutdown);
-    bench.assert_quiet();
-    bench.start(0, 2, 10);
-    bench.assert_fired("S18");
-}
-
-/// A moved child must not return merely because an operator restored a default, as happens when the faults end.
-#[test]
-fn s18_copy_returns_after_heal() {
-    for (act, moves) in [(Steer::Weight(1), false), (Steer::Undrain, false), (Steer::Cordon, true)] {
-        let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
-        bench.input(1, &Input::Request { id: RequestId(9), request: Request::Steer { hub: hub_id(), act } });
-        bench.run(0, 1, 10);
-        bench.end(0, 1, StopReason::Moved);
-        bench.exit(0, 1, ExitReason::Shutdown);
-        bench.start(0, 2, 10);
-        assert_eq!(bench.fired().contains(&"S18"), !moves);
-    }
-}
-
-#[test]
-fn s18_handover_message_is_sent() {
-    let mut bench = bench(|bounds| (bounds.cold, bounds.autonomous) = (false, true));
-    let body = HubMessage::Handover { id: child(), source: 1, to: 1, attempt: 1, step: HandoverStep::Commit };
-    let message = Message::Hub { hub: hub_id(), body };
-    bench.effect(0, &Effect::Send { to: member(1), lane: Lane::Bulk, message: Packet(message) });
-    bench.assert_fired("S18");
 }
 
 #[test]

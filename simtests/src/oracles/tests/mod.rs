@@ -77,7 +77,6 @@ fn bounds() -> Bounds {
         all_hand_over: false,
         merges: true,
         overlaps: false,
-        autonomous: false,
     }
 }
 

@@ -33,11 +33,10 @@ fn correct_trace_has_no_violations() {
 }
 
 #[test]
-fn l1_registries_that_differ() {
+fn l1_owners_that_differ() {
     let mut bench = one_child();
     let [first, _] = good();
-    bench.show(1, None, 0);
-    bench.converged(&[first, census(&[], 0, &[])]);
+    bench.converged(&[first, census(&[(10, pid(0, 1))], 1, &[])]);
     bench.assert_fired("L1");
 }
 

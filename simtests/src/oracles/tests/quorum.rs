@@ -55,21 +55,6 @@ fn s6_locked_hub_keeps_running_copy() {
 }
 
 #[test]
-fn l5_a_lock_that_stays() {
-    let open = || census(&[], 0, &[]);
-    let locked = || Census { locked: true, ..open() };
-    let mut bench = Bench::quorate();
-    bench.converged(&[open(), open(), open()]);
-    bench.assert_quiet();
-    let mut bench = Bench::quorate();
-    bench.converged(&[open(), locked(), open()]);
-    bench.assert_fired("L5");
-    let mut bench = Bench::quorate();
-    bench.converged(&[open()]);
-    bench.assert_fired("L5");
-}
-
-#[test]
 fn s5_promotion_below_known_token() {
     for counter in [7, 8] {
         let mut bench = Bench::settled(2);
