@@ -93,7 +93,7 @@ impl Placement {
         while nodes.len() < site.view.copies() && !site.quorum.is_locked() {
             candidates.retain(|candidate| !nodes.contains(candidate));
             let mut fit = candidates.clone();
-            fit.retain(|node| self.failing_on(site, node, key).is_none());
+            fit.retain(|node| self.unfit_on(site, node, key).is_none());
             let Some(chosen) = self.balancer.choose(if fit.is_empty() { &candidates } else { &fit }, &options) else {
                 break;
             };

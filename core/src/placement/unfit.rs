@@ -340,7 +340,11 @@ impl Placement {
                 with(None).into_iter().chain(retried).collect()
             }
             Distribution::ConsistentHashing => site.view.takers(subject),
-            Distribution::CentralizedLoadBalancer(_) if !failing.is_empty() => site.view.takers(subject),
+            Distribution::CentralizedLoadBalancer(_)
+                if members.keys().any(|node| self.unfit_on(site, node, key).is_some()) =>
+            {
+                site.view.takers(subject)
+            }
             Distribution::Guided | Distribution::CentralizedLoadBalancer(_) => Owners::new(),
         };
         // A serving copy stays in place of a failing owner, also on a cordoned node.
