@@ -1,4 +1,5 @@
-//! Judges a world that should be at rest, also while its faults last.
+//! Judges a world that should be at rest, also while its faults last. Each premise here is a sentence of
+//! "Coming to rest" in `docs/reference/guarantees.md`.
 
 use process_hub_checks::{Check, Part};
 use process_hub_core::config::{Distribution, Model, Partition};
@@ -65,18 +66,22 @@ impl World {
             let (oracle, text) = (Check::Rest.name(), format!("the node {text}, in a part of {} nodes", part.len()));
             return Err(Violation { oracle, time: self.now, host: Some(host), child: None, text });
         }
-        // Nodes that cannot adopt the settings may form a cluster of their own. And under a rule without leases each
-        // node counts its own losses, so that a part may be locked on some nodes only.
-        let locks_alone = |host| self.config.bounds.lease == 0 && self.hub(host).is_some_and(Hub::is_locked);
-        let lacks = |member: &Member| self.host_named(&member.node).is_some_and(|it| self.lacks_custom_strategy(it));
-        let has_own_hub = |host: HostId| serving.contains(&host) && self.watch.truth.hosts[host].view.iter().all(lacks);
-        let is_apart = |host| self.is_held_back(host) || has_own_hub(host);
-        if part.iter().any(|host| is_apart(*host) || locks_alone(*host)) {
-            return Ok(Vec::new());
+        let knows_all = serving.len() == self.hosts.len() || self.terms.checks.contains(&Check::Stopped);
+        let clusters = self.clusters(part, serving);
+        for cluster in &clusters {
+            self.judge(cluster, knows_all && clusters.len() == 1)?;
         }
-        let has_quorum = self.terms.checks.contains(&Check::Stopped);
-        self.judge(&serving, serving.len() == self.hosts.len() || has_quorum)?;
-        Ok(serving)
+        Ok(clusters.into_iter().next().unwrap_or_default())
+    }
+
+    /// Splits the serving hosts by their settings, if a host of the part cannot adopt the settings of the others.
+    fn clusters(&self, part: &[HostId], mut serving: Vec<HostId>) -> Vec<Vec<HostId>> {
+        if !part.iter().any(|host| self.is_held_back(*host) || self.lacks_custom_strategy(*host)) {
+            return vec![serving];
+        }
+        let settings = |host: &HostId| self.hub(*host).map(|hub| hub.config().shared_fields());
+        serving.sort_by_key(settings);
+        serving.chunk_by(|one, other| settings(one) == settings(other)).map(<[HostId]>::to_vec).collect()
     }
 
     /// Whether the world gives a host this reason not to be ready.
@@ -135,18 +140,22 @@ impl World {
         }
         let Some((_, hub)) = hubs().next() else { return part };
         let (config, steering) = (hub.config(), hub.steering());
-        // Under these distributions a child may wait for a certain node.
-        let may_wait = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_));
-        let copies = |nodes| if hub.is_locked() { 0 } else { config.redundancy.copies(nodes).min(nodes) };
+        let names_nodes = matches!(config.distribution, Distribution::Guided | Distribution::Custom(_));
+        // Without leases each node counts its own losses, so a part may be locked on some nodes only.
+        let is_locked =
+            |member: &Member| self.host_named(&member.node).and_then(|it| self.hub(it)).is_some_and(Hub::is_locked);
+        let has_locked_member = !config.partition.is_leased() && hub.view().iter().any(is_locked);
+        let is_minority = hub.is_locked() && !(1..=hosts.len()).contains(&self.watch.truth.bounds.quorum);
+        let copies = |nodes| if is_minority { 0 } else { config.redundancy.copies(nodes).min(nodes) };
+        // Protocol 2 cannot report an unreadable child.
+        let lacks_reports = hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));
         for (id, spec) in hub.registry().iter().filter_map(|(id, row)| Some((id, row.spec?))) {
             let is_able = |(name, node): &(&NodeId, &NodeSteering)| {
                 let takes = !node.cordoned && !node.draining && node.weight > 0 && node.labels.cover(&spec.requires);
-                takes && self.host_named(name).is_some_and(|host| !self.cannot_read(host, id))
+                let is_named = !names_nodes || hub.owners(id).contains(name);
+                takes && is_named && self.host_named(name).is_some_and(|host| !self.cannot_read(host, id))
             };
-            // If the owner cannot read the child, the load balancer tries no other node, and protocol 2 cannot report it.
-            let is_balanced = matches!(config.distribution, Distribution::CentralizedLoadBalancer(_));
-            let stays = is_balanced || hosts.iter().any(|host| self.hosts[*host].protocols.last() == Some(&2));
-            let may_wait = may_wait || stays && hosts.iter().any(|host| self.cannot_read(*host, id));
+            let may_wait = has_locked_member || lacks_reports && hosts.iter().any(|host| self.cannot_read(*host, id));
             let able = if may_wait { 0 } else { steering.nodes.iter().filter(is_able).count() };
             part.expects(id, copies(able)..=copies(hosts.len()));
         }
