@@ -370,6 +370,9 @@ impl Run {
                 break;
             }
         }
+        if core.iter().any(|host| self.world.awaits_lost_member(*host, core)) {
+            self.ends = self.world.now;
+        }
         if self.is_over() {
             return None;
         }

@@ -103,7 +103,7 @@ impl World {
     }
 
     /// The condition of guarantee 10: no node of the part has joined, and this host has met a member outside the part.
-    fn awaits_lost_member(&self, host: HostId, part: &[HostId]) -> bool {
+    pub(crate) fn awaits_lost_member(&self, host: HostId, part: &[HostId]) -> bool {
         let truth = &self.watch.truth;
         let mut met = truth.hosts[host].met.iter().filter_map(|member| truth.members.get(member));
         part.iter().all(|host| truth.joins(*host)) && met.any(|(other, _)| !part.contains(other))
