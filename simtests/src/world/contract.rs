@@ -116,10 +116,7 @@ impl World {
     pub(super) fn note_act(&mut self, act: &Act) {
         self.terms.is_signed &= !matches!(act, Act::Heal { .. });
         let contract = if self.terms.is_signed { self.terms.contract } else { self.after(act) };
-        if std::mem::replace(&mut self.terms.contract, contract) != contract {
-            self.terms.checks = contract.checks(&self.terms.bounds, self.terms.nodes);
-            self.watch.history.checker.keep_only(&self.terms.checks);
-        }
+        self.keep(contract);
         match *act {
             Act::Crash { host, .. } | Act::Leave { host, .. } | Act::RestoreBackup { host } if self.is_up(host) => {
                 if std::mem::take(&mut self.terms.is_whole) {
@@ -134,6 +131,25 @@ impl World {
             }
             Act::Forget { .. } | Act::ResetSize { .. } => self.terms.voters.clear(),
             _ => {}
+        }
+    }
+
+    fn keep(&mut self, contract: Contract) {
+        if std::mem::replace(&mut self.terms.contract, contract) != contract {
+            self.terms.checks = contract.checks(&self.terms.bounds, self.terms.nodes);
+            self.watch.history.checker.keep_only(&self.terms.checks);
+        }
+    }
+
+    /// Lowers the contract if a leaver may take a start or stop with it that `host` has just answered. Guarantee 8 needs
+    /// a second member, and guarantee 3 a disk that knows the stop if the leaver returns to the nodes that were away.
+    pub(super) fn note_answer(&mut self, host: HostId, is_stop: bool) {
+        let truth = &self.watch.truth;
+        let members = truth.hosts[host].view.len();
+        let is_unsaved = is_stop && truth.saves_states && !truth.disks && members < self.hosts.len();
+        let is_at_risk = self.is_leaving(host) && members < 2 || self.has_leaver() && is_unsaved;
+        if is_at_risk && self.terms.contract.faults == Faults::Remembered {
+            self.keep(self.terms.contract.with(Faults::Unforgotten));
         }
     }
 
@@ -196,7 +212,7 @@ impl World {
             Act::Drain { host, .. } | Act::Weight { host, .. } | Act::Operate { host, .. } => planned_if(host == 0),
             Act::Leave { host, deadline, .. } | Act::TryLeave { host, deadline } => self.after_leave(host, deadline),
             Act::RollOut { ref order, deadline, .. } => order.first().map_or(contract, |first| {
-                let is_idle = self.is_up(*first) && !self.has_leaver();
+                let is_idle = self.is_up(*first) && !self.has_leaver() && !self.has_cut();
                 self.after_leave(*first, deadline).with(if is_idle { Faults::Planned } else { Faults::Unforgotten })
             }),
             Act::KillLeaver { host } if !self.is_leaving(host) => contract,
@@ -216,21 +232,19 @@ impl World {
                 Contract { quorum: contract.quorum && keeps_all, ..planned_if(is_planned) }
             }
             Act::Disconnect { .. } => contract.with(Faults::Crashes),
-            // A leaver that is cut off takes its last changes with it.
-            Act::Cut { .. } | Act::Pause { .. } if self.has_leaver() => contract.with(Faults::Unforgotten),
+            // A rolling restart goes on during a cut, so all nodes of one side may lose their memory.
+            Act::Cut { .. } | Act::Pause { .. } if self.rollout.is_some() => contract.with(Faults::Unforgotten),
             _ => planned_if(false),
         }
     }
 
+    fn has_cut(&self) -> bool {
+        let (truth, hosts) = (&self.watch.truth, 0..self.hosts.len());
+        hosts.clone().any(|one| truth.hosts[one].stalled || hosts.clone().any(|other| truth.is_cut(one, other)))
+    }
+
     fn after_leave(&self, host: HostId, deadline: u64) -> Contract {
-        let truth = &self.watch.truth;
-        let is_cut =
-            |one: HostId| truth.hosts[one].stalled || (0..self.hosts.len()).any(|other| truth.is_cut(one, other));
-        let faults = match (0..self.hosts.len()).any(is_cut) {
-            true => Faults::Unforgotten,
-            false if deadline < AMPLE => Faults::Remembered,
-            false => Faults::Planned,
-        };
+        let faults = if deadline < AMPLE { Faults::Remembered } else { Faults::Planned };
         self.after_loss(host, false).with(faults)
     }
 
@@ -248,7 +262,7 @@ impl World {
         let is_saved = saves && self.watch.truth.disks;
         let faults = match is_spare {
             true if staying >= self.terms.bounds.quorum.max(2) => Faults::Planned,
-            _ if is_spare || is_saved && !self.has_leaver() => Faults::Remembered,
+            _ if is_spare || is_saved && self.rollout.is_none() => Faults::Remembered,
             _ => Faults::Unforgotten,
         };
         Contract { quorum: contract.quorum && (is_saved || staying > 0), ..contract.with(faults) }

@@ -78,6 +78,9 @@ impl World {
     }
 
     fn replied(&mut self, host: HostId, id: process_hub_core::id::RequestId, reply: Reply) {
+        if matches!(reply, Reply::Start(Ok(_)) | Reply::Stop(Ok(_))) {
+            self.note_answer(host, matches!(reply, Reply::Stop(_)));
+        }
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.left.push(host);
         }
