@@ -197,6 +197,18 @@ impl Oracle for PureOwner {
                 verdict.check(same, host, id, || format!("the owners among {names:?} are {owners:?}, were {known:?}"));
             }
             None => {
+                // One node more or less moves a child only to or from that node.
+                for node in truth.names.iter().filter(|_| !id.as_str().contains(".shard.")) {
+                    let mut others = names.clone();
+                    match others.binary_search(node) {
+                        Ok(at) => drop(others.remove(at)),
+                        Err(at) => others.insert(at, node.clone()),
+                    }
+                    let Some(known) = self.owners.get(&(others, id.clone())) else { continue };
+                    let firsts = [known.first(), owners.first()];
+                    let is_minimal = firsts[0] == firsts[1] || firsts.contains(&Some(node));
+                    verdict.check(is_minimal, host, id, || format!("{node} moves the child between {firsts:?}"));
+                }
                 self.owners.insert((names, id.clone()), owners.to_vec());
             }
         }

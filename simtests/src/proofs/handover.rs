@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use process_hub_core::config::Partition;
 use process_hub_core::driver::{ChildEvent, Effect, Input};
 use process_hub_core::hashing::stable_hash;
-use process_hub_core::id::{Member, Token};
+use process_hub_core::id::{ChildId, Member, Token};
 use process_hub_core::internals::{HandoverStep, HubMessage, StateUse};
 
 use super::record::CURRENT;
 use super::{At, Event};
+use crate::base::micros;
 use crate::oracles::truth::Instance;
 
 /// How many of the states that went into a state it remembers.
@@ -32,6 +33,16 @@ struct Copy {
     given: Option<u64>,
     includes: BTreeSet<u64>,
     was_handed: bool,
+    /// When the node stops waiting for the copy to take `given`.
+    deadline: u64,
+}
+
+impl Copy {
+    /// MERGE: while a copy takes a state, it gets no other state and gives no snapshot.
+    fn check_idle(&self, at: &At<'_>, id: &ChildId) {
+        let is_idle = self.given.is_none() || self.deadline <= at.truth.now;
+        at.check("MERGE", is_idle, || format!("the node interrupts {id}, which is taking a state"));
+    }
 }
 
 /// A member's instance.
@@ -68,14 +79,19 @@ impl Checks {
                 self.includes.entry(stable_hash(state)).or_insert(includes);
             }
             // MERGE: a standby is given one state, and no copy merges a state that went into it.
-            Event::Effect(Effect::GiveState { id, sequence, state, why, .. }) => {
+            Event::Effect(Effect::GiveState { id, sequence, state, why, deadline, .. }) => {
                 let (copy, state) = (copies.entry(*sequence).or_default(), stable_hash(state));
                 let is_new = match why {
                     StateUse::Handover => !std::mem::replace(&mut copy.was_handed, true),
                     StateUse::Merge { .. } => !copy.includes.contains(&state) || copy.includes.len() > REMEMBERED,
                 };
                 at.check("MERGE", is_new, || format!("{id} is given a state too many: {why:?}"));
+                copy.check_idle(at, id);
                 copy.given = Some(state);
+                copy.deadline = at.truth.now + at.node.lasts(micros(*deadline)).saturating_sub(3);
+            }
+            Event::Effect(Effect::TakeState { id, sequence, .. }) => {
+                copies.get(sequence).into_iter().for_each(|copy| copy.check_idle(at, id));
             }
             Event::Input(Input::Child { sequence, event: ChildEvent::StateTaken { result }, .. }) => {
                 let copy = copies.entry(*sequence).or_default();
@@ -94,7 +110,7 @@ impl Checks {
 /// view. If only one side may serve, the standby does not serve in the second case either.
 fn check_resume(at: &At<'_>, (member, sequence, former): &(Member, u64, Token), token: &Token) {
     let Some(standby) = instance_of(at, member, *sequence) else { return };
-    let is_member = at.node.others(at.record).any(|(other, _)| other == member);
+    let is_member = at.has_member(member);
     let is_gone = if is_member { standby.gone.is_some() } else { !(at.truth.bounds.mutex && standby.serves()) };
     at.check("RESUME", is_gone && token > former, || format!("it resumes with {token} beside {standby:?}"));
 }

@@ -2,15 +2,21 @@
 //! reads the messages that really crossed the wire, the disks and the true clock. It fails at the step that breaks its
 //! rule, whether or not a child suffers from that. The pages name each check at its sentence.
 
+mod calls;
+mod conflicts;
 mod declared;
+mod gaps;
+mod grants;
 mod handover;
 mod locked;
+mod members;
 mod placement;
 mod quorum;
 mod record;
 mod requests;
 mod roster;
 mod settings;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +26,7 @@ use std::collections::BTreeMap;
 use process_hub_core::driver::{Effect, Input, Packet};
 use process_hub_core::id::Member;
 use process_hub_core::internals::{HubMessage, Message};
+use process_hub_core::spec::ChildSpec;
 use record::{Node, Record};
 
 use crate::base::HostId;
@@ -27,10 +34,52 @@ use crate::oracles::seen::{Seen, Violation};
 use crate::oracles::truth::{Instance, Truth};
 
 /// The names of the checks.
-pub const STEPS: [&str; 28] = [
-    "ACK", "BALLOT", "CLAIMS", "CLOSE", "COMMIT", "DOT", "FENCE", "GOODBYE", "GRANT", "GROW", "HOME", "JOIN", "LEASE",
-    "MERGE", "PLACE", "PROVEN", "RECORDED", "RELEASE", "REMOVED", "REPORT", "RESTART", "RESUME", "ROUND", "SHRINK",
-    "TICKET", "TOKEN", "VOTE", "WISH",
+pub const STEPS: [&str; 45] = [
+    "ACK",
+    "BALLOT",
+    "CLAIMS",
+    "CLOSE",
+    "COMMIT",
+    "COPIES",
+    "DEFER",
+    "DOT",
+    "EPOCH",
+    "FENCE",
+    "GAP",
+    "GENERATION",
+    "GOODBYE",
+    "GRANT",
+    "GRANTED",
+    "GROW",
+    "HOME",
+    "JOIN",
+    "LEASE",
+    "LEAVE",
+    "LONE",
+    "MERGE",
+    "MET",
+    "MISSED",
+    "ORDER",
+    "PIN",
+    "PLACE",
+    "PROVEN",
+    "RECORDED",
+    "RELEASE",
+    "REMOVED",
+    "REPLY",
+    "REPORT",
+    "RESEND",
+    "RESTART",
+    "RESUME",
+    "ROUND",
+    "SHRINK",
+    "STAYS",
+    "TICKET",
+    "TOKEN",
+    "VOTE",
+    "WINNER",
+    "WISH",
+    "WITHDRAWN",
 ];
 
 /// The checks that seldom have a case to judge, each with the smallest sweep, in seeds, that must give it one.
@@ -85,6 +134,7 @@ impl<'a> Event<'a> {
             | Seen::Configured { host, .. }
             | Seen::Leased { host, .. }
             | Seen::Confirmed { host, .. }
+            | Seen::Row { host, .. }
             | Seen::View { host, .. }
             | Seen::Size { host, .. } => (host, Self::Other(seen)),
             _ => return None,
@@ -122,6 +172,22 @@ impl At<'_> {
         self.truth.instance(self.node.host, sequence)
     }
 
+    /// The child of which the node decides to begin an instance. Alter handlers run after that decision.
+    fn begins<'e>(&self, event: Event<'e>) -> Option<&'e ChildSpec> {
+        let host = self.node.host;
+        let is_altered = |sequence| self.truth.claimed.contains_key(&(host, self.truth.hosts[host].lives, sequence));
+        match event {
+            Event::Effect(Effect::Alter { spec, .. }) => Some(spec),
+            Event::Effect(Effect::Start { spec, pid, .. }) if !is_altered(pid.sequence) => Some(spec),
+            _ => None,
+        }
+    }
+
+    /// Whether this other member is in the view both before and after the step.
+    fn has_member(&self, member: &Member) -> bool {
+        self.node.others(self.record).any(|(other, _)| other == member)
+    }
+
     /// This node's entry in a table that has one for each process.
     fn own<'t, T: Default>(&self, table: &'t mut Vec<T>) -> &'t mut T {
         if table.len() <= self.node.id {
@@ -144,6 +210,12 @@ pub(crate) struct Proofs {
     handover: handover::Checks,
     locked: locked::Checks,
     placement: placement::Checks,
+    calls: calls::Checks,
+    conflicts: conflicts::Checks,
+    gaps: gaps::Checks,
+    grants: grants::Checks,
+    members: members::Checks,
+    streams: streams::Checks,
 }
 
 impl Proofs {
@@ -152,7 +224,13 @@ impl Proofs {
         let Some((host, event)) = Event::of(seen).filter(|_| truth.insider.is_none()) else { return };
         let Some(id) = self.record.see(host, event, truth) else { return };
         let at = &At { node: &self.record.nodes[id], record: &self.record, truth, findings: &self.findings };
+        self.conflicts.see(at, event);
+        self.gaps.see(at, event);
         self.declared.see(at, event);
+        self.streams.see(at, event);
+        self.calls.see(at, event);
+        self.members.see(at, event);
+        self.grants.see(at, event);
         self.requests.see(at, event);
         self.quorum.see(at, event);
         self.roster.see(at, event);

@@ -17,8 +17,9 @@ pub(super) struct Checks {
 struct Claimer {
     /// The tick at which each instance began, or `u64::MAX` once the node has sent its row to any member.
     unclaimed: BTreeMap<u64, u64>,
-    /// For each receiver and epoch, how many batches were sent without a gap, and whether they end the listing.
-    streams: BTreeMap<(Member, u32), (u64, bool)>,
+    /// For each receiver and epoch, how many batches were sent without a gap, whether they end the listing, and the
+    /// epoch of their last mark.
+    streams: BTreeMap<(Member, u32), (u64, bool, u64)>,
 }
 
 impl Checks {
@@ -60,11 +61,19 @@ impl Claimer {
     fn sent(&mut self, at: &At<'_>, to: &Member, body: &HubMessage, batch: &Batch) {
         batch.rows.iter().for_each(|row| _ = self.unclaimed.insert(row.sequence, u64::MAX));
         let HubMessage::Batch { epoch, number, .. } = *body else { return };
-        let (sent, is_listed) = self.streams.entry((to.clone(), epoch)).or_default();
+        let (sent, is_listed, marked) = self.streams.entry((to.clone(), epoch)).or_default();
         if number != *sent {
             return;
         }
         (*sent, *is_listed) = (number + 1, *is_listed || batch.snapshot == Snapshot::Last);
+        // EPOCH: the epochs of a stream's marks only grow, and no grant is of a view whose mark the home still holds.
+        if let Some(mark) = batch.installed.filter(|mark| mark.number != 0) {
+            let before = std::mem::replace(marked, mark.number);
+            at.check("EPOCH", before <= mark.number, || format!("the node marks epoch {} after {before}", mark.number));
+        }
+        if let Some(grant) = batch.grants.iter().rfind(|grant| grant.act.is_some() && *marked != 0) {
+            at.check("EPOCH", grant.view.1 <= *marked, || format!("the node sends {grant:?} before its mark"));
+        }
         let Some((_, installed)) = batch.installed.and_then(|mark| at.node.views.get(&mark.view)) else { return };
         if *is_listed {
             self.unclaimed.retain(|sequence, _| at.instance(*sequence).is_none_or(|it| it.gone.is_none()));

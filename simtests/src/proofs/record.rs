@@ -140,6 +140,11 @@ impl Node {
         self.marks.get(&epoch).filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick)
     }
 
+    /// The tick at which the node first marked a view, under any epoch.
+    pub(super) fn first_marked(&self, hash: u64) -> Option<u64> {
+        self.marks.values().filter(|(mark, _)| mark.view == hash).map(|(_, tick)| *tick).min()
+    }
+
     pub(super) fn end_step(&mut self) {
         (self.hash_before, self.size_before, self.least_size) = (self.hash, self.size, self.size);
         (self.known, self.has_switched) = (self.sending, false);

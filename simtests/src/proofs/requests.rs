@@ -147,6 +147,13 @@ impl Sender {
         match reply {
             Reply::Stop(Ok(StopOutcome::Done(result))) => {
                 for (child, _) in &result.stopped {
+                    if node.is_guarded() && node.hash == node.hash_before {
+                        let is_complete =
+                            node.others(at.record).all(|(_, other)| other.first_marked(node.hash).is_some());
+                        at.check("REMOVED", is_complete, || {
+                            format!("the stop of {child} succeeds in an incomplete view")
+                        });
+                    }
                     let lacking = others.iter().find(|other| !has(**other, child));
                     at.check("REMOVED", lacking.is_none(), || {
                         let host = lacking.map_or(0, |other| at.record.nodes[*other].host + 1);

@@ -20,6 +20,7 @@ struct Register {
     wishes: BTreeSet<(Member, u64)>,
     /// Whether this step handles a hello or an operator's order, which may bring other settings.
     may_adopt: bool,
+    generation: Option<u64>,
 }
 
 fn digest(fields: &[(impl AsRef<str>, impl AsRef<str>)]) -> u64 {
@@ -41,6 +42,13 @@ impl Checks {
                 own.may_adopt = true;
             }
             Event::Input(Input::Request { request: Request::Steer { .. }, .. }) => own.may_adopt = true,
+            // GENERATION: the generation in a node's hellos never falls.
+            Event::Sent(_, HubMessage::Hello(hello)) => {
+                let before = std::mem::replace(&mut own.generation, hello.terms.generation);
+                at.check("GENERATION", before <= own.generation, || {
+                    format!("the node goes back from generation {before:?}")
+                });
+            }
             Event::Done => {
                 let is_author = !std::mem::take(&mut own.may_adopt) && node.has_switched;
                 let Some(next) = node.config.as_ref().filter(|_| is_author).map(|it| it.shared_fields()) else {

@@ -1,0 +1,132 @@
+//! "Requests and messages": when a call is sent again, and who owes its reply. The rules hold alike on a shortcut.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use process_hub_core::driver::{CallKey, ChildEvent, Effect, Input, Request};
+use process_hub_core::id::{Member, RequestId};
+use process_hub_core::internals::{CallReport, HubMessage};
+use process_hub_core::request::CallError;
+
+use super::{At, Event};
+use crate::base::SECOND;
+use crate::oracles::payload::operation_of;
+
+/// A host keeps a small reply for at least this long.
+const KEPT: u64 = 20 * SECOND;
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    nodes: Vec<(Caller, Host)>,
+}
+
+#[derive(Debug, Default)]
+struct Caller {
+    /// The operation of each open call, and the member and number under which that call may be handled.
+    open: BTreeMap<RequestId, (u64, Option<(Member, u64)>)>,
+    numbers: BTreeSet<u64>,
+    /// The call whose reply has arrived in this step.
+    due: Option<(RequestId, Member)>,
+}
+
+#[derive(Debug, Default)]
+struct Host {
+    /// When each call was first delivered; `None` for a call that was reported as missed.
+    calls: BTreeMap<CallKey, Option<u64>>,
+    /// The instance that has each unanswered call.
+    owed: BTreeMap<CallKey, u64>,
+    /// The calls that this step must answer.
+    due: Vec<CallKey>,
+}
+
+impl Checks {
+    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        let (caller, host) = at.own(&mut self.nodes);
+        caller.see(at, event);
+        host.see(at, event);
+    }
+}
+
+impl Caller {
+    fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        match event {
+            Event::Input(Input::Request { id, request: Request::Call { payload, .. } }) => {
+                self.open.insert(*id, (operation_of(payload), None));
+            }
+            Event::Effect(Effect::Reply { id, .. }) => drop(self.open.remove(id)),
+            // RESEND: no number is used twice, and a call is sent again only after "not here" or "missed".
+            Event::Sent(to, HubMessage::Call { number, payload, .. }) => {
+                let call = self.open.values_mut().find(|(operation, _)| *operation == operation_of(payload));
+                let before = call.and_then(|(_, sent)| sent.replace((to.clone(), *number)));
+                at.check("RESEND", self.numbers.insert(*number) && before.is_none(), || {
+                    format!("the node sends number {number} to {to}, and that call is still with {before:?}")
+                });
+            }
+            Event::Received(from, HubMessage::CallReply { number, reply }) => {
+                let is_final = !matches!(reply, Err(CallError::NotFound(_)));
+                self.due = self.returned(from, *number).filter(|_| is_final).map(|id| (id, from.clone()));
+            }
+            Event::Received(from, HubMessage::CallReport(report)) => {
+                report.missed.iter().for_each(|number| _ = self.returned(from, *number));
+            }
+            // REPLY: a member's reply reaches its caller in the same step.
+            Event::Done => {
+                if let Some((id, from)) = self.due.take().filter(|(_, from)| at.has_member(from)) {
+                    at.check("REPLY", !self.open.contains_key(&id), || format!("the node drops a reply of {from}"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn returned(&mut self, from: &Member, number: u64) -> Option<RequestId> {
+        let mut open = self.open.iter_mut();
+        open.find_map(|(id, (_, sent))| sent.take_if(|sent| sent.1 == number && sent.0 == *from).map(|_| *id))
+    }
+}
+
+impl Host {
+    fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        match event {
+            Event::Effect(Effect::Deliver { sequence, call: Some(call), .. }) if at.has_member(&call.caller) => {
+                let is_missed = self.calls.entry(call.clone()).or_insert(Some(at.truth.now)).is_none();
+                at.check("MISSED", !is_missed, || format!("the node delivers {call:?} after reporting it as missed"));
+                self.owed.insert(call.clone(), *sequence);
+            }
+            Event::Sent(to, HubMessage::CallReport(report)) => self.check_report(at, to, report),
+            Event::Sent(to, &HubMessage::CallReply { number, .. }) => {
+                self.owed.remove(&CallKey { caller: to.clone(), number });
+            }
+            // The handover takes over the mailbox.
+            Event::Effect(Effect::TakeState { sequence, .. }) => self.owed.retain(|_, of| of != sequence),
+            Event::Input(Input::Child { event: ChildEvent::Replied { call, .. }, .. }) => self.due.push(call.clone()),
+            Event::Input(Input::Child { sequence, event: ChildEvent::Exited { .. }, .. }) => {
+                self.due.extend(self.owed.iter().filter(|(_, of)| *of == sequence).map(|(call, _)| call.clone()));
+            }
+            Event::Input(Input::Child { event: ChildEvent::Refused { call }, .. }) => self.due.push(call.clone()),
+            Event::Input(Input::Child { event: ChildEvent::Unhandled { queued }, .. }) => {
+                self.due.extend(queued.iter().filter_map(|message| message.call.clone()));
+            }
+            // REPLY: a host answers a member's call in the step in which the instance replies, returns the call or ends.
+            Event::Done => {
+                while let Some(call) = self.due.pop() {
+                    let is_owed = self.owed.remove(&call).is_some() && at.has_member(&call.caller);
+                    at.check("REPLY", !is_owed, || format!("the node leaves {call:?} unanswered"));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// MISSED: no call is both delivered and reported as missed, and a host knows the outcome of its recent calls.
+    fn check_report(&mut self, at: &At<'_>, to: &Member, report: &CallReport) {
+        let key = |number: &u64| CallKey { caller: to.clone(), number: *number };
+        for call in report.missed.iter().map(key) {
+            let is_missed = self.calls.entry(call.clone()).or_default().is_none();
+            at.check("MISSED", is_missed, || format!("the node reports {call:?} as missed after delivering it"));
+        }
+        for call in report.unknown.iter().map(key) {
+            let is_old = self.calls.get(&call).copied().flatten().is_none_or(|since| since + KEPT < at.truth.now);
+            at.check("MISSED", is_old, || format!("the node has already forgotten {call:?}"));
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! How a member goes: by its own leave, under any fault, and never by a third node's list.
+
+use process_hub_core::Phase;
+use process_hub_core::driver::{Effect, Input, Reply, Request};
+use process_hub_core::id::Member;
+use process_hub_core::internals::HubMessage;
+
+use super::{At, Event};
+use crate::base::{SECOND, micros};
+use crate::oracles::seen::Seen;
+
+/// No failure detector gives a peer up this soon after its message.
+const RECENT: u64 = SECOND / 10;
+
+#[derive(Debug, Default)]
+pub(super) struct Checks {
+    nodes: Vec<Presence>,
+}
+
+#[derive(Debug, Default)]
+struct Presence {
+    phase: Option<Phase>,
+    /// The earliest deadline of a leave.
+    deadline: Option<u64>,
+    /// Whether any node has answered a comparison of this node, and whether this step handles such an answer.
+    has_compared: bool,
+    is_comparing: bool,
+    /// The peer whose stream the node has acknowledged last, and when.
+    acknowledged: Option<(Member, u64)>,
+}
+
+impl Checks {
+    pub(super) fn see(&mut self, at: &At<'_>, event: Event<'_>) {
+        let (own, node, now) = (at.own(&mut self.nodes), at.node, at.truth.now);
+        match event {
+            Event::Input(Input::Request {
+                request:
+                    Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. },
+                ..
+            }) => {
+                let ends = now + node.lasts(micros(*deadline).min(86_400 * SECOND)).saturating_sub(3);
+                own.deadline = Some(own.deadline.map_or(ends, |earlier| earlier.min(ends)));
+            }
+            // LEAVE: a leave ends beside a running instance only at its deadline, and its answer counts those instances.
+            Event::Effect(Effect::Reply { reply: Reply::Left(left) | Reply::HubLeft(Ok(left)), .. }) => {
+                let running = at.truth.live.values().flatten().filter(|key| key.0 == node.host).count() as u64;
+                let may_end = running == 0 || own.deadline <= Some(now) && running <= *left;
+                at.check("LEAVE", may_end, || format!("the node leaves {running} instances, and reports {left}"));
+            }
+            Event::Sent(to, HubMessage::BatchAck { .. }) if node.view.len() == 1 => {
+                own.acknowledged = Some((to.clone(), now))
+            }
+            Event::Received(_, HubMessage::Bye) | Event::Sent(_, HubMessage::Bye) => own.acknowledged = None,
+            Event::Received(_, HubMessage::Same { .. } | HubMessage::Digests { .. }) => {
+                (own.has_compared, own.is_comparing) = (true, true);
+            }
+            Event::Other(&Seen::View { phase, .. }) => {
+                let before = own.phase.replace(phase);
+                if (before, phase) == (Some(Phase::Ready), Phase::Leaving) && own.deadline.is_some() {
+                    self.check_heir(at);
+                }
+            }
+            // STAYS: the list of names in a comparison removes no running member from the view.
+            Event::Done if own.is_comparing => {
+                own.is_comparing = false;
+                let is_dropped = |it: &&Member| !node.view.contains(it) && at.truth.host_of(it).is_some();
+                let dropped = node.view_before().iter().find(is_dropped).filter(|_| own.phase == Some(Phase::Ready));
+                at.check("STAYS", dropped.is_none(), || format!("a comparison removes {dropped:?}"));
+            }
+            // LEAVE: a leaving node begins no instance.
+            Event::Effect(_) if own.phase == Some(Phase::Leaving) && node.hash == node.hash_before => {
+                if let Some(spec) = at.begins(event) {
+                    at.check("LEAVE", false, || format!("the leaving node starts {}", spec.id));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// LEAVE: the only ready node does not begin to leave while a joiner has yet to compare.
+    fn check_heir(&self, at: &At<'_>) {
+        let Some((member, since)) = &self.nodes[at.node.id].acknowledged else { return };
+        let joins = at.truth.host_of(member).is_some_and(|host| at.truth.joins(host));
+        if joins && at.node.view.len() == 1 && at.truth.now < since + RECENT {
+            let has_list =
+                at.record.node(member).and_then(|it| self.nodes.get(it.id)).is_some_and(|it| it.has_compared);
+            at.check("LEAVE", has_list, || format!("the node leaves before {member} has the declared children"));
+        }
+    }
+}
