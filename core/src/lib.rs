@@ -101,7 +101,7 @@ mod view;
 pub mod wire;
 
 use api::time;
-pub use api::{hook, id, request, saved, spec, steering, strategy};
+pub use api::{hook, id, metadata, request, saved, spec, steering, strategy};
 #[doc(hidden)]
 pub use calls::shortcut;
 pub use coordinator::Hub;

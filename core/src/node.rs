@@ -19,6 +19,7 @@ use crate::disk::Disk;
 use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkEvent, Packet, Reply, Request};
 use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
+use crate::metadata::MetadataError;
 use crate::overdue::{Overdue, OverdueStop, Watch};
 use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
@@ -300,6 +301,9 @@ impl Node {
             }
             Request::ResetClusterSize { ref hub, .. } => (hub, |hub| Reply::Reset(Err(ResetError::UnknownHub(hub)))),
             Request::Restore { ref hub, .. } => (hub, |hub| Reply::Restored(Err(RestoreError::UnknownHub(hub)))),
+            Request::ChangeMetadata { ref hub, .. } => {
+                (hub, |hub| Reply::MetadataChanged(Err(MetadataError::UnknownHub(hub))))
+            }
             Request::Steer { ref hub, .. } => (hub, |hub| Reply::Steered(Err(SteerError::UnknownHub(hub)))),
             Request::Explain { ref hub, .. } => (hub, |hub| Reply::Explained(Err(SteerError::UnknownHub(hub)))),
             Request::Plan { ref hub, .. } => (hub, |hub| Reply::Planned(Err(SteerError::UnknownHub(hub)))),

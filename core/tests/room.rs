@@ -1,16 +1,22 @@
 //! Decoding allocates at most a small multiple of the input size, regardless of the lengths that the input claims. This
-//! test has its own binary, because concurrent tests would distort the measurement.
+//! test has its own binary, because concurrent tests would distort the measurement. For the same reason, run the
+//! measurement of metadata with `--ignored`, not with `--include-ignored`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod world;
+
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use peak_alloc::PeakAlloc;
 use process_hub_core::config::limits;
+use process_hub_core::driver::{Reply, Request};
 use process_hub_core::id::{Boot, ChildId, HubId, Member, NodeId};
 use process_hub_core::internals::{
     Batch, Hello, HubMessage, Message, WireContext, WireDot, WireMemory, WireSeen, WireStop, decode, encode,
 };
+use process_hub_core::metadata::MetadataChange;
 use process_hub_core::wire::{ENCODING, FrameReader};
 use process_hub_core::{Attributes, Phase};
 
@@ -91,4 +97,28 @@ fn decoding_allocates_only_for_received_bytes() {
     let mut reader = FrameReader::new();
     assert!(room(|| reader.push(&[0, 16, 0, 0, 7])) < 4_096, "a frame's length is a claim too");
     assert_eq!(reader.next(), Ok(None));
+}
+
+/// Changes each of `count` children once, on two hubs, and returns the peak of memory.
+fn change_metadata(count: usize) -> usize {
+    let mut world = world::World::new(&["n1", "n2"]);
+    world.start_ok("n1", count);
+    let began = Instant::now();
+    let room = room(|| {
+        for at in 0..count {
+            let (id, change) = (world::id(format!("c{at}")), MetadataChange::new().set("tag", "blue"));
+            let (hub, timeout) = (world::hub_id(), Duration::from_secs(5));
+            let request = world.request("n1", Request::ChangeMetadata { hub, id, change, timeout });
+            assert_eq!(world.replies.remove(&request), Some(Reply::MetadataChanged(Ok(()))));
+        }
+    });
+    println!("{count} changes of metadata on two hubs: {:?}, {room} bytes", began.elapsed());
+    room
+}
+
+#[test]
+#[ignore = "long"]
+fn memory_grows_linearly_with_changes_of_metadata() {
+    let [few, many] = [10_000, 100_000].map(change_metadata);
+    assert!(many <= 12 * few);
 }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
 use process_hub_core::id::{ChildId, HubId, RequestId};
 use process_hub_core::links::{Links, Socket};
+use process_hub_core::metadata::MetadataChange;
 use process_hub_core::request::{CallError, StartOptions, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, Hub, Node, NotReady, Time};
@@ -208,6 +209,11 @@ impl<C> Embedded<C> {
     pub fn start(&mut self, children: impl IntoIterator<Item = ChildSpec>) -> RequestId {
         let children = children.into_iter().collect();
         self.request(Request::Start { hub: self.hub.clone(), children, options: StartOptions::default() })
+    }
+
+    /// Sets and removes keys of a child's metadata. The answer is a [`Reply::MetadataChanged`].
+    pub fn change_metadata(&mut self, child: ChildId, change: MetadataChange, timeout: Duration) -> RequestId {
+        self.request(Request::ChangeMetadata { hub: self.hub.clone(), id: child, change, timeout })
     }
 
     /// Calls a child on any node. The answer is a [`Reply::Call`].

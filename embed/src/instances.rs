@@ -233,7 +233,7 @@ impl<C> Instances<C> {
     fn check_spec(&mut self, node: &Node, children: &mut impl Children<Child = C>, hub: &HubId, id: &ChildId) {
         let key = (hub.clone(), id.clone());
         let reported = self.unreadable.remove(&key);
-        let Some(spec) = node.hub(hub).and_then(|hub| hub.registry().lookup(id)?.spec) else { return };
+        let Some(spec) = node.hub(hub).and_then(|hub| hub.registry().declared(id).next().cloned()) else { return };
         if !reported.is_some_and(|reported| Arc::ptr_eq(&reported, &spec)) {
             let Err(error) = children.check(&spec) else { return };
             self.inputs.push_back(Input::Unreadable { hub: hub.clone(), id: id.clone(), reason: text(error) });

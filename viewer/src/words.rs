@@ -158,6 +158,7 @@ fn describe_request(request: &Request) -> String {
             let ids: Vec<_> = ids.iter().map(|id| id.as_str()).collect();
             cut(format!("stop {}", ids.join(" ")))
         }
+        Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
         Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),
         Request::Cast { to, .. } | Request::TracedCast { to, .. } => format!("cast to {}", to.id()),
@@ -189,6 +190,7 @@ fn describe_reply(reply: &Reply) -> String {
         Reply::Start(Err(error)) => cut(error.to_string()),
         Reply::Stop(Err(error)) => cut(error.to_string()),
         Reply::Steered(Err(error)) => cut(error.to_string()),
+        Reply::MetadataChanged(Err(error)) => cut(error.to_string()),
         Reply::GetOrStart(Err(error)) => cut(error.to_string()),
         Reply::GetOrStart(Ok(outcome)) => plain(outcome),
         Reply::Steered(Ok(done)) => plain(done),

@@ -25,7 +25,7 @@ pub enum TopologyChange {
 pub struct StartedChild {
     /// The child.
     pub id: ChildId,
-    /// The spec, including metadata, with which the child was started; `None` if the child has been stopped since.
+    /// The child's spec, with its current metadata; `None` if the child has been stopped since.
     pub spec: Option<Arc<ChildSpec>>,
     /// The child's instance, or the reason why it did not start.
     pub outcome: Result<Pid, SmolStr>,

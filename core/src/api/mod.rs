@@ -2,6 +2,7 @@
 
 pub mod hook;
 pub mod id;
+pub mod metadata;
 pub mod request;
 pub mod saved;
 pub mod spec;

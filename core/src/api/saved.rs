@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 pub use crate::disk::SavedState;
 use crate::id::{Boot, HubId, Member};
-use crate::protocol::{WireAssign, WireContext, WireEntry};
+use crate::protocol::{WireAttached, WireContext, WireEntry};
 use crate::spec::ChildSpec;
 use crate::wire::{DecodeError, EncodeError, bounded, record};
 
@@ -46,9 +46,8 @@ pub struct SavedPart {
     /// The saved starts. Each records that a child should run, and holds its spec.
     #[serde(with = "bounded::list")]
     pub(crate) entries: Vec<WireEntry>,
-    /// The explicit assignments (pins) of the children in `entries` to nodes.
-    #[serde(with = "bounded::list")]
-    pub(crate) assigns: Vec<WireAssign>,
+    /// The pins and the changed metadata of the children in `entries`.
+    pub(crate) assigns: WireAttached,
 }
 
 impl SavedPart {
@@ -71,7 +70,7 @@ impl SavedPart {
         writer.map_or(self.by.boot, |life| life.member.boot.min(self.by.boot))
     }
 
-    /// The specs of the children in this part.
+    /// The specs of the children in this part, with the metadata of their starts.
     pub fn children(&self) -> impl Iterator<Item = &ChildSpec> {
         self.entries.iter().map(|entry| &*entry.spec)
     }

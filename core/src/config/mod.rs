@@ -34,6 +34,8 @@ pub mod limits {
     pub const SPEC: usize = 64 << 10;
     /// The maximum size of a child's metadata, in bytes.
     pub const METADATA: usize = 16 << 10;
+    /// The maximum number of keys in a child's metadata after a change, and of the removed keys that it remembers.
+    pub const METADATA_KEYS: usize = 256;
     /// The maximum size of a message to a child, and of a child's reply, in bytes.
     pub const PAYLOAD: usize = 512 << 10;
     /// The maximum size of a child's state in a handover, in bytes.

@@ -9,7 +9,9 @@ use crate::coordinator::{Hub, Step, bounded};
 use crate::hook::HookEvent;
 use crate::id::{ChildId, NodeId};
 use crate::placement::{Cause, Report};
-use crate::protocol::{Assignment, Batch, Phase, RowState, Snapshot, WireAssign, WireEntry, WireFailure, WireRow};
+use crate::protocol::{
+    Assignment, Batch, Phase, RowState, Snapshot, WireAssign, WireEntry, WireFailure, WireMetadata, WireRow,
+};
 use crate::registry::{Assigned, Declared, Dot, HostIx, Key, ME, Row};
 use crate::request::ChildFailure;
 use crate::spec::{ChildSpec, Restart, Role};
@@ -25,7 +27,8 @@ impl Hub {
         let stopped: BTreeSet<Dot> = stops.filter_map(|dot| resolve(&origins, *dot)).collect();
         // Skip starts that the same batch stops, so that they cannot supersede another start.
         let is_over = |start: &&WireEntry| resolve(&origins, start.dot).is_some_and(|dot| stopped.contains(&dot));
-        self.apply_starts(step, &origins, batch.starts.iter().filter(|start| !is_over(start)), &batch.assigns);
+        let starts = batch.starts.iter().filter(|start| !is_over(start));
+        self.apply_starts(step, &origins, starts, &batch.assigns, &batch.metadata);
         for stop in &batch.stops {
             let key = Key::new(&stop.id);
             let dots: SmallVec<[Dot; 1]> = stop.dots.iter().filter_map(|dot| resolve(&origins, *dot)).collect();
@@ -79,16 +82,17 @@ impl Hub {
         }
     }
 
-    /// Applies a batch's starts and their assignments to nodes (pins). The assignments go first, so that a pinned start
-    /// is never visible without its pin.
+    /// Applies a batch's starts, pins and changed metadata. The starts go last, so that no start is visible without
+    /// its values.
     pub(super) fn apply_starts<'a>(
         &mut self,
         step: &mut Step<'_>,
         origins: &[Option<u16>],
         starts: impl Iterator<Item = &'a WireEntry>,
         assigns: &[WireAssign],
+        metadata: &[WireMetadata],
     ) {
-        let early = self.apply_assigns(step, origins, assigns);
+        let early = self.apply_attached(step, origins, assigns, metadata);
         for start in starts {
             if let Some(dot) = resolve(origins, start.dot) {
                 let key = Key::new(&start.spec.id);
@@ -103,17 +107,28 @@ impl Hub {
         }
         if early {
             reached!(PinBeforeStart);
-            // Apply the assignments again, since the buffer of early ones may have overflowed.
-            self.apply_assigns(step, origins, assigns);
+            // Apply the values again, since the buffer of early ones may have overflowed.
+            self.apply_attached(step, origins, assigns, metadata);
         }
     }
 
-    /// Applies assignments. Returns whether any arrived before its start.
-    fn apply_assigns(&mut self, step: &mut Step<'_>, origins: &[Option<u16>], assigns: &[WireAssign]) -> bool {
+    /// Applies pins and changed metadata. Returns whether any arrived before its start.
+    fn apply_attached(
+        &mut self,
+        step: &mut Step<'_>,
+        origins: &[Option<u16>],
+        assigns: &[WireAssign],
+        metadata: &[WireMetadata],
+    ) -> bool {
         let mut early = false;
         for assign in assigns.iter().filter(|assign| assign.assignment.version < 1 << 48) {
             if let Some(dot) = resolve(origins, assign.dot) {
                 early |= self.assigned(step, &Key::new(&assign.id), dot, assign.assignment.clone()) == Assigned::Early;
+            }
+        }
+        for changed in metadata {
+            if let Some(dot) = resolve(origins, changed.dot) {
+                early |= self.merge_metadata(step, &Key::new(&changed.id), dot, &changed.metadata) == Assigned::Early;
             }
         }
         early

@@ -44,7 +44,7 @@ impl Hub {
     }
 
     fn rule(&self, key: &Key, record: &Record) -> Rule {
-        let assigned = record.winner().and_then(|start| start.assigned.as_deref());
+        let assigned = record.winner().and_then(|start| start.pin());
         let assigned = assigned.filter(|assigned| !assigned.nodes.is_empty());
         let avoided = |node: &NodeId| {
             assigned.filter(|assigned| !assigned.nodes.contains(node))?;

@@ -18,7 +18,7 @@ impl Hub {
     /// (registry entry) is broadcast when it is up, or before this node announces its next view.
     pub(super) fn start_instance(&mut self, step: &mut Step<'_>, key: &Key, act: &Act) -> Option<u64> {
         let record = self.registry.record(key)?;
-        let (dot, spec) = record.winner().map(|start| (start.dot, start.spec.clone()))?;
+        let (dot, spec) = record.winner().map(|start| (start.dot, start.current_spec().clone()))?;
         invariant!(record.mine().is_none_or(Row::is_waiting), "[one-claim] a node starts a child that it has already");
         invariant!(!site!(self).is_stale(key), "[fresh] a node starts a child whose stop it may have missed");
         let reserved = record.mine().map(|row| row.sequence);

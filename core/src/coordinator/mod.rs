@@ -8,6 +8,7 @@ mod changes;
 mod events;
 mod explain;
 mod instances;
+mod metadata;
 mod migration;
 mod peers;
 mod presence;
@@ -46,7 +47,7 @@ use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
 use crate::requests::finishing::Finishing;
-use crate::requests::{Getters, Requests};
+use crate::requests::{Getters, MetadataChanges, Requests};
 use crate::sabotage::Injected;
 use crate::settings::Settings;
 use crate::supervision::{Streaks, Supervisor};
@@ -201,6 +202,7 @@ pub struct Hub {
     supervisor: Supervisor,
     migrations: Migrations,
     requests: Requests,
+    metadata: MetadataChanges,
     calls: Calls,
     getters: Getters,
     disk: Disk,
@@ -291,6 +293,7 @@ impl Hub {
             supervisor: Supervisor::default(),
             migrations: Migrations::default(),
             requests: Requests::default(),
+            metadata: MetadataChanges::default(),
             calls: Calls::new(&config, me.boot),
             getters: Getters::default(),
             disk,

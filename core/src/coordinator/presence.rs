@@ -133,6 +133,7 @@ impl Hub {
             }
             self.expire_request(step, number);
         }
+        self.metadata.expire(step, site!(self), END_OF_TIME, usize::MAX);
         self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.advance_getters(step);
         self.getters.abandon(step);
@@ -190,6 +191,7 @@ impl Hub {
         }
         self.work.reconcile_all();
         self.requests.starts_repeated(self.outbox.op());
+        self.metadata.send_again();
     }
 
     /// Compacts (closes) the past incarnations for which all nodes have acknowledged the same child starts, and frees

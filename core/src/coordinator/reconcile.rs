@@ -81,7 +81,7 @@ impl Hub {
     /// Assigns (pins) the child's current start to `nodes`, and broadcasts the assignment.
     pub(super) fn assign(&mut self, step: &mut Step<'_>, key: &Key, nodes: Vec<NodeId>) -> Option<Assignment> {
         let start = self.registry.winner(key)?;
-        let (dot, version) = (start.dot, start.assigned.as_ref().map_or(0, |assigned| assigned.version + 1));
+        let (dot, version) = (start.dot, start.pin().map_or(0, |assigned| assigned.version + 1));
         let is_preference = self.config.distribution != Distribution::Guided;
         let assignment = Assignment { version, by: self.me.node.clone(), nodes, is_preference };
         self.outbox.count_op();

@@ -11,7 +11,7 @@ use crate::peers::peer::Peer;
 use crate::protocol::{Phase, WireContext};
 use crate::registry::{ALL, BUCKETS, Context, Dot, Key};
 use crate::saved::{RestoreError, SavedPart, Saving};
-use crate::sync::compare::{Listing, Taken, differing, list_range, repeat_removals};
+use crate::sync::compare::{Listing, Taken, compares_metadata, differing, list_range, repeat_removals};
 use crate::sync::outbox::resolve;
 use crate::sync::{save_part, whole_context};
 
@@ -57,7 +57,8 @@ impl Hub {
             return;
         }
         let context = self.answer_context(&from.node, context);
-        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, differing(&self.registry, theirs)) {
+        let ranges = differing(&self.registry, theirs, compares_metadata(own!(self), &self.peers, &from.node));
+        if self.sync.pulls_mut().answered(step.now, &from.node, round, context, ranges) {
             self.next_range(step, from);
         }
     }
@@ -127,7 +128,7 @@ impl Hub {
             let dots: SmallVec<[Dot; 1]> = starts.iter().map(|(_, dot)| *dot).collect();
             self.undeclare(step, &starts[0].0, &dots);
         }
-        self.apply_starts(step, &origins, listing.entries.iter(), &listing.assigns);
+        self.apply_starts(step, &origins, listing.entries.iter(), &listing.assigns.pins, &listing.assigns.metadata);
         Taken { to, before, lacking: lacking(self) }
     }
 
@@ -249,7 +250,7 @@ impl Hub {
     #[must_use]
     pub fn saved_print(&self) -> u64 {
         let lineage = u64::from(self.quorum.known().lineage).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        self.registry.root() ^ self.registry.context().print() ^ self.presence.incarnations().print() ^ lineage
+        self.registry.digest(true) ^ self.registry.context().print() ^ self.presence.incarnations().print() ^ lineage
     }
 }
 

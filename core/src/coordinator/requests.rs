@@ -150,6 +150,7 @@ impl Hub {
     }
 
     pub(super) fn expire_requests(&mut self, step: &mut Step<'_>) {
+        self.metadata.expire(step, site!(self), step.now, self.config.slice());
         for _ in 0..self.config.slice() {
             let Some(number) = self.requests.next_expired(step.now) else { break };
             if !self.requests.extend_rest(step.now, cluster!(self), number) {

@@ -20,7 +20,7 @@ use crate::registry::Key;
 use crate::requests::Caller;
 use crate::steering::{SteerError, Steered};
 use crate::supervision::announce_moves;
-use crate::sync::compare::{Listing, answer_pull};
+use crate::sync::compare::{Listing, answer_pull, compares_metadata};
 use crate::sync::receive_rumor;
 use crate::time::Time;
 
@@ -244,6 +244,9 @@ impl Hub {
                 self.calls.request(step, routes!(self), id, request);
             }
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
+            Request::ChangeMetadata { id: child, change, timeout, .. } => {
+                self.metadata.open(step, id, &child, change, timeout)
+            }
             Request::Steer { act, .. } => self.steer(step, id, act),
             Request::Explain { id: child, .. } => {
                 step.fx.push(Effect::Reply { id, reply: Reply::Explained(self.explain(&child)) });
@@ -277,6 +280,7 @@ impl Hub {
         // Lease messages overtake the backlog. If each did a slice of it, they would hold each other up.
         if !is_urgent {
             self.request_slice(step);
+            self.advance_metadata(step);
             self.work_slice(step);
         }
         self.reconcile_named(step);
@@ -331,6 +335,7 @@ impl Hub {
             || self.work.locking.is_some()
             || self.presence.incarnations().has_news()
             || self.has_claims_to_publish()
+            || self.has_metadata_work()
             || self.placement.moves().on_the_way.has_unchecked_moves()
             || (waiting && !self.is_congested())
     }
@@ -391,7 +396,8 @@ impl Hub {
             HubMessage::Pull { round, root, lives } => {
                 self.presence.ask_to_back_off(step, topology!(self), &self.quorum, &from);
                 self.quorum.send_leavers(step, topology!(self), &from);
-                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives))
+                let with_metadata = compares_metadata(own!(self), &self.peers, &from.node);
+                answer_pull(step, &self.presence, &self.registry, &from, round, (root, lives), with_metadata)
             }
             HubMessage::Same { round, context } => self.pull_same(step, &from, round, &context),
             HubMessage::Digests { round, context, buckets } => {

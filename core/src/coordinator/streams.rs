@@ -30,6 +30,7 @@ impl Hub {
             let add = |outbox: &mut Outbox| outbox.phase(self.phase);
             self.sync.repeat(step, own!(self), &mut self.peers, &mut self.outbox, node, add);
         }
+        self.metadata.send_again();
         self.end_grants_with(step, node);
     }
 

@@ -27,7 +27,7 @@ enum Timer {
     /// A part of a state handover times out: taking a snapshot, transferring it, keeping it for a successor, or waiting
     /// for a taker or after the hub was locked.
     Handover,
-    /// The deadline of a start or a stop.
+    /// The deadline of a start, a stop or a change of metadata.
     Request,
     /// The deadline of a call.
     Call,
@@ -127,7 +127,7 @@ impl Hub {
             Timer::Retransmit => self.peers.values().map(Peer::deadline).fold(None, earlier),
             Timer::Alter => self.supervisor.alter_deadline(),
             Timer::Handover => self.migrations.deadline(),
-            Timer::Request => self.requests.deadline(),
+            Timer::Request => earlier(self.requests.deadline(), self.metadata.deadline()),
             Timer::Call => self.calls.deadline(),
             Timer::Inquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.getters.deadline(),

@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::Trace;
 use crate::config::{ConfigError, HubConfig, HubOptions};
 use crate::id::{ChildId, HubId};
+use crate::metadata::{MetadataChange, MetadataError};
 use crate::peers::departure::Stayed;
 use crate::request::{
     CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
@@ -178,6 +179,18 @@ pub enum Request {
         /// The caller's span.
         trace: Trace,
     },
+    /// Set and remove keys of a declared child's metadata. The child keeps running where it is. Answered by
+    /// [`Reply::MetadataChanged`] once all members have the change.
+    ChangeMetadata {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// The keys to set and to remove.
+        change: MetadataChange,
+        /// The total time to wait.
+        timeout: Duration,
+    },
 }
 
 impl Request {
@@ -221,4 +234,6 @@ pub enum Reply {
     GetOrStart(Result<GetOrStartOutcome, GetOrStartError>),
     /// The answer to [`Request::TryLeave`] if the node has not left.
     Stayed(Stayed),
+    /// The answer to [`Request::ChangeMetadata`].
+    MetadataChanged(Result<(), MetadataError>),
 }

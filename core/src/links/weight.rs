@@ -1,6 +1,8 @@
 //! Estimates the size of a message without encoding it.
 
-use crate::protocol::{Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory};
+use crate::protocol::{
+    Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory, WireMetadata,
+};
 
 /// The estimated fixed overhead of a frame, in bytes.
 pub(super) const OVERHEAD: usize = 64;
@@ -26,8 +28,8 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Rumor { told, batch, .. } => told.len() + batch_weight(batch),
         HubMessage::Listing { context, dots, entries, assigns, .. } => {
             let entries: usize = entries.iter().map(|entry| ENTRY + entry.spec.size()).sum();
-            let assigns: usize = assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
-            context_weight(context) + dots.len() * 8 + entries + assigns
+            let pins: usize = assigns.pins.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
+            context_weight(context) + dots.len() * 8 + entries + pins + metadata_weight(&assigns.metadata)
         }
         HubMessage::Digests { context, buckets, .. } => context_weight(context) + buckets.len() * 8,
         HubMessage::Same { context, .. } | HubMessage::PullRange { context, .. } => context_weight(context),
@@ -82,6 +84,10 @@ fn assignment_weight(assignment: &Assignment) -> usize {
     ENTRY + assignment.nodes.iter().map(|node| node.as_str().len()).sum::<usize>()
 }
 
+fn metadata_weight(changed: &[WireMetadata]) -> usize {
+    changed.iter().map(|it| it.id.as_str().len() + it.metadata.size()).sum()
+}
+
 fn batch_weight(batch: &Batch) -> usize {
     let starts: usize = batch.starts.iter().map(|entry| ENTRY + entry.spec.size()).sum();
     let stops: usize = batch.stops.iter().map(|stop| ENTRY + stop.id.as_str().len()).sum();
@@ -93,5 +99,5 @@ fn batch_weight(batch: &Batch) -> usize {
     let grants: usize = batch.grants.iter().map(|grant| 2 * ENTRY + grant.id.as_str().len() + grant.names_len()).sum();
     let assigns: usize = batch.assigns.iter().map(|assign| assignment_weight(&assign.assignment)).sum();
     let attributes = batch.attributes.as_ref().map_or(0, |attributes| attributes.labels.size());
-    starts + stops + rows + gone + failures + grants + assigns + attributes
+    starts + stops + rows + gone + failures + grants + assigns + metadata_weight(&batch.metadata) + attributes
 }

@@ -42,6 +42,7 @@ impl Presence {
         peer.minted = hello.minted;
         let incarnation = Incarnation { boot: peer.member.boot, mints: hello.minted, forgotten: false };
         self.incarnations.meet(&peer.member.node, incarnation);
+        self.incarnations.note_protocol(&peer.member.node, peer.protocol);
         match delivery {
             // A direct hello's attributes apply regardless of their version: a forged relayed hello may have used the
             // highest version.

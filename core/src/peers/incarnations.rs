@@ -55,6 +55,8 @@ pub(crate) struct Incarnations {
     has_news: bool,
     print: u64,
     acks: BTreeMap<NodeId, Acks>,
+    /// The protocol versions of those incarnations in `names` whose hellos this node has accepted.
+    protocols: BTreeMap<NodeId, u16>,
 }
 
 /// The most node names in the table, including those that an operator has marked as forgotten. This limits the memory
@@ -114,6 +116,9 @@ impl Incarnations {
                 true => (&mut self.forgotten, &mut self.names),
                 false => (&mut self.names, &mut self.forgotten),
             };
+            if incarnation.forgotten || known.is_some_and(|known| known.boot != incarnation.boot) {
+                self.protocols.remove(node);
+            }
             from.remove(node);
             to.insert(node.clone(), incarnation);
         }
@@ -138,6 +143,17 @@ impl Incarnations {
         self.meet(node, incarnation);
         self.has_news = true;
         Some(incarnation)
+    }
+
+    pub(super) fn note_protocol(&mut self, node: &NodeId, protocol: u16) {
+        if self.names.contains_key(node) {
+            self.protocols.insert(node.clone(), protocol);
+        }
+    }
+
+    /// The protocol version of a name's newest incarnation, if this node has met that incarnation.
+    pub(crate) fn protocol_of(&self, node: &NodeId) -> Option<u16> {
+        self.protocols.get(node).copied()
     }
 
     pub(crate) fn has_news(&self) -> bool {

@@ -166,7 +166,7 @@ impl Placement {
     ) {
         let Some(start) = site.registry.winner(key) else { return };
         if site.phase != Phase::Leaving && self.unreadable_on(site, &site.me.node, key).is_none() {
-            let cause = Cause::Failing { round: round(start.assigned.as_deref()) };
+            let cause = Cause::Failing { round: round(start.pin()) };
             self.unfit_here(step, site, outbox, key, Report::new(start.dot, cause, reason));
         }
     }
@@ -199,7 +199,7 @@ impl Placement {
     /// Repeats a first report that a new pin has overridden, if the two may have crossed.
     pub(crate) fn renew_report(&mut self, step: &mut Step<'_>, site: &Site<'_>, outbox: &mut Outbox, key: &Key) {
         let Some(report) = self.failing_on(site, &site.me.node, key).filter(|report| report.may_cross) else { return };
-        let pin = site.registry.winner(key).and_then(|start| start.assigned.as_deref());
+        let pin = site.registry.winner(key).and_then(|start| start.pin());
         if !report.holds(&site.me.node, pin) {
             self.report_failing(step, site, outbox, key, report.reason.clone());
         }

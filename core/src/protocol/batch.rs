@@ -5,7 +5,8 @@ use alloc::vec::Vec;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
-    Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireRow, WireStop,
+    Attributes, Mark, Pause, Phase, WireAssign, WireEntry, WireFailure, WireGone, WireGrant, WireMetadata, WireRow,
+    WireStop,
 };
 use crate::id::{Member, NodeId};
 use crate::wire::bounded;
@@ -124,13 +125,17 @@ pub struct Batch {
     /// that time plus one, or 0 if it had no pin. Since protocol version 5.
     #[serde(skip)]
     pub failing: Vec<(WireFailure, u64)>,
+    /// Changed metadata, applied with the pins. Since protocol version 7.
+    #[serde(skip)]
+    pub metadata: Vec<WireMetadata>,
 }
 
 impl Batch {
     /// The number of changes to children in this batch.
     #[must_use]
     pub fn changes(&self) -> usize {
-        let declared = self.starts.len() + self.assigns.len() + self.stops.len() + self.failures.len();
+        let attached = self.assigns.len() + self.metadata.len();
+        let declared = self.starts.len() + attached + self.stops.len() + self.failures.len();
         declared + self.rows.len() + self.gone.len() + self.grants.len() + self.unreadable.len() + self.failing.len()
     }
 
@@ -161,6 +166,15 @@ enum Tail {
         #[serde(with = "bounded::list")] Vec<WireAck>,
         #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
     ),
+    Version7(
+        Option<Pause>,
+        #[serde(with = "bounded::list")] Vec<WireGrant>,
+        #[serde(with = "bounded::list")] Vec<WireFailure>,
+        Prompt,
+        #[serde(with = "bounded::list")] Vec<WireAck>,
+        #[serde(with = "bounded::list")] Vec<(WireFailure, u64)>,
+        #[serde(with = "bounded::list")] Vec<WireMetadata>,
+    ),
 }
 
 impl Serialize for Batch {
@@ -170,6 +184,10 @@ impl Serialize for Batch {
 
         let (grants, unreadable) = (self.grants.clone(), self.unreadable.clone());
         let tail = match (self.pause.clone(), grants.is_empty(), unreadable.is_empty()) {
+            (pause, ..) if !self.metadata.is_empty() => {
+                let (prompt, acks, failing) = (self.prompt.clone(), self.acks.clone(), self.failing.clone());
+                Tail::Version7(pause, grants, unreadable, prompt, acks, failing, self.metadata.clone())
+            }
             (pause, ..) if self.needs_version_5() => {
                 Tail::Version5(pause, grants, unreadable, self.prompt.clone(), self.acks.clone(), self.failing.clone())
             }
@@ -195,6 +213,9 @@ impl<'de> Deserialize<'de> for Batch {
             Tail::Unreadable(pause, grants, unreadable) => (pause, grants, unreadable),
             Tail::Version5(pause, grants, unreadable, prompt, acks, failing) => {
                 return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, ..batch });
+            }
+            Tail::Version7(pause, grants, unreadable, prompt, acks, failing, metadata) => {
+                return Ok(Batch { pause, grants, unreadable, prompt, acks, failing, metadata, ..batch });
             }
         };
         Ok(Batch { pause, grants, unreadable, ..batch })

@@ -5,6 +5,7 @@
 
 #![cfg_attr(not(feature = "internals"), allow(unreachable_pub, reason = "the feature `internals` exports these types"))]
 
+mod attached;
 mod batch;
 mod call;
 mod grant;
@@ -31,6 +32,7 @@ use crate::request::CallError;
 use crate::spec::{ChildSpec, Role};
 use crate::wire::bounded;
 
+pub use attached::{VersionedKey, VersionedMetadata, WireAttached, WireMetadata};
 pub use batch::{Batch, Prompt, Snapshot, WireAck};
 pub use call::{CallInquiry, CallReport, WireTrace};
 pub use grant::{Act, Stamp, WireGrant};
@@ -209,9 +211,8 @@ pub enum HubMessage {
         /// The starts that the requester has not seen, with their specs.
         #[serde(with = "bounded::list")]
         entries: Vec<WireEntry>,
-        /// The assignments to nodes (pins) of the starts in `dots` and `entries`.
-        #[serde(with = "bounded::list")]
-        assigns: Vec<WireAssign>,
+        /// The pins and the changed metadata of the starts in `dots` and `entries`.
+        assigns: WireAttached,
     },
     /// A message to a child on the receiving node.
     Call {

@@ -38,9 +38,12 @@ impl Registry {
         }
         let mut fresh = self.clone();
         (fresh.root, fresh.buckets) = (0, alloc::vec![0; self.buckets.len()]);
+        fresh.metadata = Default::default();
         for (key, record) in self.records.iter() {
             record.starts().iter().for_each(|start| fresh.toggle(key, start.dot, true));
+            record.starts().iter().for_each(|start| fresh.toggle_metadata(key, start.dot, true));
         }
+        same("the digests of metadata", &self.metadata, &fresh.metadata)?;
         same("the digest", self.root, fresh.root)
     }
 

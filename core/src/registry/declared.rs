@@ -6,10 +6,11 @@ use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
+use super::assigned::Attached;
 use super::{BUCKETS, Context, Dot, Key, RangeStart, Record, Registry, Start};
 use crate::hashing::stable_hash;
 use crate::id::{ChildId, Member};
-use crate::protocol::Assignment;
+use crate::protocol::{Assignment, VersionedMetadata};
 use crate::spec::ChildSpec;
 
 /// The maximum number of concurrent starts of one child, since all must fit into one message. If there are more, every
@@ -35,6 +36,8 @@ pub(crate) struct ListingPart {
     pub(crate) unseen: Vec<(Dot, Arc<ChildSpec>)>,
     /// The assignments of the starts in `seen` and `unseen`.
     pub(crate) assigned: Vec<(ChildId, Dot, Assignment)>,
+    /// The changed metadata of those starts.
+    pub(crate) metadata: Vec<(ChildId, Dot, Arc<VersionedMetadata>)>,
 }
 
 impl Registry {
@@ -56,7 +59,8 @@ impl Registry {
         let rank = self.rank(dot);
         let before = |start: &Start| self.rank(start.dot) <= rank;
         let at = self.records.get(key).map_or(0, |record| record.starts().partition_point(before));
-        let start = Start { dot, spec, assigned: self.early.take(key, dot).map(Box::new) };
+        let (pin, metadata) = self.early.take(key, dot).map_or((None, None), |early| (early.pin, early.metadata));
+        let start = Start { dot, spec, attached: pin.is_some().then(|| Box::new(Attached { pin, metadata: None })) };
         self.exceptions += usize::from(start.is_exception());
         self.origins.carry(dot);
         let (starts, last) = self.edit(key, |record| {
@@ -67,6 +71,9 @@ impl Registry {
             self.declared += 1;
         }
         self.toggle(key, dot, true);
+        if let Some(metadata) = metadata {
+            self.merge_metadata(key, dot, &metadata);
+        }
         if let Some(last) = last.filter(|_| starts > MAX_STARTS) {
             self.drop_start(key, last);
         }
@@ -86,8 +93,8 @@ impl Registry {
     }
 
     fn drop_start(&mut self, key: &Key, dot: Dot) -> Option<Start> {
-        if !self.records.get(key).is_some_and(|record| record.has(dot)) {
-            return None;
+        if self.peek(key, dot)?.metadata().is_some() {
+            self.toggle_metadata(key, dot, false);
         }
         // Update the digest first: it covers the assignment, which is removed with the start.
         self.toggle(key, dot, false);
@@ -129,7 +136,8 @@ impl Registry {
     /// `most` visited children. The last limit matters on a joining node, which knows many children's instances but few
     /// of their starts.
     pub(crate) fn listing(&self, from: u64, to: u64, asker: &Context, budget: usize, most: usize) -> ListingPart {
-        let mut part = ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new() };
+        let mut part =
+            ListingPart { to, seen: Vec::new(), unseen: Vec::new(), assigned: Vec::new(), metadata: Vec::new() };
         let (mut bytes, mut last) = (0, from);
         for (looked, (key, record)) in self.range(&RangeStart::Hash(from), to).enumerate() {
             let entries = part.seen.len() + part.unseen.len() + record.starts.len();
@@ -147,9 +155,13 @@ impl Registry {
                     part.unseen.push((start.dot, start.spec.clone()));
                     bytes += 16 + start.spec.size();
                 }
-                if let Some(assignment) = start.assigned.as_deref() {
+                if let Some(assignment) = start.pin() {
                     bytes += assignment.size() + key.id.as_str().len() + 10;
                     part.assigned.push((key.id.clone(), start.dot, assignment.clone()));
+                }
+                if let Some(metadata) = start.metadata() {
+                    bytes += metadata.size() + key.id.as_str().len();
+                    part.metadata.push((key.id.clone(), start.dot, metadata.clone()));
                 }
             }
         }
@@ -184,11 +196,14 @@ impl Registry {
         (dot.counter(), self.origin_of(dot))
     }
 
-    pub(super) fn toggle(&mut self, key: &Key, dot: Dot, add: bool) {
+    pub(super) fn start_print(&self, key: &Key, dot: Dot) -> u64 {
         let origin = self.origin_of(dot);
         let name = stable_hash(origin.node.as_str().as_bytes());
-        let print = mix(key.hash ^ mix(name ^ mix(origin.boot.0 ^ mix(dot.counter()))));
-        let print = print ^ self.assigned_print(key, dot);
+        mix(key.hash ^ mix(name ^ mix(origin.boot.0 ^ mix(dot.counter()))))
+    }
+
+    pub(super) fn toggle(&mut self, key: &Key, dot: Dot, add: bool) {
+        let print = self.start_print(key, dot) ^ self.assigned_print(key, dot);
         let place = Self::bucket_of(key.hash);
         let bucket = &mut self.buckets[place];
         let before =

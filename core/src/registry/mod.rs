@@ -15,6 +15,7 @@ mod declared;
 mod few;
 mod key;
 mod key_map;
+mod metadata;
 mod origins;
 mod placements;
 #[cfg(test)]
@@ -50,7 +51,7 @@ pub(crate) const BUCKETS: usize = 1_024;
 /// The registry's entry for one child.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lookup {
-    /// The child's spec. `None` if the child is no longer declared, but a copy is still running.
+    /// The child's spec, with its current metadata. `None` if the child is no longer declared, but a copy still runs.
     pub spec: Option<Arc<ChildSpec>>,
     /// The child's running copies on members of the view, the active copy first.
     pub placements: Vec<Placement>,
@@ -71,15 +72,20 @@ pub struct Placement {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Start {
     pub(crate) dot: Dot,
+    /// The spec as it was declared. Strategies read this spec, so a change of metadata moves no child.
     pub(crate) spec: Arc<ChildSpec>,
-    /// The nodes that the start is pinned to, if any.
-    pub(crate) assigned: Option<Box<Assignment>>,
+    attached: Option<Box<assigned::Attached>>,
 }
 
 impl Start {
+    /// The nodes that the start is pinned to, if any.
+    pub(crate) fn pin(&self) -> Option<&Assignment> {
+        self.attached.as_ref()?.pin.as_ref()
+    }
+
     /// Whether the start is pinned to nodes or requires node labels, either of which affects where the child runs.
     pub(crate) fn is_exception(&self) -> bool {
-        self.assigned.is_some() || !self.spec.requires.is_empty()
+        self.pin().is_some() || !self.spec.requires.is_empty()
     }
 }
 
@@ -102,7 +108,7 @@ impl Record {
     /// The inputs that determine which nodes should run the child. `None` if the child is not declared.
     pub(crate) fn subject<'a>(&'a self, key: &Key) -> Option<Subject<'a>> {
         let start = self.winner()?;
-        Some(Subject { hash: key.hash, spec: Some(&start.spec), assigned: start.assigned.as_deref() })
+        Some(Subject { hash: key.hash, spec: Some(&start.spec), assigned: start.pin() })
     }
 
     pub(crate) fn starts(&self) -> &[Start] {
@@ -136,6 +142,7 @@ pub struct Registry {
     early: assigned::Early,
     buckets: Vec<u64>,
     root: u64,
+    metadata: metadata::Digests,
     declared: usize,
     /// How many starts have a pin or require labels.
     exceptions: usize,
@@ -154,6 +161,7 @@ impl Registry {
             early: assigned::Early::default(),
             buckets: alloc::vec![0; BUCKETS],
             root: 0,
+            metadata: metadata::Digests::default(),
             declared: 0,
             exceptions: 0,
             hosts: alloc::vec![Host::new(me, minted)],
@@ -171,7 +179,8 @@ impl Registry {
     }
 
     /// The specs of all declared starts of a child, the winner first. The others are concurrent starts, such as those
-    /// from another side of a partition, and stay dormant until a stop removes them.
+    /// from another side of a partition, and stay dormant until a stop removes them. These specs lack later changes of
+    /// metadata, which [`Registry::lookup`] has.
     pub fn declared(&self, id: &ChildId) -> impl Iterator<Item = &Arc<ChildSpec>> {
         let starts = self.record(&Key::new(id)).map_or(&[][..], Record::starts);
         starts.iter().map(|start| &start.spec)
@@ -246,7 +255,7 @@ impl Registry {
             .map(|row| self.placement(row))
             .collect();
         placements.sort_unstable_by(|a, b| (a.role, &a.pid).cmp(&(b.role, &b.pid)));
-        Lookup { spec: record.winner().map(|start| start.spec.clone()), placements }
+        Lookup { spec: record.winner().map(|start| start.current_spec().clone()), placements }
     }
 
     /// Runs `change` on the record of `key`. Creates the record if it is missing, and removes it if it ends up empty.

@@ -222,11 +222,15 @@ impl Registry {
         let starts = self.records.iter().flat_map(|(key, record)| record.starts.iter().map(move |start| (key, start)));
         let live: Vec<(Key, Dot)> =
             starts.filter(|(_, start)| start.dot.origin() == at).map(|(key, start)| (key.clone(), start.dot)).collect();
-        live.iter().for_each(|(key, dot)| self.toggle(key, *dot, false));
+        live.iter().for_each(|(key, dot)| {
+            self.toggle(key, *dot, false);
+            self.toggle_metadata(key, *dot, false);
+        });
         self.origins.slots[usize::from(at)].member = new.clone();
         self.origins.index.insert(new.clone(), at);
         live.iter().for_each(|(key, dot)| {
             self.toggle(key, *dot, true);
+            self.toggle_metadata(key, *dot, true);
             self.rank_again(key, *dot);
         });
         let (upto, beyond) = self.seen.of(at).map(|(upto, beyond)| (upto, beyond.clone())).unwrap_or_default();

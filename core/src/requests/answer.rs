@@ -49,7 +49,7 @@ impl Requests {
 
     /// Whether operation `op` would survive the loss of this node. Another member, if there is one, must have
     /// acknowledged it. With leases, a quorum must have it.
-    fn is_recorded(&self, cluster: &Cluster<'_>, op: u64) -> bool {
+    pub(crate) fn is_recorded(&self, cluster: &Cluster<'_>, op: u64) -> bool {
         if sabotaged!(cluster.config, AnswerAlone) {
             return true;
         }

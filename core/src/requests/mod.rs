@@ -7,6 +7,7 @@ mod copies;
 pub(crate) mod finishing;
 mod get_or_start;
 mod jobs;
+mod metadata;
 mod open;
 mod start;
 mod stop;
@@ -25,6 +26,7 @@ use crate::request::{ChildFailure, OnFailure};
 use crate::time::Time;
 use finishing::Finishing;
 pub(crate) use get_or_start::Getters;
+pub(crate) use metadata::MetadataChanges;
 use open::{Open, Outcome, StartRequest, StopRequest, StopSlot};
 
 /// The number of an open request.

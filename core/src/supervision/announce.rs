@@ -43,7 +43,7 @@ pub(crate) fn announce_started(
     dot: Dot,
     outcome: Result<Pid, SmolStr>,
 ) {
-    let spec = registry.start(key, dot).map(|start| start.spec.clone());
+    let spec = registry.start(key, dot).map(|start| start.current_spec().clone());
     let children = alloc::vec![StartedChild { id: key.id.clone(), spec, outcome }];
     step.hook(HookEvent::PostChildrenStart { children });
 }

@@ -8,13 +8,14 @@ use crate::config::{HubConfig, limits};
 use crate::coordinator::Step;
 use crate::id::{Member, NodeId};
 use crate::peers::{Peers, Presence};
-use crate::protocol::{HubMessage, Phase, WireAssign, WireContext, WireDot, WireEntry};
+use crate::protocol::{HubMessage, Phase, WireAttached, WireContext, WireDot, WireEntry};
 use crate::registry::{BUCKETS, Context, Key, Registry};
 use crate::sync::context::{claim_starts_at, names_of, wire_context};
 use crate::sync::outbox::{Outbox, Table, resolve};
 use crate::sync::recipients::choose;
 use crate::sync::{Own, Synchronizer};
 use crate::time::Time;
+use crate::wire::version::METADATA_SINCE;
 
 /// The size in bytes at which a listing of declared children is cut off. The last entry may exceed it by
 /// [`limits::SPEC`].
@@ -33,7 +34,7 @@ pub(crate) struct Listing {
     pub(crate) origins: Vec<Member>,
     pub(crate) dots: Vec<WireDot>,
     pub(crate) entries: Vec<WireEntry>,
-    pub(crate) assigns: Vec<WireAssign>,
+    pub(crate) assigns: WireAttached,
 }
 
 /// The result of applying a listing.
@@ -46,6 +47,11 @@ pub(crate) struct Taken {
     pub(crate) lacking: usize,
 }
 
+/// Whether the digests that this node and `peer` compare include changed metadata.
+pub(crate) fn compares_metadata(own: &Own<'_>, peers: &Peers, peer: &NodeId) -> bool {
+    peers.get(peer).is_some_and(|peer| peer.protocol().min(own.max_protocol) >= METADATA_SINCE)
+}
+
 pub(crate) fn answer_pull(
     step: &mut Step<'_>,
     presence: &Presence,
@@ -53,6 +59,7 @@ pub(crate) fn answer_pull(
     from: &Member,
     round: u32,
     (root, lives): (u64, u64),
+    with_metadata: bool,
 ) {
     let names = presence.incarnations().list(round);
     let listed = names.iter().map(|life| &life.member.node);
@@ -60,17 +67,17 @@ pub(crate) fn answer_pull(
     if lives != presence.incarnations().print() {
         context.names = names;
     }
-    let body = if root == registry.root() {
+    let body = if root == registry.digest(with_metadata) {
         HubMessage::Same { round, context }
     } else {
-        HubMessage::Digests { round, context, buckets: registry.buckets().to_vec() }
+        HubMessage::Digests { round, context, buckets: registry.digests(with_metadata) }
     };
     step.send(from, body);
 }
 
 /// The hash ranges in which the declared children differ from those with the digests `theirs`.
-pub(crate) fn differing(registry: &Registry, theirs: &[u64]) -> Vec<(u64, u64)> {
-    let ours = registry.buckets();
+pub(crate) fn differing(registry: &Registry, theirs: &[u64], with_metadata: bool) -> Vec<(u64, u64)> {
+    let ours = registry.digests(with_metadata);
     let differing = (0..BUCKETS).filter(|&at| ours[at] != theirs[at]).map(Registry::bucket_range);
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for (first, last) in differing {
@@ -101,10 +108,16 @@ pub(crate) fn list_range(
     });
     let later = part.unseen.split_off(fits.count());
     part.seen.extend(later.iter().map(|(dot, _)| *dot));
+    // The metadata of a winning start always fits. That of a dormant start may have to wait until the start wins.
+    let mut bytes = 0;
+    part.metadata.retain(|(.., metadata)| {
+        bytes += metadata.size();
+        bytes <= LISTING_BYTES + limits::SPEC
+    });
     let mut table = Table::default();
     let dots = part.seen.iter().map(|dot| table.dot(registry, *dot)).collect();
     let entries = part.unseen.into_iter().map(|start| table.entry(registry, start)).collect();
-    let assigns = part.assigned.into_iter().map(|assigned| table.assign(registry, assigned)).collect();
+    let assigns = table.attached(registry, part.assigned, part.metadata);
     // If the context (the set of seen starts) must be truncated, prefer the incarnations that the asker listed:
     // they issued the starts that it has declared.
     let named = names_of(registry, |life| asker.knows(life)).chain(asker.all_closed().map(|(node, _)| node));
@@ -184,7 +197,8 @@ impl Synchronizer {
         let body = match (round.number, span) {
             _ if round.is_parked => return,
             (round, None) => {
-                HubMessage::Pull { round, root: own.registry.root(), lives: presence.incarnations().print() }
+                let root = own.registry.digest(compares_metadata(own, peers, peer));
+                HubMessage::Pull { round, root, lives: presence.incarnations().print() }
             }
             (round, Some((from, to))) => {
                 let carries = |life| own.registry.carries(life);

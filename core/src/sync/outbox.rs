@@ -11,8 +11,8 @@ use crate::config::{HubConfig, limits};
 use crate::id::{ChildId, Member};
 use crate::ordered::OrderedMap;
 use crate::protocol::{
-    Assignment, Attributes, Batch, Mark, Pause, Phase, WireAssign, WireDot, WireEntry, WireFailure, WireGone,
-    WireGrant, WireRow, WireStop,
+    Assignment, Attributes, Batch, Mark, Pause, Phase, VersionedMetadata, WireAssign, WireAttached, WireDot, WireEntry,
+    WireFailure, WireGone, WireGrant, WireMetadata, WireRow, WireStop,
 };
 use crate::registry::{Dot, MAX_STARTS, Registry, Row, Start};
 use crate::spec::ChildSpec;
@@ -42,13 +42,17 @@ impl Table {
         WireEntry { dot: self.dot(registry, dot), spec }
     }
 
-    /// Converts an assignment to its wire form.
-    pub(crate) fn assign(
+    /// Converts pins and changed metadata to their wire form.
+    pub(crate) fn attached(
         &mut self,
         registry: &Registry,
-        (id, dot, assignment): (ChildId, Dot, Assignment),
-    ) -> WireAssign {
-        WireAssign { id, dot: self.dot(registry, dot), assignment }
+        pins: Vec<(ChildId, Dot, Assignment)>,
+        metadata: Vec<(ChildId, Dot, Arc<VersionedMetadata>)>,
+    ) -> WireAttached {
+        let pin = |(id, dot, assignment)| WireAssign { id, dot: self.dot(registry, dot), assignment };
+        let pins = pins.into_iter().map(pin).collect();
+        let changed = |(id, dot, metadata)| WireMetadata { id, dot: self.dot(registry, dot), metadata };
+        WireAttached { pins, metadata: metadata.into_iter().map(changed).collect() }
     }
 
     pub(super) fn into_members(mut self) -> Vec<Member> {
@@ -118,6 +122,13 @@ impl Outbox {
         self.room(id.as_str().len() + assignment.size() + 12, self.open.assigns.len());
         let dot = self.table.dot(registry, dot);
         self.open.assigns.push(WireAssign { id: id.clone(), dot, assignment });
+    }
+
+    /// Adds the changed metadata of a start.
+    pub(crate) fn metadata(&mut self, registry: &Registry, id: &ChildId, dot: Dot, metadata: Arc<VersionedMetadata>) {
+        self.room(id.as_str().len() + metadata.size(), self.open.metadata.len());
+        let dot = self.table.dot(registry, dot);
+        self.open.metadata.push(WireMetadata { id: id.clone(), dot, metadata });
     }
 
     /// Adds a grant (an order about where a child runs). The closure builds it from the start's id, as encoded for this
@@ -282,10 +293,13 @@ impl Outbox {
         self.op
     }
 
-    /// Adds a start after its pin (its assignment to nodes), so that the start never arrives without it.
+    /// Adds a start after its pin and its changed metadata, so that the start never arrives without them.
     pub(crate) fn restate(&mut self, registry: &Registry, start: &Start) {
-        if let Some(assignment) = start.assigned.as_deref() {
+        if let Some(assignment) = start.pin() {
             self.assign(registry, &start.spec.id, start.dot, assignment.clone());
+        }
+        if let Some(metadata) = start.metadata() {
+            self.metadata(registry, &start.spec.id, start.dot, metadata.clone());
         }
         self.start(registry, start.dot, start.spec.clone());
     }

@@ -32,7 +32,7 @@ pub(crate) fn save_part(own: &Own<'_>, presence: &Presence, saving: &mut Saving)
     saving.next = listing.to.checked_add(1);
     let mut table = Table::default();
     let entries = listing.unseen.into_iter().map(|start| table.entry(own.registry, start)).collect();
-    let assigns = listing.assigned.into_iter().map(|assigned| table.assign(own.registry, assigned)).collect();
+    let assigns = table.attached(own.registry, listing.assigned, listing.metadata);
     Some(SavedPart {
         hub: own.config.id.clone(),
         by: saving.by.clone(),

@@ -25,6 +25,9 @@ pub(crate) const PARTS_SINCE: u16 = 4;
 /// The first protocol version in which a batch can allow and carry deferred acknowledgements.
 pub(crate) const DEFERRED_ACKS_SINCE: u16 = 5;
 
+/// The first protocol version in which batches, listings and digests have changed metadata.
+pub(crate) const METADATA_SINCE: u16 = 7;
+
 /// The protocol versions that this build speaks, always including the previous one. A link uses the highest that both
 /// ends speak, and the handshake refuses a node that has none of them.
 pub const VERSIONS: RangeInclusive<u16> = OLDEST..=PROTOCOL;
@@ -107,13 +110,16 @@ impl HubMessage {
         Some(HubMessage::Handover { id: id.clone(), source: *source, to: *to, attempt: *attempt, step })
     }
 
-    /// This message without the fields of its batch that `version` lacks; `None` if it uses none of them.
+    /// This message without the fields of its batch or listing that `version` lacks; `None` if it uses none of them.
     fn with_batch_in(&self, version: u16) -> Option<HubMessage> {
         let older = |batch: &Batch| {
             let mut batch = Cow::Borrowed(batch);
             if version < 5 && batch.needs_version_5() {
                 let batch = batch.to_mut();
                 (batch.prompt, batch.acks, batch.failing) = (Prompt::All, Vec::new(), Vec::new());
+            }
+            if version < METADATA_SINCE && !batch.metadata.is_empty() {
+                batch.to_mut().metadata.clear();
             }
             if version == 2 && !batch.unreadable.is_empty() {
                 batch.to_mut().unreadable.clear();
@@ -126,6 +132,13 @@ impl HubMessage {
             }
             HubMessage::Rumor { origin, view, told, batch } => {
                 HubMessage::Rumor { batch: older(batch)?, origin: origin.clone(), view: *view, told: told.clone() }
+            }
+            HubMessage::Listing { assigns, .. } if version < METADATA_SINCE && !assigns.metadata.is_empty() => {
+                let mut listing = self.clone();
+                if let HubMessage::Listing { assigns, .. } = &mut listing {
+                    assigns.metadata.clear();
+                }
+                listing
             }
             _ => return None,
         })

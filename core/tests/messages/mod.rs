@@ -6,8 +6,9 @@ use bytes::Bytes;
 use process_hub_core::id::{Boot, ChildId, HubId, Kind, Member, NodeId, Token};
 use process_hub_core::internals::{
     Act, Assignment, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message, Pause,
-    Prompt, RowState, Snapshot, Stamp, Standing, WireAck, WireAssign, WireContext, WireDot, WireEntry, WireFailure,
-    WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop, WireTrace,
+    Prompt, RowState, Snapshot, Stamp, Standing, VersionedKey, VersionedMetadata, WireAck, WireAssign, WireAttached,
+    WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
+    WireMetadata, WireRow, WireSeen, WireStop, WireTrace,
 };
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
@@ -82,6 +83,7 @@ fn batch() -> Batch {
         prompt: Prompt::All,
         acks: Vec::new(),
         failing: Vec::new(),
+        metadata: Vec::new(),
     }
 }
 
@@ -158,7 +160,13 @@ fn life() -> WireLife {
     WireLife { member: member("n3"), mints: Boot(6), forgotten: true }
 }
 
-fn listing() -> HubMessage {
+fn metadata() -> Vec<WireMetadata> {
+    let entry = |key: &str, value| VersionedKey { key: key.into(), version: 300, by: u64::MAX, value };
+    let entries = vec![entry("more", None), entry("tag", Some(MetaValue::Text("red".into())))];
+    vec![WireMetadata { id: child("c5"), dot: dot(9), metadata: Arc::new(VersionedMetadata { floor: 2, entries }) }]
+}
+
+fn listing(metadata: Vec<WireMetadata>) -> HubMessage {
     HubMessage::Listing {
         round: 4,
         from: 1,
@@ -167,7 +175,7 @@ fn listing() -> HubMessage {
         origins: vec![member("n1"), member("n2")],
         dots: vec![dot(8)],
         entries: vec![WireEntry { dot: dot(9), spec: Arc::new(spec("c5", &[])) }],
-        assigns: vec![assign(2)],
+        assigns: WireAttached { pins: vec![assign(2)], metadata },
     }
 }
 
@@ -209,7 +217,9 @@ fn bodies() -> Vec<HubMessage> {
         HubMessage::Same { round: 4, context: context() },
         HubMessage::Digests { round: 4, context: context(), buckets: vec![0, 250, 251, 65_536, u64::MAX] },
         HubMessage::PullRange { round: 4, from: 0, to: 1 << 60, context: context() },
-        listing(),
+        listing(Vec::new()),
+        listing(metadata()),
+        HubMessage::Batch { epoch: 2, number: 78, batch: Arc::new(Batch { metadata: metadata(), ..failing() }) },
         call,
         reply(Ok(Bytes::from_static(b"3"))),
         reply(Err(CallError::NotFound(child("c1")))),
@@ -317,6 +327,8 @@ fn step_name(step: &HandoverStep) -> &'static str {
 fn body_name(body: &HubMessage) -> String {
     match body {
         HubMessage::Hello(_) => "hello".into(),
+        HubMessage::Batch { batch, .. } if !batch.metadata.is_empty() => "batch.metadata".into(),
+        HubMessage::Listing { assigns, .. } if !assigns.metadata.is_empty() => "listing.metadata".into(),
         HubMessage::Batch { batch, .. } if !batch.acks.is_empty() => "batch.acks".into(),
         HubMessage::Batch { batch, .. } if !batch.failing.is_empty() => "batch.failing".into(),
         HubMessage::Batch { batch, .. } if !batch.unreadable.is_empty() => "batch.unreadable".into(),

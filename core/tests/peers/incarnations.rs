@@ -88,7 +88,7 @@ fn starts_below_a_closed_boot_are_renamed() {
     else {
         panic!("the hub pulls the range that differs: {asked:?}");
     };
-    let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![]);
+    let (origins, dots, entries, assigns) = (vec![], vec![], vec![], vec![].into());
     receive(&mut hub, HubMessage::Listing { round, from, to, context, origins, dots, entries, assigns });
     assert_eq!(hub.registry().len(), 1, "the local start survives n2's context");
     let told = sent_after(&mut hub, HubInput::Tick);

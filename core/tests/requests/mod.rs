@@ -5,6 +5,7 @@ mod calls;
 mod get_or_start;
 mod limits;
 mod lost;
+mod metadata;
 mod races;
 mod restarted_names;
 mod stops;

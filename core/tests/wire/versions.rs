@@ -30,6 +30,7 @@ fn check_released(version: u16, fixture: &str) {
     let is_converted = |name: &str| {
         version <= 3 && matches!(name, "hub.handover.offer_with_id" | "hub.traced_call" | "ping")
             || version <= 4 && matches!(name, "hub.batch.failing" | "hub.batch.acks")
+            || version <= 6 && name.ends_with(".metadata")
             || version == 2 && name == "hub.batch.unreadable"
     };
     for (name, message) in one_of_each().into_iter().filter(|(name, _)| !is_converted(name)) {
@@ -68,6 +69,7 @@ fn older_versions_omit_new_fields_of_batches() {
         (2, "failing", "grants"),
         (3, "failing", "unreadable"),
         (4, "failing", "unreadable"),
+        (6, "metadata", "failing"),
         (2, "acks", "grants"),
         (4, "acks", "unreadable"),
     ];
@@ -88,13 +90,14 @@ fn older_versions_omit_new_fields_of_batches() {
 }
 
 #[test]
-fn older_versions_omit_state_ids_traces_and_pings() {
+fn older_versions_omit_state_ids_traces_pings_and_listed_metadata() {
     let named = |name: &str| one_of_each().into_iter().find(|(its, _)| its == name).unwrap().1;
     for version in [2, 3] {
         for (new, old) in [
             ("hub.handover.offer_with_id", "hub.handover.offer"),
             ("hub.traced_call", "hub.call"),
             ("ping", "keepalive"),
+            ("hub.listing.metadata", "hub.listing"),
         ] {
             let mut bytes = Vec::new();
             encode_in(version, &named(new), &mut bytes).unwrap();

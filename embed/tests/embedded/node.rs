@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
+use process_hub_core::metadata::MetadataChange;
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, NotReady};
@@ -193,4 +194,13 @@ fn bad_files_and_settings_are_named() {
         text.contains(".phsaved cannot be restored, it is damaged at byte") && text.contains("put a copy"),
         "{text}"
     );
+}
+
+#[test]
+fn metadata_changes_while_the_child_runs() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    let change = game.0.change_metadata(id("a"), MetadataChange::new().set("tag", "blue"), MINUTE);
+    assert_eq!(game.pump(), [(change, Reply::MetadataChanged(Ok(())))]);
+    let spec = game.0.hub().unwrap().registry().lookup(&id("a")).unwrap().spec.unwrap();
+    assert_eq!((spec.metadata.tag(), game.0.serving().count()), (Some("blue"), 2));
 }

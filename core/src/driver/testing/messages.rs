@@ -10,11 +10,12 @@ use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
 use crate::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message,
-    Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse, WireAck, WireAssign, WireContext, WireDot,
-    WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss, WireMemory, WireRow, WireSeen, WireStop,
-    WireTerms,
+    Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse, VersionedKey, VersionedMetadata, WireAck,
+    WireAssign, WireAttached, WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireLife, WireLoss,
+    WireMemory, WireMetadata, WireRow, WireSeen, WireStop, WireTerms,
 };
 use crate::request::CallError;
+use crate::spec::MetaValue;
 use crate::wire::codec::encode;
 use bytes::Bytes;
 
@@ -275,6 +276,20 @@ impl Draw<'_> {
         WireAssign { id: self.child(), dot: self.dot(), assignment }
     }
 
+    fn metadata(&mut self) -> Vec<WireMetadata> {
+        if self.byte() < 224 {
+            return Vec::new();
+        }
+        let entries = self.some(|draw| VersionedKey {
+            key: draw.one(&["a", "b", "tag"]).into(),
+            version: draw.number(),
+            by: draw.number(),
+            value: draw.coin().then(|| MetaValue::Text("x".repeat(usize::from(draw.byte()) * 100).into())),
+        });
+        let metadata = Arc::new(VersionedMetadata { floor: self.number(), entries });
+        vec![WireMetadata { id: self.child(), dot: self.dot(), metadata }]
+    }
+
     fn listing(&mut self) -> HubMessage {
         let (from, to) = if self.coin() { (0, u64::MAX) } else { (self.number(), self.number()) };
         HubMessage::Listing {
@@ -285,7 +300,7 @@ impl Draw<'_> {
             origins: vec![self.member(), self.member()],
             dots: self.some(Self::dot),
             entries: self.some(Self::entry),
-            assigns: self.some(Self::assign),
+            assigns: WireAttached { pins: self.some(Self::assign), metadata: self.metadata() },
         }
     }
 
@@ -351,6 +366,7 @@ impl Draw<'_> {
                 (self.byte() > 223)
                     .then(|| (WireFailure { id: self.child(), dot: self.dot(), reason: "no".into() }, self.number())),
             ),
+            metadata: self.metadata(),
         }
     }
 }

@@ -5,6 +5,7 @@ use alloc::vec::Vec;
 use core::time::Duration;
 
 use crate::driver::{Reply, Request};
+use crate::metadata::MetadataChange;
 use crate::request::{OnFailure, StartOptions, StopOptions, Target};
 use crate::steering::{Change, Steer};
 
@@ -41,7 +42,7 @@ impl Draw<'_> {
     /// Draws any request except a start or a stop. Requests to leave are rare, because little can happen once the node
     /// has left.
     pub fn any_other_request<T: TryFrom<Traffic>, R: TryFrom<Reply>>(&mut self, host: &HostOf<T, R>) -> Request {
-        let (hub, id, payload, timeout) = (hub(), self.child(), self.raw(4).into(), self.span());
+        let (hub, id, payload, timeout) = (hub(), self.child(), bytes::Bytes::from(self.raw(4)), self.span());
         match self.below(12) {
             0 => Request::Call { hub, to: Target::Child(id), payload, timeout },
             1 => Request::GetOrStart { hub, spec: self.spec(Vec::new()), timeout },
@@ -51,6 +52,15 @@ impl Draw<'_> {
             },
             3 => Request::Cast { hub, to: Target::Child(id), payload },
             4 => Request::ResetClusterSize { hub, size: self.short() },
+            5 if !payload.is_empty() => {
+                let change = MetadataChange::new().set("tag", &"x".repeat(usize::from(payload[0]) * 100));
+                Request::ChangeMetadata {
+                    hub,
+                    id,
+                    change: if payload.len() > 2 { change.remove("tag") } else { change },
+                    timeout,
+                }
+            }
             5 => Request::Explain { hub, id },
             6 => Request::Plan { hub, change: self.change() },
             7..=10 => Request::Steer { hub, act: self.steer() },

@@ -85,6 +85,7 @@ fn asked(request: &Request) -> String {
         Request::Cast { to, .. } => format!("cast to {}", to.id()),
         Request::GetOrStart { spec, timeout, .. } => format!("get or start {} within {timeout:?}", child(spec)),
         Request::ResetClusterSize { size, .. } => format!("reset the cluster size to {size}"),
+        Request::ChangeMetadata { id, change, .. } => format!("change the metadata of {id}: {change:?}"),
         Request::Explain { id, .. } => format!("explain {id}"),
         Request::Plan { change, .. } => format!("plan for {change:?}"),
         Request::Steer { act, .. } => match act {

@@ -1,0 +1,180 @@
+//! Open changes of metadata. A change waits until this node is up to date, and its answer until all members have the
+//! change. So a change that begins after that answer gets a higher version, on any member.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+use core::time::Duration;
+
+use crate::config::limits;
+use crate::coordinator::Step;
+use crate::driver::{Effect, Reply};
+use crate::id::{ChildId, RequestId};
+use crate::metadata::{MetadataChange, MetadataError};
+use crate::protocol::{Phase, VersionedMetadata};
+use crate::registry::{Dot, Key, Registry};
+use crate::requests::Number;
+use crate::site::Site;
+use crate::sync::outbox::Outbox;
+use crate::time::Time;
+use crate::wire::version::METADATA_SINCE;
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+struct Open {
+    caller: RequestId,
+    key: Key,
+    deadline: Time,
+    stage: Stage,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+enum Stage {
+    Requested(MetadataChange),
+    /// This node has changed the start `dot`, and last broadcast its metadata as operation `op`.
+    Made {
+        dot: Dot,
+        op: u64,
+    },
+}
+
+/// The open changes, at most [`limits::OPEN_REQUESTS`]. Each is either queued or sent.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct MetadataChanges {
+    open: BTreeMap<Number, Open>,
+    queued: BTreeSet<Number>,
+    /// The changes that wait for acknowledgements, by operation.
+    sent: BTreeMap<u64, Number>,
+    deadlines: BTreeSet<(Time, Number)>,
+}
+
+/// Why this node can change no metadata, however long a request waits.
+fn refusal(site: &Site<'_>) -> Option<MetadataError> {
+    if site.phase == Phase::Leaving {
+        return Some(MetadataError::Leaving);
+    }
+    (site.phase == Phase::Ready && site.quorum.is_locked()).then(|| MetadataError::Locked(site.config.id.clone()))
+}
+
+/// Fails unless all remembered nodes can keep changed metadata.
+fn check_protocols(site: &Site<'_>) -> Result<(), MetadataError> {
+    let incarnations = site.presence.incarnations();
+    let older = incarnations.names().filter(|node| {
+        let protocol = if **node == site.me.node { Some(site.max_protocol) } else { incarnations.protocol_of(node) };
+        // An earlier change vouches for the absent nodes that this node has never met.
+        protocol.map_or(!site.registry.has_changed_metadata(), |protocol| protocol < METADATA_SINCE)
+    });
+    let older = Vec::from_iter(older.cloned());
+    if older.is_empty() { Ok(()) } else { Err(MetadataError::OlderRelease(older)) }
+}
+
+impl Open {
+    /// The start to change, and its metadata with this change.
+    fn decide(&self, site: &Site<'_>) -> Result<(Dot, VersionedMetadata), MetadataError> {
+        let (start, not_found) = (site.registry.winner(&self.key), || MetadataError::NotFound(self.key.id.clone()));
+        match &self.stage {
+            Stage::Requested(change) => {
+                refusal(site).map_or_else(|| check_protocols(site), Err)?;
+                let start = start.ok_or_else(not_found)?;
+                Ok((start.dot, start.after(change, &site.me.node)?))
+            }
+            Stage::Made { dot, .. } => {
+                let metadata = site.registry.start(&self.key, *dot).and_then(|start| start.metadata());
+                Ok((*dot, VersionedMetadata::clone(metadata.ok_or_else(not_found)?)))
+            }
+        }
+    }
+}
+
+impl MetadataChanges {
+    pub(crate) fn is_empty(&self) -> bool {
+        invariant!(self.open.len() == self.queued.len() + self.sent.len(), "a change is neither queued nor sent");
+        self.open.is_empty()
+    }
+
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        self.deadlines.first().map(|(deadline, _)| *deadline)
+    }
+
+    pub(crate) fn open(
+        &mut self,
+        step: &mut Step<'_>,
+        caller: RequestId,
+        id: &ChildId,
+        change: MetadataChange,
+        timeout: Duration,
+    ) {
+        if self.open.len() >= limits::OPEN_REQUESTS {
+            let reply = Reply::MetadataChanged(Err(MetadataError::Busy(step.hub.clone())));
+            return step.fx.push(Effect::Reply { id: caller, reply });
+        }
+        let (number, deadline) = (self.open.last_key_value().map_or(0, |(last, _)| last + 1), step.now + timeout);
+        self.open.insert(number, Open { caller, key: Key::new(id), deadline, stage: Stage::Requested(change) });
+        self.queued.insert(number);
+        self.deadlines.insert((deadline, number));
+    }
+
+    /// Whether the first queued change can be sent or refused now.
+    pub(crate) fn can_proceed(&self, site: &Site<'_>) -> bool {
+        let Some(first) = self.queued.first().and_then(|number| self.open.get(number)) else { return false };
+        refusal(site).is_some() || (site.phase == Phase::Ready && !site.is_stale(&first.key))
+    }
+
+    /// Refuses or broadcasts the first queued change. Returns the metadata that the registry must merge.
+    pub(crate) fn proceed(
+        &mut self,
+        step: &mut Step<'_>,
+        site: &Site<'_>,
+        outbox: &mut Outbox,
+    ) -> Option<(Key, Dot, VersionedMetadata)> {
+        let number = self.queued.pop_first()?;
+        let decided = self.open.get(&number)?.decide(site);
+        let (dot, metadata) = decided.map_err(|error| self.answer(step, number, |_| Err(error))).ok()?;
+        let open = self.open.get_mut(&number)?;
+        outbox.count_op();
+        outbox.metadata(site.registry, &open.key.id, dot, metadata.clone().into());
+        open.stage = Stage::Made { dot, op: outbox.op() };
+        self.sent.insert(outbox.op(), number);
+        Some((open.key.clone(), dot, metadata))
+    }
+
+    /// Queues the sent changes again. A new stream omits those changes, yet its acknowledgement would cover them.
+    pub(crate) fn send_again(&mut self) {
+        self.queued.extend(core::mem::take(&mut self.sent).into_values());
+    }
+
+    /// The oldest operation that waits for acknowledgements.
+    pub(crate) fn awaited(&self) -> Option<u64> {
+        self.sent.keys().next().copied()
+    }
+
+    /// Answers the change of the [awaited](Self::awaited) operation.
+    pub(crate) fn confirm(&mut self, step: &mut Step<'_>, registry: &Registry) {
+        let Some((_, number)) = self.sent.pop_first() else { return };
+        self.answer(step, number, |open| match open.stage {
+            Stage::Made { dot, .. } if registry.start(&open.key, dot).is_some() => Ok(()),
+            _ => Err(MetadataError::NotFound(open.key.id)),
+        });
+    }
+
+    /// Fails up to `most` changes whose deadlines are not after `now`.
+    pub(crate) fn expire(&mut self, step: &mut Step<'_>, site: &Site<'_>, now: Time, most: usize) {
+        for _ in 0..most {
+            let Some(&(_, number)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= now) else { return };
+            self.answer(step, number, |open| match open.stage {
+                Stage::Requested(_) => {
+                    Err(refusal(site).unwrap_or_else(|| MetadataError::Busy(site.config.id.clone())))
+                }
+                Stage::Made { .. } => Err(MetadataError::Unconfirmed(open.key.id)),
+            });
+        }
+    }
+
+    fn answer(&mut self, step: &mut Step<'_>, number: Number, result: impl FnOnce(Open) -> Result<(), MetadataError>) {
+        let Some(open) = self.open.remove(&number) else { return };
+        self.queued.remove(&number);
+        self.deadlines.remove(&(open.deadline, number));
+        if let Stage::Made { op, .. } = open.stage {
+            self.sent.remove(&op);
+        }
+        step.fx.push(Effect::Reply { id: open.caller, reply: Reply::MetadataChanged(result(open)) });
+    }
+}
