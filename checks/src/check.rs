@@ -29,8 +29,8 @@ pub enum Check {
     Rest,
     /// A node lists a successful start until the child is stopped. Premise: no node is forgotten.
     Listed,
-    /// At rest, a child is declared if its start has succeeded, and not if its stop has succeeded. Premise: nodes lose
-    /// their memory one at a time.
+    /// At rest, a child is declared if its start has succeeded, and not if its stop has succeeded. No key of its
+    /// metadata has a value that a successful change has replaced. Premise: nodes lose their memory one at a time.
     Survives,
     /// After a stop has succeeded, no instance of the stopped start serves or begins on any node. Premise: that of
     /// [`Survives`](Self::Survives), and a quorum or a healthy network.

@@ -9,6 +9,7 @@ use crate::calls::Calls;
 use crate::check::{Check, Verdict, Violation};
 use crate::event::Event;
 use crate::instances::Instances;
+use crate::metadata::Changes;
 use crate::rest::Part;
 use crate::starts::Starts;
 use crate::states::States;
@@ -28,6 +29,7 @@ struct Child {
     instances: Instances,
     states: States,
     calls: Calls,
+    changes: Changes,
     /// The last start that a node has listed or run.
     last_seen: Option<u64>,
 }
@@ -57,7 +59,11 @@ impl Child {
             Event::Failed { operation, may_have_been_handled } => {
                 calls.failed(operation, may_have_been_handled, starts, verdict);
             }
+            Event::ListedMetadata { node, metadata } => self.changes.listed_metadata(node, metadata),
+            Event::Change { node, request, change } => self.changes.requested(node, request, change),
+            Event::Changed { node, request, outcome } => self.changes.answered(node, request, outcome),
             Event::Listed { node, start } => {
+                self.changes.listed(node, start);
                 starts.listed(node, start, verdict);
                 start.into_iter().for_each(|start| self.saw_start(start));
             }
@@ -125,6 +131,7 @@ impl Checker {
     pub fn process_ended(&mut self, node: &NodeId, has_crashed: bool) {
         for child in self.children.values_mut() {
             child.starts.process_ended(node);
+            child.changes.listed(node, None);
             child.instances.process_ended(node);
             child.states.process_ended(node, has_crashed);
         }
@@ -142,6 +149,9 @@ impl Checker {
             let listed = part.judge(id, &child.instances, &mut self.verdict);
             for node in &part.nodes {
                 child.starts.at_rest(node, listed, part.knows_all, &mut self.verdict);
+            }
+            if let Some((start, metadata)) = listed.zip(part.metadata(id)).filter(|_| part.knows_all) {
+                child.changes.at_rest(start, metadata, &mut self.verdict);
             }
             child.calls.at_rest(&child.starts, &mut self.verdict);
             self.verdict.on(id)?;

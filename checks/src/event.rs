@@ -1,8 +1,9 @@
 //! The events of a history.
 
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
+use process_hub_core::metadata::MetadataChange;
 use process_hub_core::request::{ChildFailure, StartError, StartOutcome, StopError, StopOutcome};
-use process_hub_core::spec::Role;
+use process_hub_core::spec::{Metadata, Role};
 
 /// Something that a caller, a reader of lookups or a child has seen. Each event concerns one child.
 ///
@@ -28,6 +29,12 @@ pub enum Event<'a> {
     Failed { operation: u64, may_have_been_handled: bool },
     /// A lookup on `node` shows this start as declared, or none.
     Listed { node: &'a NodeId, start: Option<u64> },
+    /// The start that `node` has just listed has this metadata.
+    ListedMetadata { node: &'a NodeId, metadata: &'a Metadata },
+    /// A caller requests a change of metadata. The test sets no value twice, and stays within the limits.
+    Change { node: &'a NodeId, request: u64, change: &'a MetadataChange },
+    /// The caller of a change of metadata has its answer.
+    Changed { node: &'a NodeId, request: u64, outcome: Outcome },
     /// An instance begins to start.
     Began { instance: &'a Pid, start: u64 },
     /// An instance gets a token with which it is to be active.

@@ -28,6 +28,7 @@ mod check;
 mod checker;
 mod event;
 mod instances;
+mod metadata;
 mod rest;
 mod starts;
 mod states;

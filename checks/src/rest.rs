@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use process_hub_core::id::{ChildId, NodeId};
 use process_hub_core::registry::Placement;
-use process_hub_core::spec::Role;
+use process_hub_core::spec::{Metadata, Role};
 
 use crate::check::{Check, Verdict};
 use crate::instances::Instances;
@@ -22,6 +22,7 @@ pub struct Part {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Child {
     lookups: BTreeMap<NodeId, Lookup>,
+    metadata: BTreeMap<NodeId, Metadata>,
     copies: Option<RangeInclusive<usize>>,
 }
 
@@ -64,6 +65,16 @@ impl Part {
         self.children.entry(child.clone()).or_default().lookups.insert(node.clone(), lookup);
     }
 
+    /// Adds the metadata of `child` on `node`. A test that calls this does so for all nodes of the part.
+    pub fn lists_metadata(&mut self, node: &NodeId, child: &ChildId, metadata: &Metadata) {
+        self.children.entry(child.clone()).or_default().metadata.insert(node.clone(), metadata.clone());
+    }
+
+    /// The metadata of a child on the first node.
+    pub(crate) fn metadata(&self, child: &ChildId) -> Option<&Metadata> {
+        self.children.get(child)?.metadata.get(self.nodes.first()?)
+    }
+
     /// Sets how many instances `child` must have if it is declared. The default is one.
     pub fn expects(&mut self, child: &ChildId, copies: RangeInclusive<usize>) {
         self.children.entry(child.clone()).or_default().copies = Some(copies);
@@ -78,6 +89,9 @@ impl Part {
         for node in &self.nodes {
             let text = || format!("{first} lists {}, but {node} lists {}", lookup.describe(), on(node).describe());
             verdict.check(Check::Agree, on(node) == lookup, text);
+            if let Some((one, other)) = self.metadata(id).zip(child.and_then(|child| child.metadata.get(node))) {
+                verdict.check(Check::Agree, one == other, || format!("{first} has {one:?}, but {node} has {other:?}"));
+            }
         }
 
         for (pid, instance) in instances.running.iter().filter(|(pid, _)| self.nodes.contains(&pid.node)) {

@@ -6,8 +6,9 @@ use std::collections::BTreeSet;
 
 use process_hub_checks::{Check, Checker, Event, Outcome, Part};
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
+use process_hub_core::metadata::MetadataChange;
 use process_hub_core::registry::Placement;
-use process_hub_core::spec::Role;
+use process_hub_core::spec::{Metadata, Role};
 
 /// Start 1 has succeeded, and runs as instance 1 on the node `a`. The nodes `a` and `b` list it.
 const STARTED: &str = "start 1; began a1 1; serves a1 1; listed a 1; listed b 1; started a 1 ok";
@@ -46,6 +47,9 @@ const CASES: &[(Check, &str, &str, &str)] = &[
         "stopped c 5 unknown; listed b 2; listed b -; listed a 2",
         "stopped c 5 refused; listed b -",
     ),
+    (Check::Agree, "", "tags red red", "tags red blue"),
+    (Check::Survives, "tagged a red; change a 5 blue; changed a 5 ok", "tags blue blue", "tags red red"),
+    (Check::Survives, "change a 5 blue", "changed a 5 unknown; tags - -", "changed a 5 ok; tags - -"),
     (Check::Survives, "", "rest 1 a1", "rest -"),
     (Check::Survives, "stop a 5; stopped a 5 ok", "rest -", "rest 1"),
     (Check::Stopped, "stop b 5", "ended a1; stopped b 5 ok", "stopped b 5 ok"),
@@ -77,6 +81,10 @@ fn node(word: &str) -> NodeId {
 
 fn pid(word: &str) -> Pid {
     format!("{}/1/{}", &word[..1], &word[1..]).parse().unwrap()
+}
+
+fn tag(word: &str) -> Metadata {
+    if word == "-" { Metadata::new() } else { Metadata::new().with("tag", word) }
 }
 
 fn token(counter: u64) -> Token {
@@ -123,6 +131,19 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
             "adopted" => Event::Adopted { instance: &pid(line[1]), state: &state(2) },
             "merged" => Event::Merged { instance: &pid(line[1]), from: &pid(line[2]), state: &state(3) },
             "ended" => Event::Ended { instance: &pid(line[1]), by_itself: false },
+            "tagged" => Event::ListedMetadata { node: &node(line[1]), metadata: &tag(line[2]) },
+            "change" => Event::Change {
+                node: &node(line[1]),
+                request: number(2),
+                change: &MetadataChange::new().set("tag", line[3]),
+            },
+            "changed" => Event::Changed { node: &node(line[1]), request: number(2), outcome: outcome() },
+            "tags" => {
+                let mut part = part(&child, &["1", "a1"]);
+                part.lists_metadata(&node("a"), &child, &tag(line[1]));
+                part.lists_metadata(&node("b"), &child, &tag(line[2]));
+                return checker.judge(&part).is_ok();
+            }
             "rest" => {
                 let part = part(&child, &line[1..]);
                 return checker.judge(&part).map(|()| checker.rest(&part)).is_ok();

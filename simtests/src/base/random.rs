@@ -113,6 +113,8 @@ pub(crate) enum Stream {
     /// Whether network cuts and process stalls last about as long as the cluster's timeouts, and whether some faults
     /// are followed by a second fault.
     Outages = unkeyed(Purpose::Sequels),
+    /// The changes of metadata.
+    Metadata = keyed(Purpose::Getters, 7),
     /// Which get-or-start requests are cancelled by their callers.
     Cancels = keyed(Purpose::Getters, 0),
 }

@@ -30,6 +30,7 @@ enum Open {
     Start(Vec<(ChildId, u64)>),
     Stop(Vec<ChildId>),
     Call(ChildId, u64),
+    Change(ChildId),
     GetOrStart(ChildSpec),
 }
 
@@ -57,6 +58,9 @@ impl History {
             Seen::Row { host, id, lookup, .. } => {
                 let start = lookup.and_then(|row| row.spec.as_deref()).map(version);
                 self.record(host, id, Event::Listed { node: node(host), start });
+                if let Some(spec) = lookup.and_then(|row| row.spec.as_deref()) {
+                    self.record(host, id, Event::ListedMetadata { node: node(host), metadata: &spec.metadata });
+                }
             }
             Seen::Died { host } => {
                 self.open.retain(|(at, _), _| *at != host);
@@ -92,6 +96,10 @@ impl History {
                 self.record(host, to.id(), Event::Send { node, operation });
                 Open::Call(to.id().clone(), operation)
             }
+            Request::ChangeMetadata { id: child, change, .. } => {
+                self.record(host, child, Event::Change { node, request: id.0, change });
+                Open::Change(child.clone())
+            }
             Request::GetOrStart { spec, .. } => Open::GetOrStart(spec.clone()),
             _ => return,
         };
@@ -110,6 +118,11 @@ impl History {
             (Some(Open::GetOrStart(spec)), Reply::GetOrStart(Ok(GetOrStartOutcome::Started))) => {
                 let Some((&start, _)) = truth.ledger.starts.range(attempts(&spec)).next_back() else { return };
                 self.record(host, &spec.id, Event::Started { node, start, outcome: Outcome::Succeeded });
+            }
+            // The premise that a change survives: no node is rolled back to a release that cannot keep the change.
+            (Some(Open::Change(child)), Reply::MetadataChanged(reply)) if !truth.older_release => {
+                let outcome = if reply.is_ok() { Outcome::Succeeded } else { Outcome::Unknown };
+                self.record(host, &child, Event::Changed { node, request: id.0, outcome });
             }
             (Some(Open::Stop(children)), Reply::Stop(reply)) => {
                 for child in children {

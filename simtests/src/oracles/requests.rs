@@ -47,7 +47,9 @@ fn deadline(request: &Request) -> Duration {
         Request::Leave { deadline } | Request::LeaveHub { deadline, .. } | Request::TryLeave { deadline, .. } => {
             *deadline
         }
-        Request::Steer { act: Steer::Migrate { timeout, .. }, .. } => *timeout,
+        Request::Steer { act: Steer::Migrate { timeout, .. }, .. } | Request::ChangeMetadata { timeout, .. } => {
+            *timeout
+        }
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
         // A cast waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),

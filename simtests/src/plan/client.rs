@@ -3,6 +3,7 @@
 use process_hub_core::config::Distribution;
 
 use super::getters::Getters;
+use super::metadata::Editors;
 use super::{ClientPlan, Plan};
 use crate::base::HostId;
 use crate::base::random::{Purpose, Random, Stream};
@@ -44,6 +45,7 @@ pub(crate) struct Client {
     /// The host and the child of the last call.
     called: Option<(HostId, usize)>,
     getters: Getters,
+    editors: Editors,
 }
 
 impl Client {
@@ -55,6 +57,7 @@ impl Client {
         let guided = plan.world.hub.distribution == Distribution::Guided;
         let mapped = if guided { plan.world.hub.redundancy.copies(nodes) } else { 0 };
         let getters = Getters::new(plan);
+        let editors = Editors::new(plan);
         let (plan, children, aims) = (plan.client.clone(), plan.children, plan.aim > 0);
         Self {
             aims,
@@ -72,16 +75,18 @@ impl Client {
             flurry: (Vec::new(), 0),
             called: None,
             getters,
+            editors,
         }
     }
 
     /// When the next request comes.
     pub(crate) fn next_time(&self) -> u64 {
-        self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next)
+        self.sooner.map_or(self.next, |(at, _)| at.min(self.next)).min(self.getters.next).min(self.editors.next)
     }
 
     /// Delays all further requests by `span` microseconds.
     pub(crate) fn postpone(&mut self, span: u64) {
+        self.editors.next = self.editors.next.saturating_add(span);
         for at in [&mut self.next, &mut self.getters.next].into_iter().chain(self.sooner.as_mut().map(|(at, _)| at)) {
             *at = at.saturating_add(span);
         }
@@ -103,6 +108,9 @@ impl Client {
 
     /// The next request, or a burst of them.
     pub(crate) fn run_one(&mut self, world: &mut World) -> Vec<Act> {
+        if self.editors.next == self.next_time() {
+            return self.editors.run_one(world).into_iter().collect();
+        }
         if self.getters.next == self.next_time() {
             return self.getters.run_one(&world.up()).into_iter().collect();
         }

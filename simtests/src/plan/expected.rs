@@ -17,6 +17,7 @@ pub(crate) const EXPECTED: [&str; 96] = [
     "star",
     "flap",
     "swizzle",
+    "request_metadata",
     "slow_link",
     "disconnect",
     "leave",

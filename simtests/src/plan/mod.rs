@@ -12,6 +12,7 @@ mod family;
 pub(crate) mod faults;
 pub(crate) mod focus;
 mod getters;
+mod metadata;
 mod options;
 mod planned;
 pub(crate) mod profile;

@@ -270,6 +270,15 @@ pub enum Act {
         child: usize,
         operation: u64,
     },
+    /// A caller sets a key of a child's metadata to a value that is never reused, or removes the key.
+    Metadata {
+        #[serde(with = "host_name")]
+        host: HostId,
+        child: usize,
+        key: String,
+        value: Option<u64>,
+        timeout: u64,
+    },
     /// An operator moves a child to a node.
     Migrate {
         #[serde(with = "host_name")]
@@ -477,6 +486,7 @@ impl Act {
             Request::GetOrStart { .. } => "request_get_or_start",
             Request::Stop { .. } => "request_stop",
             Request::Call { .. } => "request_call",
+            Request::ChangeMetadata { .. } => "request_metadata",
             Request::Steer { .. } => "request_steer",
             Request::Leave { .. } | Request::LeaveHub { .. } | Request::TryLeave { .. } => "leave",
             _ => "request_other",
@@ -524,6 +534,9 @@ impl Act {
             }
             Act::Cast { host, child, operation } => {
                 (host, Request::Cast { hub, to: Target::Child(child_id(child)), payload: payload(operation) })
+            }
+            Act::Metadata { host, child, ref key, value, timeout } => {
+                (host, world.change_of(child, key, value, timeout))
             }
             Act::Migrate { host, child, to, timeout } => {
                 let (id, to, timeout) = (child_id(child), node_name(to), span(timeout));

@@ -160,9 +160,10 @@ impl World {
         }
         let booted: Vec<HostId> = (0..self.hosts.len()).filter(|host| self.hosts[*host].lives > 0).collect();
         let Some(first) = booted.first().and_then(|host| self.hub(*host)) else { return };
+        let with_metadata = self.share_metadata(&booted);
         let agrees = |hub: &Hub| {
             hub.view_hash() == first.view_hash()
-                && hub.registry().declared_digest() == first.registry().declared_digest()
+                && hub.registry().digest(with_metadata) == first.registry().digest(with_metadata)
         };
         let is_in = |host: &HostId| self.takes_requests(*host) && self.hub(*host).is_some_and(agrees);
         if booted.len() > 1 && booted.iter().all(is_in) && first.view().len() == booted.len() {
@@ -203,6 +204,7 @@ impl World {
             | Act::GetOrStart { host, .. }
             | Act::Stop { host, .. }
             | Act::Cast { host, .. }
+            | Act::Metadata { host, .. }
             | Act::Migrate { host, .. }
             | Act::Labels { host, .. }
             | Act::Operate { host, what: Operation::Pause | Operation::Resume } => {

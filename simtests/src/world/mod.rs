@@ -21,6 +21,7 @@ pub(crate) mod host;
 mod insider;
 mod links;
 mod look_ups;
+mod metadata;
 mod misdelivery;
 pub(crate) mod moment;
 mod multipart;

@@ -136,6 +136,9 @@ impl World {
         for (node, hub) in hubs() {
             for (id, row) in hub.registry().iter() {
                 part.lists(&node, id, row.spec.as_deref().map(version), &row.placements);
+                if let Some(spec) = row.spec.filter(|_| self.share_metadata(hosts)) {
+                    part.lists_metadata(&node, id, &spec.metadata);
+                }
             }
         }
         let Some((_, hub)) = hubs().next() else { return part };

@@ -23,7 +23,9 @@ pub(super) fn of_input(input: &Input) -> usize {
         Input::Message { message: Packet(Message::Hub { body, .. } | Message::Relayed { body, .. }), .. } => match body
         {
             HubMessage::Batch { batch, .. } | HubMessage::Rumor { batch, .. } => batch.changes(),
-            HubMessage::Listing { dots, entries, assigns, .. } => dots.len() + entries.len() + assigns.len(),
+            HubMessage::Listing { dots, entries, assigns, .. } => {
+                dots.len() + entries.len() + assigns.pins.len() + assigns.metadata.len()
+            }
             HubMessage::Digests { buckets, .. } => buckets.len(),
             HubMessage::CallInquiry(inquiry) => inquiry.numbers.len(),
             HubMessage::CallReport(report) => report.missed.len() + report.answered.len() + report.unknown.len(),

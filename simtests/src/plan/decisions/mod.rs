@@ -128,6 +128,7 @@ impl Act {
             | Act::Stop { host, .. }
             | Act::Call { host, .. }
             | Act::Cast { host, .. }
+            | Act::Metadata { host, .. }
             | Act::Drain { host, .. }
             | Act::Weight { host, .. }
             | Act::Labels { host, .. }

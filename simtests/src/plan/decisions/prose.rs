@@ -78,6 +78,9 @@ impl fmt::Display for Act {
             Act::Weight { host, weight } => write!(f, "{} weighs {weight}", Node(*host)),
             Act::Labels { host, labels } => write!(f, "{} has {labels} labels", Node(*host)),
             Act::Operate { host, what } => write!(f, "{} at {}", what.word(), Node(*host)),
+            Act::Metadata { host, child, key, value, .. } => {
+                write!(f, "change_metadata(c{child}, {key}, {value:?}) at {}", Node(*host))
+            }
             Act::Explain { host, child } => write!(f, "explain(c{child}) at {}", Node(*host)),
             Act::Plan { host, leaves } => write!(f, "plan({} leaves) at {}", Node(*leaves), Node(*host)),
         }

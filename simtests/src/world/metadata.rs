@@ -1,0 +1,27 @@
+//! Changes of metadata.
+
+use std::time::Duration;
+
+use process_hub_core::driver::Request;
+use process_hub_core::metadata::MetadataChange;
+
+use super::World;
+use crate::base::HostId;
+use crate::base::names::child_id;
+
+impl World {
+    /// The request to set a child's key to a number, or to remove the key.
+    pub(super) fn change_of(&self, child: usize, key: &str, value: Option<u64>, timeout: u64) -> Request {
+        let change = match value {
+            Some(value) => MetadataChange::new().set(key, &value.to_string()),
+            None => MetadataChange::new().remove(key),
+        };
+        let (hub, timeout) = (self.hub_id().clone(), Duration::from_micros(timeout));
+        Request::ChangeMetadata { hub, id: child_id(child), change, timeout }
+    }
+
+    /// Whether all these hosts speak a protocol that has changes of metadata.
+    pub(super) fn share_metadata(&self, hosts: &[HostId]) -> bool {
+        hosts.iter().all(|host| self.hosts[*host].protocols.last() >= Some(&7))
+    }
+}
