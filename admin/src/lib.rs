@@ -41,6 +41,7 @@ mod leave_hub;
 mod leaving;
 mod listing;
 mod messages;
+mod metadata;
 mod page;
 mod peers;
 mod places;

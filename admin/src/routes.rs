@@ -74,6 +74,7 @@ fn routes(admin: &Admin) -> Router<NodeHandle> {
         )
         .route("/v1/hubs/{hub}/children/{id}/explain", get(steer::explain))
         .route("/v1/hubs/{hub}/children/{id}/migrate", post(steer::migrate))
+        .route("/v1/hubs/{hub}/children/{id}/metadata", post(crate::metadata::change))
         .merge(steering().route_layer(middleware::from_fn_with_state(admin.node.clone(), steer::check_boot)))
         .merge(page::routes())
         .merge(crate::durable::routes())
@@ -142,7 +143,7 @@ async fn no_such_route(uri: Uri) -> ApiError {
                 /uncordon, /drain, /undrain, /leave, /pause, /resume, /weight, /labels, /forget, /cluster-size, /durable, /adopt-store, \
                 /maintenance, /snapshot, /archive, /archive/{kind}, /retire/{kind}, /senders/{kind}, /inbox, /inbox-schema, /keep-keys/{kind}, /search/{kind}, /reindex/{kind}, \
                 /call-each/{kind}, /delete-each/{kind}, /erase/{kind}, /activities under \
-                /v1/hubs/{hub}; /call, /events, /explain, /migrate under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
+                /v1/hubs/{hub}; /call, /events, /explain, /migrate, /metadata under /v1/hubs/{hub}/children/{id}; /call, /query, /events, /explain, /rows, /messages, /requests/{request}, /alarms/{alarm}/fire under \
                 /v1/hubs/{hub}/durable/{kind}/{id}";
     let hint = format!("{hint}; {SLASH_IN_ID}");
     ApiError::not_found("unknown_route", format!("there is nothing at {}", uri.path()), hint)

@@ -74,6 +74,7 @@ fn run(command: Command) -> failure::Outcome {
         Command::Top(args) => client::top(&args),
         Command::Ls(args) => client::ls(&args),
         Command::Get(args) => client::get(&args),
+        Command::SetMetadata(args) => client::set_metadata(&args),
         Command::Start(args) => client::start(&args),
         Command::Stop(args) => client::stop(&args),
         Command::Call(args) => client::call(&args),

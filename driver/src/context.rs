@@ -54,7 +54,7 @@ impl<C: Child> Context<C> {
         &self.spec
     }
 
-    /// The metadata of the child's spec.
+    /// The metadata when this instance started. [`ChildEntry::metadata`](crate::ChildEntry::metadata) is current.
     #[must_use]
     pub fn metadata(&self) -> &Metadata {
         &self.spec.metadata

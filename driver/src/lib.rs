@@ -124,8 +124,8 @@ pub use group::{Gathered, Group, GroupError};
 #[cfg(feature = "json")]
 pub use handle::JsonCodec;
 pub use handle::{
-    ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, NodeHandle, Operator, Pending, RawChildRef,
-    StartChildren, StopChildren, WatchMembers,
+    ChildEntry, ChildQuery, ChildRef, HookHandlers, HubBuilder, MetadataError, NodeHandle, Operator, Pending,
+    RawChildRef, StartChildren, StopChildren, WatchMembers,
 };
 pub use hooks::{HandlerInfo, HookError, HookHandler};
 pub use instance::background::{InstanceEnded, SelfSender};
@@ -165,10 +165,12 @@ pub use process_hub_core::{Lock, Margin, NotReady};
 pub use process_hub_core::StopReason;
 pub use process_hub_core::config::{Distribution, HubConfig, Migration, Partition, Redundancy, Synchronization};
 pub use process_hub_core::id::{ChildId, HubId, IdError, NodeId, Pid, Token, TokenError};
+pub use process_hub_core::metadata::MetadataChange;
 pub use process_hub_core::request::{ChildFailure, Failure, Target};
 pub use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
 
 // The payloads of the `Refused` variants of this crate's errors, renamed so that they do not clash with those errors.
+pub use process_hub_core::metadata::MetadataError as MetadataRefusal;
 pub use process_hub_core::request::{
     CallError as CallRefusal, LeaveHubError as LeaveHubRefusal, ResetError as ResetRefusal, StartError as StartRefusal,
     StopError as StopRefusal,

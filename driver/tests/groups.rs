@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::time::Duration;
 
 use driver::prelude::*;
-use driver::{Gathered, Group, GroupError, Metadata, NodeHandle};
+use driver::{Gathered, Group, GroupError, Metadata, MetadataChange, NodeHandle};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
@@ -173,4 +173,55 @@ async fn an_empty_group_is_complete_only_while_its_node_is_ready() {
     nodes[0].0.shutdown().await;
     let read = group.ask(Read(None)).await;
     assert!(read.stale && !read.is_complete());
+}
+
+/// Joins the group `hall` when called, and replies with its tag and its cause at the start.
+struct Joiner;
+
+impl Child for Joiner {
+    const KIND: &'static str = "joiner";
+    type Args = ();
+    type Message = ();
+    type Reply = (Option<String>, String);
+
+    async fn start((): (), _: &mut Context<Self>) -> Result<Self, ChildError> {
+        Ok(Joiner)
+    }
+
+    async fn handle(&mut self, (): (), ctx: &mut Context<Self>) -> Self::Reply {
+        ctx.hub().child(ctx.id()).change_metadata(MetadataChange::new().set("tag", "hall")).await.unwrap();
+        (ctx.metadata().tag().map(str::to_owned), format!("{:?}", ctx.start_cause()))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_changes_its_own_metadata_and_still_moves_as_the_same_child() {
+    let (network, mut nodes) = (Network::slow(Duration::from_millis(1)), Vec::new());
+    for name in ["n1", "n2"] {
+        let node = node(&network, name, &["n1"]).await;
+        nodes.push((node.hub(config()).child::<Joiner>().start().await.unwrap(), node));
+    }
+    until("all are ready", || nodes.iter().all(|(hub, _)| hub.readiness().is_ok() && hub.members().len() == 2)).await;
+    let (hub, mut replies) = (&nodes[0].0, Vec::new());
+    for (name, changes) in [("plain", 0), ("changed", 2)] {
+        let child = hub.get_or_start::<Joiner>(name, ()).await.unwrap();
+        for _ in 0..changes {
+            child.call(()).await.unwrap();
+        }
+        let other = nodes.iter().map(|(hub, _)| &hub.member().node).find(|it| **it != child.pid().unwrap().node);
+        hub.operator().migrate(child.id(), other.unwrap(), 10 * SECOND).await.unwrap();
+        replies.push(child.call(()).await.unwrap());
+    }
+    assert_eq!((&replies[0].0, &replies[1]), (&None, &(Some("hall".to_owned()), replies[0].1.clone())));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_child_leaves_and_joins_a_group_and_keeps_its_state() {
+    let (nodes, group, _) = hall(3).await;
+    assert!(group.ask(Add(1)).await.is_complete());
+    nodes[1].1.child(&id("s0")).change_metadata(MetadataChange::new().remove("tag")).await.unwrap();
+    assert_eq!(nodes[2].1.child(&id("s0")).metadata(), Some(Metadata::new()));
+    assert!(group.ask(Add(1)).await.is_complete());
+    nodes[2].1.child(&id("s0")).change_metadata(MetadataChange::new().set("tag", "hall")).await.unwrap();
+    assert_eq!(Vec::from_iter(group.ask(Read(None)).await.replies().map(|(_, value)| *value)), [1, 2, 2]);
 }

@@ -236,6 +236,20 @@ pub(crate) enum PlanChange {
 }
 
 #[derive(Debug, Args)]
+pub(crate) struct MetadataArgs {
+    /// The child
+    pub(crate) id: String,
+    /// The keys to set, each with its text
+    #[arg(value_name = "KEY=VALUE", required_unless_present = "remove")]
+    pub(crate) pairs: Vec<String>,
+    /// A key to remove; can be given several times
+    #[arg(long, value_name = "KEY")]
+    pub(crate) remove: Vec<String>,
+    #[command(flatten)]
+    pub(crate) at: HubArgs,
+}
+
+#[derive(Debug, Args)]
 pub(crate) struct MigrateArgs {
     /// The child
     pub(crate) id: String,

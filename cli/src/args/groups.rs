@@ -7,7 +7,10 @@ pub(super) type Groups = &'static [(&'static str, &'static [&'static str])];
 
 pub(super) const COMMANDS: Groups = &[
     ("Run nodes", &["node", "run", "demo"]),
-    ("Work with children", &["start", "stop", "call", "subscribe", "ls", "get", "export", "import", "durable"]),
+    (
+        "Work with children",
+        &["start", "stop", "call", "subscribe", "ls", "get", "set-metadata", "export", "import", "durable"],
+    ),
     ("Inspect a cluster", &["doctor", "top", "ready", "members", "hubs", "explain", "events", "watch"]),
     (
         "Steer placement",

@@ -24,8 +24,8 @@ use crate::failure::{Failure, Outcome};
 use crate::output;
 pub(crate) use client::{
     CallArgs, ClientArgs, DoctorArgs, DrainArgs, EventsArgs, ExplainArgs, ForgetArgs, GetArgs, HubArgs, ImportArgs,
-    LabelsArgs, LeaveHubArgs, LsArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs, ResetArgs,
-    SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, WatchArgs, WeightArgs,
+    LabelsArgs, LeaveHubArgs, LsArgs, MetadataArgs, MigrateArgs, OneNodeArgs, PlanArgs, PlanChange, ReadyArgs,
+    ResetArgs, SettingsArgs, StartArgs, StopArgs, SubscribeArgs, TopArgs, WatchArgs, WeightArgs,
 };
 pub(crate) use durable::{
     DurableCommand, DurableId, DurableLimit, DurableList, DurableRequest, DurableRestore, DurableSearch, MessageChoice,
@@ -128,6 +128,8 @@ pub(crate) enum Command {
     Ls(LsArgs),
     /// Show one child
     Get(GetArgs),
+    /// Set or remove keys of a child's metadata; the child keeps running
+    SetMetadata(MetadataArgs),
     /// Start one child, or all children of a file
     Start(StartArgs),
     /// Stop children

@@ -177,6 +177,7 @@ impl Driver {
         }
         self.unseen.update(hub, child, lookup.as_ref());
         let spec = lookup.as_ref().and_then(|lookup| lookup.spec.as_ref());
+        self.declared_specs.mirror(core, view, child, spec);
         let unfit = spec.and_then(|spec| super::unfit::check(hub, spec).map(|unfit| (spec.clone(), unfit)));
         let found = lookup.as_ref().is_some_and(|lookup| !lookup.placements.is_empty()) && core.is_running(child);
         let is_stateless = spec.is_some_and(|spec| hub.shared().is_stateless(spec));
@@ -258,6 +259,7 @@ impl Driver {
         self.warn_if_last(id);
         self.children.close(id);
         self.unseen.close(id);
+        self.declared_specs.close(id);
         let Some(hub) = self.hubs_mut().remove(id) else { return };
         hub.shared().view.close();
         hub.shared().end();

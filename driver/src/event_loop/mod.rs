@@ -16,6 +16,7 @@ mod link_events;
 mod links;
 #[cfg(feature = "metrics")]
 mod measure;
+mod metadata;
 mod mismatches;
 mod missing_peers;
 mod persisting;
@@ -137,6 +138,7 @@ struct Driver {
     has_seeds: bool,
     /// Limits the rate of log lines about specs that this node cannot read.
     unreadable: crate::log_backoff::Trouble,
+    declared_specs: metadata::DeclaredSpecs,
 }
 
 /// The receiver of a reply from the core.
@@ -204,6 +206,7 @@ impl Driver {
             quorum_monitor: quorum::QuorumMonitor::default(),
             has_seeds: false,
             unreadable: Default::default(),
+            declared_specs: Default::default(),
         }
     }
 

@@ -34,8 +34,8 @@ impl Hub {
 #[derive(Clone, Copy, Debug)]
 #[must_use]
 pub struct ChildEntry<'a> {
-    hub: &'a Hub,
-    id: &'a ChildId,
+    pub(crate) hub: &'a Hub,
+    pub(crate) id: &'a ChildId,
 }
 
 impl ChildEntry<'_> {

@@ -181,6 +181,14 @@ impl ReadView {
         None
     }
 
+    /// Replaces a child's spec with another spec of the same start.
+    pub(crate) fn replace_spec(&self, spec: &Arc<ChildSpec>) {
+        let hash = self.hash(&spec.id);
+        if let Some(row) = self.shard(hash).write().unwrap_or_else(PoisonError::into_inner).get_mut(hash, &spec.id) {
+            row.spec = Some(spec.clone());
+        }
+    }
+
     /// Records the ended copy `pid` as a hidden entry, so that the child's next instance can find its predecessor. The
     /// row may never have listed that copy, if it started and ended between two calls of `apply`.
     pub(crate) fn was_on(&self, id: &ChildId, pid: &Pid) {

@@ -35,6 +35,7 @@ mod pages {
         recovery = "docs/operate/recovery.md",
         replication = "docs/strategies/replication.md",
         runtimes = "docs/core/runtimes.md",
+        metadata = "docs/children/metadata.md",
         starting = "docs/children/starting.md",
         steering = "docs/operate/steering.md",
         subscriptions = "docs/children/subscriptions.md",

@@ -311,3 +311,11 @@ pub struct ErrorRow {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub may_have_been_handled: Option<bool>,
 }
+
+/// The request body of `POST /v1/hubs/{hub}/children/{id}/metadata`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct MetadataBody {
+    pub set: Map<String, Value>,
+    pub remove: Vec<String>,
+}

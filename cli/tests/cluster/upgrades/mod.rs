@@ -22,6 +22,7 @@ use crate::support::process::{Node, PROGRAM, run};
 use crate::support::{service, until, when};
 
 mod clock_drift;
+mod metadata;
 
 const COUNT: usize = 60;
 const CALLS_A_SECOND: u32 = 200;
@@ -67,7 +68,10 @@ type Step = (&'static str, Release, fn(&[&Node]));
 const USUAL: Release = Release::This("");
 
 const STEPS: &[Step] = &[
-    ("the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
+    ("the new release", USUAL, |nodes| {
+        speak(nodes, PROTOCOL);
+        metadata::changes(nodes);
+    }),
     ("back to protocol 6", Release::Protocol(6), |nodes| speak(nodes, 6)),
     ("from protocol 6 to the new release", USUAL, |nodes| speak(nodes, PROTOCOL)),
     ("back to protocol 5", Release::Protocol(5), |nodes| speak(nodes, 5)),

@@ -1,0 +1,53 @@
+//! The route that changes a child's metadata.
+
+use axum::Json;
+use axum::extract::rejection::PathRejection;
+use axum::extract::{Path, State};
+use axum::http::StatusCode;
+use driver::{MetadataChange, MetadataError, MetadataRefusal as Why, NodeHandle};
+
+use crate::body::Sent;
+use crate::encode;
+use crate::error::ApiError;
+use crate::routes::{child_id, hub, unknown_child};
+use crate::shared::api::{ChildRow, MetadataBody};
+use crate::write::{closed, known};
+
+pub(crate) async fn change(
+    State(node): State<NodeHandle>,
+    path: Result<Path<(String, String)>, PathRejection>,
+    body: Result<Sent<MetadataBody>, ApiError>,
+) -> Result<Json<ChildRow>, ApiError> {
+    let (Path((name, id)), Sent(body)) = (path?, body?);
+    let (hub, id) = (hub(&node, &name)?, child_id(&id)?);
+    if let Some(key) = body.remove.iter().find(|key| body.set.contains_key(*key)) {
+        return Err(ApiError::bad(
+            "malformed_request",
+            format!("key `{key}` is both set and removed"),
+            "name the key once",
+        ));
+    }
+    let mut change = body.remove.iter().fold(MetadataChange::new(), |change, key| change.remove(key));
+    for (key, value) in encode::metadata_in(&body.set).iter() {
+        change = change.set_value(key, value.clone());
+    }
+    known(&hub, std::slice::from_ref(&id)).await;
+    hub.child(&id).change_metadata(change).await.map_err(refusal)?;
+    let lookup = hub.child(&id).lookup().ok_or_else(|| unknown_child(&hub, &id))?;
+    Ok(Json(encode::child(&hub, &lookup, false)))
+}
+
+fn refusal(error: MetadataError) -> ApiError {
+    let MetadataError::Refused(why) = error else { return closed() };
+    let (status, code) = match &why {
+        Why::NotFound(_) => (StatusCode::NOT_FOUND, "unknown_child"),
+        Why::TooLarge { .. } => (StatusCode::BAD_REQUEST, "too_large"),
+        Why::OlderRelease(_) => (StatusCode::CONFLICT, "older_release"),
+        Why::Locked(_) => (StatusCode::SERVICE_UNAVAILABLE, "locked"),
+        Why::Leaving => (StatusCode::SERVICE_UNAVAILABLE, "leaving"),
+        Why::Busy(_) => (StatusCode::SERVICE_UNAVAILABLE, "overloaded"),
+        Why::Unconfirmed(_) => (StatusCode::GATEWAY_TIMEOUT, "timeout"),
+        _ => (StatusCode::CONFLICT, "refused"),
+    };
+    ApiError::worded(status, code, &why)
+}

@@ -1,0 +1,30 @@
+//! `process-hub set-metadata`: changes the metadata of a running child.
+
+use std::time::Duration;
+
+use super::http::segment;
+use super::{at, if_served, print_json, table};
+use crate::api::{ChildRow, MetadataBody};
+use crate::args::MetadataArgs;
+use crate::failure::{Failure, Outcome};
+use crate::output::line;
+
+/// How long the node waits for the other members.
+const WAIT: Duration = Duration::from_secs(10);
+
+pub(crate) fn set_metadata(args: &MetadataArgs) -> Outcome {
+    let mut body = MetadataBody { remove: args.remove.clone(), ..MetadataBody::default() };
+    for pair in &args.pairs {
+        let not_a_pair = || Failure::usage(format!("{pair}: not a pair")).hint("write tag=blue, or --remove tag");
+        let (key, value) = pair.split_once('=').ok_or_else(not_a_pair)?;
+        body.set.insert(key.to_owned(), value.into());
+    }
+    let path = format!("/children/{}/metadata", segment(&args.id));
+    let row: ChildRow = if_served(at(&args.at)?.post(&path, &body, WAIT))?
+        .ok_or_else(|| Failure::failed("this node's release cannot change metadata").hint("upgrade all nodes first"))?;
+    if args.at.client.json {
+        return print_json(&row);
+    }
+    line(format_args!("metadata  {}", table::metadata(&row.metadata)));
+    Ok(())
+}
