@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 96] = [
+pub(crate) const EXPECTED: [&str; 97] = [
     "crash",
     "silent_crash",
     "restart",
