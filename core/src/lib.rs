@@ -82,6 +82,7 @@ pub mod links;
 #[doc(hidden)]
 pub mod log_backoff;
 mod migration;
+mod monitors;
 mod node;
 mod ordered;
 mod overdue;
@@ -101,7 +102,7 @@ mod view;
 pub mod wire;
 
 use api::time;
-pub use api::{hook, id, metadata, request, saved, spec, steering, strategy};
+pub use api::{hook, id, metadata, monitor, request, saved, spec, steering, strategy};
 #[doc(hidden)]
 pub use calls::shortcut;
 pub use coordinator::Hub;

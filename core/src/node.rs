@@ -20,6 +20,7 @@ use crate::driver::{ChildEvent, DialFailure, Effect, Effects, Input, Lane, LinkE
 use crate::founding::{Contacts, Leads, NameConflict, Obstacles, SearchLog};
 use crate::id::{Addr, Boot, HubId, Member, NodeId, RequestId};
 use crate::metadata::MetadataError;
+use crate::monitor::MonitorError;
 use crate::overdue::{Overdue, OverdueStop, Watch};
 use crate::peers::forget;
 use crate::protocol::{Attributes, Message};
@@ -299,6 +300,7 @@ impl Node {
             Request::GetOrStart { ref hub, .. } => {
                 (hub, |hub| Reply::GetOrStart(Err(GetOrStartError::UnknownHub(hub))))
             }
+            Request::Monitor { ref hub, .. } => (hub, |hub| Reply::Ended(Err(MonitorError::UnknownHub(hub)))),
             Request::ResetClusterSize { ref hub, .. } => (hub, |hub| Reply::Reset(Err(ResetError::UnknownHub(hub)))),
             Request::Restore { ref hub, .. } => (hub, |hub| Reply::Restored(Err(RestoreError::UnknownHub(hub)))),
             Request::ChangeMetadata { ref hub, .. } => {

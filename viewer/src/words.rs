@@ -135,6 +135,7 @@ fn child(event: &ChildEvent) -> String {
         ChildEvent::Refused { .. } => "rejects a call, because its mailbox is full".to_owned(),
         ChildEvent::Unhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
         ChildEvent::TracedUnhandled { queued } => format!("leaves {} messages unhandled", queued.len()),
+        ChildEvent::Idle => "is idle".to_owned(),
         ChildEvent::Ending { .. } => "begins to end by itself".to_owned(),
         ChildEvent::State { state: Ok(state), .. } | ChildEvent::TracedState { state: Ok(state), .. } => {
             format!("hands over {} bytes of state", state.len())
@@ -159,6 +160,7 @@ fn describe_request(request: &Request) -> String {
             cut(format!("stop {}", ids.join(" ")))
         }
         Request::ChangeMetadata { id, .. } => format!("change the metadata of {id}"),
+        Request::Monitor { id, pid, .. } => format!("watch {id} ({pid})"),
         Request::GetOrStart { spec, .. } => format!("get or start {}", spec.id),
         Request::Call { to, .. } | Request::TracedCall { to, .. } => format!("call {}", to.id()),
         Request::Cast { to, .. } | Request::TracedCast { to, .. } => format!("cast to {}", to.id()),
@@ -191,6 +193,8 @@ fn describe_reply(reply: &Reply) -> String {
         Reply::Stop(Err(error)) => cut(error.to_string()),
         Reply::Steered(Err(error)) => cut(error.to_string()),
         Reply::MetadataChanged(Err(error)) => cut(error.to_string()),
+        Reply::Ended(Ok(reason)) => plain(reason),
+        Reply::Ended(Err(error)) => cut(error.to_string()),
         Reply::GetOrStart(Err(error)) => cut(error.to_string()),
         Reply::GetOrStart(Ok(outcome)) => plain(outcome),
         Reply::Steered(Ok(done)) => plain(done),

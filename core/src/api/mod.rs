@@ -3,6 +3,7 @@
 pub mod hook;
 pub mod id;
 pub mod metadata;
+pub mod monitor;
 pub mod request;
 pub mod saved;
 pub mod spec;

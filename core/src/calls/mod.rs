@@ -36,6 +36,7 @@ use crate::sabotage::Injected;
 use crate::supervision::Supervisor;
 use crate::time::Time;
 use callers::Callers;
+pub(crate) use send::local_receiver;
 
 /// The state of the hub that decides where a message goes.
 pub(crate) struct Routes<'a> {

@@ -240,6 +240,18 @@ pub(super) fn message(
     }
 }
 
+/// The sequence number of the local instance that a new message from this node would go to, or whose start the message
+/// would wait for.
+pub(crate) fn local_receiver(registry: &Registry, to: &Target) -> Option<u64> {
+    let record = registry.record(&Key::new(to.id()))?;
+    let is_active = |row: &Row| serves(row, registry) && row.role == Role::Active;
+    let receives = |mine: &&Row| match to {
+        Target::Pid(_, pid) => serves(mine, registry) && registry.pid(mine) == *pid,
+        Target::Child(_) => is_active(mine) || mine.state == RowState::Starting && record.theirs(registry).count() == 0,
+    };
+    record.mine().filter(receives).map(|mine| mine.sequence)
+}
+
 /// Whether the copy in `row` takes messages.
 pub(super) fn serves(row: &Row, registry: &Registry) -> bool {
     row.state == RowState::Running && registry.is_visible(row.host)

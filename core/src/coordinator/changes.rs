@@ -269,6 +269,9 @@ impl Hub {
         let (before, hidden) = self.registry.merge_row(&key, &mut row);
         self.requests.await_late_row(cluster!(self), from, &key, row.dot());
         self.placement.claimed(&key, from, row.stamp());
+        if row.state == RowState::Kept {
+            self.monitors.row_ended(step.now, &self.registry, &row);
+        }
         step.look_at(&key);
         let was_up = before.as_ref().is_some_and(|before| before.state == RowState::Running);
         let same = before.as_ref().is_some_and(|before| before.sequence == row.sequence);
@@ -390,6 +393,7 @@ impl Hub {
             step.hook(HookEvent::ChildUnregistered { id: key.id.clone(), pid });
         }
         self.finishing.forget(&self.registry, row);
+        self.monitors.row_ended(step.now, &self.registry, row);
         self.requests.note_stopped(cluster!(self), key, row, confirmed);
     }
 

@@ -40,6 +40,7 @@ impl Hub {
             }
             ChildEvent::Ending { reason } => self.child_is_ending(step, sequence, &reason),
             ChildEvent::Altered { spec } => self.child_altered(step, sequence, Some(spec)),
+            ChildEvent::Idle => self.child_is_idle(step, sequence),
             ChildEvent::MayMove => self.placement.end_notice(step, &self.supervisor, sequence),
             ChildEvent::State { attempt, state, queued } => {
                 self.child_state(step, sequence, attempt, state, untraced(queued))
@@ -120,6 +121,8 @@ impl Hub {
         let Some(local) = self.supervisor.get(sequence).cloned() else { return };
         let key = local.key;
         let Some(dot) = self.registry.mine(&key).map(Row::dot) else { return };
+        let exit = if local.stop.is_some() { ExitReason::Shutdown } else { ExitReason::Error(reason.clone()) };
+        self.note_end(step.now, sequence, local.stop, &exit);
         let kept = self.migrations.leaves_inherited(site!(self), &key, sequence);
         if kept {
             self.keep(step, &key, sequence);
@@ -172,6 +175,7 @@ impl Hub {
         let (key, stopped, moved) = (local.key.clone(), local.stop.is_some(), local.stop == Some(StopReason::Moved));
         let dot = self.registry.mine(&key).map(Row::dot);
         let is_over = !stood_by && ends_child(site!(self), local, reason);
+        self.note_end(step.now, sequence, local.stop.filter(|_| !is_over), reason);
         if let Some(node) = site!(self).successor(&key).filter(|_| moved && !stood_by && !is_over) {
             step.moved.push((node, key.id.clone()));
         }

@@ -5,6 +5,7 @@
 mod lend;
 
 mod changes;
+mod ends;
 mod events;
 mod explain;
 mod instances;
@@ -41,11 +42,13 @@ use crate::driver::{ChildEvent, LoadSample, Request};
 use crate::hashing::Subject;
 use crate::id::{ChildId, Member, NodeId, RequestId};
 use crate::migration::Migrations;
+use crate::monitors::{Ends, Monitors};
 use crate::peers::{Peers, Presence};
 use crate::placement::Placement;
 use crate::protocol::{Attributes, HubMessage, Phase};
 use crate::quorum::Quorum;
 use crate::registry::{Key, Registry};
+use crate::request::Target;
 use crate::requests::finishing::Finishing;
 use crate::requests::{Getters, MetadataChanges, Requests};
 use crate::sabotage::Injected;
@@ -207,6 +210,8 @@ pub struct Hub {
     getters: Getters,
     disk: Disk,
     finishing: Finishing,
+    monitors: Monitors,
+    ends: Ends,
     // Work deferred to later steps:
     outbox: Outbox,
     work: Work,
@@ -298,6 +303,8 @@ impl Hub {
             getters: Getters::default(),
             disk,
             finishing: Finishing::default(),
+            monitors: Monitors::default(),
+            ends: Ends::default(),
             options: HubOptions::default(),
             streaks: Streaks::default(),
             outbox: Outbox::of(&config),
@@ -448,6 +455,13 @@ impl Hub {
     #[must_use]
     pub fn child_of(&self, sequence: u64) -> Option<&ChildId> {
         self.supervisor.get(sequence).filter(|local| local.stop.is_none() && !local.reserved).map(|local| &local.key.id)
+    }
+
+    /// The sequence number of the local instance that a message from this node would go to now, or whose start the
+    /// message would wait for.
+    #[must_use]
+    pub fn local_receiver(&self, to: &Target) -> Option<u64> {
+        crate::calls::local_receiver(&self.registry, to)
     }
 
     /// The number of open requests and calls from this node's callers.

@@ -137,6 +137,7 @@ impl Hub {
         self.calls.expire(step, END_OF_TIME, usize::MAX);
         self.advance_getters(step);
         self.getters.abandon(step);
+        self.end_monitors(step.now, step.fx);
         self.placement.abandon_moves(step);
         self.disk.answer_due(step, END_OF_TIME);
         self.migrations.report_unproven(step, site!(self));

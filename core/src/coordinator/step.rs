@@ -208,7 +208,10 @@ impl Hub {
                 HubInput::DeferMove { sequence, limit } => {
                     self.placement.set_deferral(step, &self.supervisor, sequence, limit)
                 }
-                HubInput::Cancel(id) => self.getters.cancel(step, id),
+                HubInput::Cancel(id) => {
+                    self.getters.cancel(step, id);
+                    self.monitors.cancel(step, id);
+                }
                 HubInput::Persisted(number) => self.confirm_write(step, number),
                 HubInput::Datagram { to, payload } => topology!(self).send_datagram(step, &to, payload),
             }
@@ -243,6 +246,7 @@ impl Hub {
             Request::Call { .. } | Request::Cast { .. } | Request::TracedCall { .. } | Request::TracedCast { .. } => {
                 self.calls.request(step, routes!(self), id, request);
             }
+            Request::Monitor { id: child, pid, .. } => self.monitors.open(step, &self.registry, id, &child, pid),
             Request::ResetClusterSize { size, .. } => self.reset_cluster_size(step, id, size),
             Request::ChangeMetadata { id: child, change, timeout, .. } => {
                 self.metadata.open(step, id, &child, change, timeout)
@@ -384,6 +388,8 @@ impl Hub {
                 self.start_arrived(step, CallKey { caller: from, number }, spec, timeout);
             }
             HubMessage::Finishing { instances } => self.finishing_arrived(step, &from, &instances),
+            HubMessage::Watch { boot, sequences } => self.ends.asked(site!(self), &from.node, boot, &sequences),
+            HubMessage::Ended { boot, ends } => self.ends_arrived(step.now, &from.node, boot, ends),
             HubMessage::Datagram { payload } => {
                 step.fx.push(Effect::Datagram { hub: step.hub.clone(), from: from.node, payload });
             }

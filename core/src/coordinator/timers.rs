@@ -38,6 +38,8 @@ enum Timer {
     /// It is time to announce to all members the instances that have not exited yet, and whose exit will stop their
     /// child for good.
     Finishing,
+    /// A watched instance needs a review, or the reasons for ends wait to be sent.
+    Monitors,
     /// A child that failed, or failed to move, may be tried again.
     BackOff,
     /// A busy instance reaches the limit for deferring its move.
@@ -62,7 +64,7 @@ enum Timer {
 impl Timer {
     /// All timers, in the order in which one tick handles them. `Quorum` is first, so nothing starts before the quorum
     /// is checked.
-    const ALL: [Self; 23] = [
+    const ALL: [Self; 24] = [
         Self::Quorum,
         Self::Mark,
         Self::Barrier,
@@ -77,6 +79,7 @@ impl Timer {
         Self::Inquiry,
         Self::GetOrStart,
         Self::Finishing,
+        Self::Monitors,
         Self::BackOff,
         Self::Deferral,
         Self::Notice,
@@ -132,6 +135,7 @@ impl Hub {
             Timer::Inquiry => self.calls.inquiry_at(),
             Timer::GetOrStart => self.getters.deadline(),
             Timer::Finishing => self.finishing.deadline(),
+            Timer::Monitors => earlier(self.monitors.deadline(), self.ends.deadline()),
             Timer::BackOff => self.supervisor.deadline(),
             Timer::Deferral => self.placement.deferrals().deadline(),
             Timer::Notice => self.placement.notices().deadline(),
@@ -173,6 +177,10 @@ impl Hub {
             Timer::Inquiry => self.calls.inquire_slow(step, topology!(self)),
             Timer::GetOrStart => self.expire_getters(step),
             Timer::Finishing => self.finishing.announce(step, topology!(self), &self.supervisor),
+            Timer::Monitors => {
+                self.ends.send(step, site!(self), self.config.slice());
+                self.monitors.review(step, site!(self), &self.ends);
+            }
             Timer::BackOff => {
                 for _ in 0..self.config.pass() {
                     let Some(key) = self.supervisor.next_due(step.now) else { break };

@@ -96,7 +96,8 @@ pub enum Input {
         limit: Duration,
     },
     /// The caller has stopped waiting for an unanswered request. A [`Request::GetOrStart`] then makes no further
-    /// attempt to start the child, and is answered at once with a timeout. Other kinds of request continue.
+    /// attempt to start the child, and is answered at once with a timeout. A [`Request::Monitor`] is answered at once
+    /// too. Other kinds of request continue.
     Cancel {
         /// The request's hub.
         hub: HubId,
@@ -408,6 +409,9 @@ pub enum ChildEvent {
     },
     /// The answer to [`crate::driver::Effect::BeforeMove`]: the handlers have run, so the instance may move.
     MayMove,
+    /// The instance has had no message for its kind's idle time, and its mailbox is empty. The node removes the child
+    /// as a stop does, unless the child is busy, moves or has another active copy. Repeat this event while it is true.
+    Idle,
 }
 
 impl ChildEvent {

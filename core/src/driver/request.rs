@@ -9,8 +9,9 @@ use serde::{Deserialize, Serialize};
 
 use super::Trace;
 use crate::config::{ConfigError, HubConfig, HubOptions};
-use crate::id::{ChildId, HubId};
+use crate::id::{ChildId, HubId, Pid};
 use crate::metadata::{MetadataChange, MetadataError};
+use crate::monitor::{EndReason, MonitorError};
 use crate::peers::departure::Stayed;
 use crate::request::{
     CallError, GetOrStartError, GetOrStartOutcome, LeaveHubError, ResetError, StartError, StartOptions, StartOutcome,
@@ -191,6 +192,16 @@ pub enum Request {
         /// The total time to wait.
         timeout: Duration,
     },
+    /// Watch an instance on any node. Answered by [`Reply::Ended`] once the instance has ended or is lost from view,
+    /// even if that was before the request. There is no timeout: [`Input::Cancel`](super::Input::Cancel) ends the wait.
+    Monitor {
+        /// The hub.
+        hub: HubId,
+        /// The child.
+        id: ChildId,
+        /// The instance.
+        pid: Pid,
+    },
 }
 
 impl Request {
@@ -236,4 +247,6 @@ pub enum Reply {
     Stayed(Stayed),
     /// The answer to [`Request::ChangeMetadata`].
     MetadataChanged(Result<(), MetadataError>),
+    /// The answer to [`Request::Monitor`].
+    Ended(Result<EndReason, MonitorError>),
 }

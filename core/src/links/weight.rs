@@ -1,5 +1,6 @@
 //! Estimates the size of a message without encoding it.
 
+use crate::monitor::EndReason;
 use crate::protocol::{
     Assignment, Batch, HandoverStep, Hello, HubMessage, Message, WireContext, WireMemory, WireMetadata,
 };
@@ -45,6 +46,11 @@ pub(crate) fn body_weight(body: &HubMessage) -> usize {
         HubMessage::Handover { step: HandoverStep::OfferWithId { includes, .. }, .. } => includes.len() * 8,
         HubMessage::History { history, .. } => (history.started.len() + history.unserved.len()) * 8,
         HubMessage::Leavers { members, .. } => members.len() * ENTRY,
+        HubMessage::Watch { sequences, .. } => sequences.len() * 8,
+        HubMessage::Ended { ends, .. } => ends
+            .iter()
+            .map(|(_, reason)| GONE + if let EndReason::Failed(text) = reason { text.len() } else { 0 })
+            .sum(),
         HubMessage::Hello(hello) => hello_weight(hello),
         HubMessage::Memory(memory) | HubMessage::Reset(memory) => memory_weight(memory),
         // These messages are always small, so `OVERHEAD` covers them.

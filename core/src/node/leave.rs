@@ -138,6 +138,7 @@ impl Node {
         let in_time = self.hubs.values().all(Hub::has_left);
         if leaving.over || leaving.deadline <= self.now || in_time {
             let left = self.hubs.values().map(|hub| hub.local_len() as u64).sum();
+            self.hubs.values_mut().for_each(|hub| hub.end_monitors(self.now, effects));
             for id in mem::take(&mut leaving.callers) {
                 effects.push(Effect::Reply { id, reply: Reply::Left(left) });
             }

@@ -43,6 +43,11 @@ impl Deferrals {
         self.due.first().map(|(until, _)| *until)
     }
 
+    /// Whether this instance would defer a move.
+    pub(crate) fn is_busy(&self, sequence: u64) -> bool {
+        self.asked.get(&sequence).is_some_and(|deferral| !deferral.limit.is_zero())
+    }
+
     /// Whether a move waits for this instance.
     pub(crate) fn holds(&self, sequence: u64) -> bool {
         let until = self.asked.get(&sequence).and_then(|deferral| deferral.until());

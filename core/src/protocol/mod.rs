@@ -28,6 +28,7 @@ use smol_str::SmolStr;
 
 use crate::driver::LoadSample;
 use crate::id::{Boot, ChildId, HubId, Member, NodeId};
+use crate::monitor::EndReason;
 use crate::request::CallError;
 use crate::spec::{ChildSpec, Role};
 use crate::wire::bounded;
@@ -389,6 +390,22 @@ pub enum HubMessage {
         epoch: u32,
         /// The size to which the cluster has yet to shrink, if any.
         size: Option<u32>,
+    },
+    /// Asks for a [`HubMessage::Ended`] when these instances of the receiver have ended.
+    Watch {
+        /// The boot in their pids.
+        boot: Boot,
+        /// Their sequence numbers.
+        #[serde(with = "bounded::list")]
+        sequences: Vec<u64>,
+    },
+    /// Reports why instances of the sender have ended.
+    Ended {
+        /// The boot in their pids.
+        boot: Boot,
+        /// Their sequence numbers and reasons.
+        #[serde(with = "bounded::list")]
+        ends: Vec<(u64, EndReason)>,
     },
 }
 

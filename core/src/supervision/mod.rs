@@ -5,6 +5,7 @@ mod announce;
 mod exit;
 mod failing;
 mod handovers;
+mod idle;
 pub(crate) mod looks;
 mod streaks;
 
@@ -19,6 +20,7 @@ use crate::supervision::looks::Looks;
 use crate::time::Time;
 pub(crate) use announce::{announce_moves, announce_started, announce_superseded, emit_role, note_moving};
 pub(crate) use exit::{describe_exit, ends_child, is_over};
+pub(crate) use idle::idle_starts;
 pub(crate) use streaks::Streaks;
 
 /// An instance that this node runs, is about to run, or keeps the state of.

@@ -96,6 +96,7 @@ impl HubMessage {
             | HubMessage::History { .. }
             | HubMessage::Datagram { .. } => 4,
             HubMessage::BackOff { .. } | HubMessage::Leavers { .. } => 5,
+            HubMessage::Watch { .. } | HubMessage::Ended { .. } => crate::monitors::SINCE,
         }
     }
 

@@ -10,6 +10,7 @@ use process_hub_core::internals::{
     WireContext, WireDot, WireEntry, WireFailure, WireGone, WireGrant, WireHistory, WireLife, WireLoss, WireMemory,
     WireMetadata, WireRow, WireSeen, WireStop, WireTrace,
 };
+use process_hub_core::monitor::EndReason;
 use process_hub_core::request::CallError;
 use process_hub_core::spec::{ChildSpec, MetaValue, Metadata, Restart, Role};
 use process_hub_core::{Attributes, LoadSample, Phase, StateUse, StopReason};
@@ -274,6 +275,8 @@ fn bodies() -> Vec<HubMessage> {
         },
         HubMessage::BackOff { span: std::time::Duration::from_secs(18) },
         HubMessage::Leavers { members: vec![member("n3")], epoch: 2, size: Some(3) },
+        HubMessage::Watch { boot: Boot(3), sequences: vec![5, 6] },
+        HubMessage::Ended { boot: Boot(3), ends: vec![(5, EndReason::Moved), (6, EndReason::Failed("no".into()))] },
     ]
 }
 
@@ -356,6 +359,8 @@ fn body_name(body: &HubMessage) -> String {
         HubMessage::Retire { .. } => "retire".into(),
         HubMessage::BackOff { .. } => "back_off".into(),
         HubMessage::Leavers { .. } => "leavers".into(),
+        HubMessage::Watch { .. } => "watch".into(),
+        HubMessage::Ended { .. } => "ended".into(),
         HubMessage::Load(_) => "load".into(),
         HubMessage::Departure { .. } => "departure".into(),
         HubMessage::Datagram { .. } => "datagram".into(),

@@ -2,3 +2,4 @@
 
 mod alter;
 mod hooks;
+mod monitors;

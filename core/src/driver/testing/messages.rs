@@ -8,6 +8,7 @@ use crate::StopReason;
 use crate::config::HubConfig;
 use crate::driver::{LoadSample, Packet};
 use crate::id::{Member, Token};
+use crate::monitor::EndReason;
 use crate::protocol::{
     Act, Assignment, Attributes, Batch, CallInquiry, CallReport, HandoverStep, Hello, HubMessage, Known, Mark, Message,
     Pause, Phase, Prompt, RowState, Snapshot, Stamp, Standing, StateUse, VersionedKey, VersionedMetadata, WireAck,
@@ -163,7 +164,7 @@ impl Draw<'_> {
                 2 => HubMessage::Datagram { payload: self.raw(4).into() },
                 _ => HubMessage::LeaseRelease { round: self.number() },
             },
-            20 => match self.below(6) {
+            20 => match self.below(8) {
                 0 => HubMessage::Memory(self.memory()),
                 1 => HubMessage::Reset(self.memory()),
                 2 => HubMessage::Load(LoadSample {
@@ -177,6 +178,8 @@ impl Draw<'_> {
                     let size = self.coin().then(|| self.short());
                     HubMessage::Leavers { members: self.some(Self::member), epoch: self.short(), size }
                 }
+                5 => HubMessage::Watch { boot: self.member().boot, sequences: self.some(Self::number) },
+                6 => HubMessage::Ended { boot: self.member().boot, ends: vec![(self.number(), EndReason::Stopped)] },
                 _ => HubMessage::Bye,
             },
             _ => self.handover(),

@@ -1,0 +1,53 @@
+//! The outcomes of a [monitor](crate::driver::Request::Monitor).
+
+use serde::{Deserialize, Serialize};
+use smol_str::SmolStr;
+
+use crate::id::{ChildId, HubId};
+
+/// Why a watched instance is gone. With any reason but [`Lost`](Self::Lost), the instance's own node has confirmed the
+/// end.
+// This type travels between nodes, so new variants go at the end and need a new protocol version.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum EndReason {
+    /// The child was stopped, or its start was rolled back.
+    Stopped,
+    /// The instance ended by itself, without an error.
+    Finished,
+    /// The instance failed or panicked. The text has the error.
+    Failed(SmolStr),
+    /// The child has moved to another node.
+    Moved,
+    /// The child was removed after its idle time.
+    Idle,
+    /// Another copy of the child serves instead.
+    Superseded,
+    /// The instance's node has lost its quorum.
+    Locked,
+    /// The instance's node has left, and no other node could take the child.
+    Left,
+    /// The instance's node no longer knows the reason.
+    Unknown,
+    /// The watcher's node no longer lists the instance, and cannot ask the instance's node. The instance may still run
+    /// behind a partition.
+    Lost,
+}
+
+/// A monitor watches nothing.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, thiserror::Error)]
+#[non_exhaustive]
+pub enum MonitorError {
+    /// The caller has named a child, and this node lists no serving instance of the child.
+    #[error("child `{0}` has no instance to watch: start the child, or wait until it runs")]
+    NotRunning(ChildId),
+    /// The hub is not open on this node.
+    #[error("this node is not in hub `{0}`: name one that it runs")]
+    UnknownHub(HubId),
+    /// The hub has too many monitors on this node.
+    #[error("this node has {0} monitors in the hub, which is the limit: drop those that you no longer need")]
+    TooMany(usize),
+    /// The caller has sent [`Input::Cancel`](crate::driver::Input::Cancel).
+    #[error("the monitor was cancelled")]
+    Cancelled,
+}

@@ -1,0 +1,43 @@
+//! Carries the ends of instances to their monitors, and removes idle children.
+
+use alloc::vec::Vec;
+
+use crate::coordinator::{Hub, Step, bounded};
+use crate::driver::{Effects, ExitReason, StopReason};
+use crate::id::{Boot, NodeId, Pid};
+use crate::monitor::EndReason;
+use crate::supervision::idle_starts;
+use crate::time::Time;
+
+impl Hub {
+    pub(super) fn note_end(&mut self, now: Time, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) {
+        let pid = Pid { node: self.me.node.clone(), boot: self.presence.pid_boot(), sequence };
+        self.monitors.learn(now, &pid, self.ends.record(sequence, stop, exit));
+    }
+
+    pub(super) fn ends_arrived(&mut self, now: Time, from: &NodeId, boot: Boot, ends: Vec<(u64, EndReason)>) {
+        for (sequence, reason) in ends {
+            let reason = if let EndReason::Failed(text) = reason { EndReason::Failed(bounded(text)) } else { reason };
+            self.monitors.learn(now, &Pid { node: from.clone(), boot, sequence }, reason);
+        }
+    }
+
+    /// Sends the last reasons and answers all monitors, because this node has left.
+    pub(crate) fn end_monitors(&mut self, now: Time, effects: &mut Effects) {
+        let step = &mut Step::new(self.config.id.clone(), now, effects);
+        self.ends.send(step, site!(self), usize::MAX);
+        self.monitors.abandon(step);
+    }
+
+    pub(super) fn child_is_idle(&mut self, step: &mut Step<'_>, sequence: u64) {
+        let is_busy = self.calls.delivered_to(sequence).next().is_some()
+            || self.migrations.source(sequence).is_some()
+            || self.placement.deferrals().is_busy(sequence);
+        if let Some(key) = self.supervisor.key_of(sequence).filter(|_| !is_busy)
+            && let Some(dots) = idle_starts(site!(self), &key)
+        {
+            self.ends.note_idle(sequence);
+            self.retract(step, &key, &dots);
+        }
+    }
+}

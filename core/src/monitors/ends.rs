@@ -1,0 +1,113 @@
+//! The watched node's side of monitors: why its instances have ended, and which members want to know.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use super::SINCE;
+use crate::config::limits;
+use crate::coordinator::Step;
+use crate::driver::{ExitReason, StopReason};
+use crate::id::{Boot, NodeId};
+use crate::monitor::EndReason;
+use crate::protocol::HubMessage;
+use crate::site::Site;
+use crate::supervision::{Supervisor, describe_exit};
+use crate::time::Time;
+
+/// How many reasons a node keeps for questions that arrive after the end. Each takes up to 1 KiB.
+const RECENT: u64 = 256;
+/// The most reasons that wait to be sent. Further questions are dropped, and their senders repeat them.
+const UNSENT: usize = 16 * limits::BATCH;
+
+/// All tables name an instance by its sequence number.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Ends {
+    /// The peers that have asked about each running instance.
+    watchers: BTreeMap<u64, Vec<NodeId>>,
+    /// The instances that are stopping because they were idle.
+    idle: BTreeSet<u64>,
+    unsent: BTreeMap<(NodeId, u64), EndReason>,
+    recent: Recent,
+}
+
+/// The last end for each remainder of a sequence number. Equality and hashing ignore the contents, so that a model
+/// checker does not tell states apart by their past.
+#[derive(Clone, Debug, Default)]
+struct Recent(BTreeMap<u64, (u64, EndReason)>);
+
+impl PartialEq for Recent {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Recent {}
+
+impl core::hash::Hash for Recent {
+    fn hash<H: core::hash::Hasher>(&self, _: &mut H) {}
+}
+
+impl Ends {
+    pub(crate) fn deadline(&self) -> Option<Time> {
+        (!self.unsent.is_empty()).then_some(Time::ZERO)
+    }
+
+    /// Why an instance has ended; `None` while the instance runs.
+    pub(super) fn reason(&self, supervisor: &Supervisor, sequence: u64) -> Option<EndReason> {
+        let recent = self.recent.0.get(&(sequence % RECENT)).filter(|(of, _)| *of == sequence);
+        let has_ended = supervisor.get(sequence).is_none_or(|local| local.is_idle());
+        has_ended.then(|| recent.map_or(EndReason::Unknown, |(_, reason)| reason.clone()))
+    }
+
+    pub(crate) fn note_idle(&mut self, sequence: u64) {
+        self.idle.insert(sequence);
+    }
+
+    /// Records the end of an instance, and returns the reason. `stop` is the order that has caused the end, if any.
+    pub(crate) fn record(&mut self, sequence: u64, stop: Option<StopReason>, exit: &ExitReason) -> EndReason {
+        let was_idle = self.idle.remove(&sequence);
+        let reason = match (stop, exit) {
+            (_, ExitReason::Error(_)) | (None, ExitReason::Killed) => EndReason::Failed(describe_exit(exit)),
+            _ if was_idle => EndReason::Idle,
+            (None, _) => EndReason::Finished,
+            (Some(StopReason::Stopped | StopReason::RolledBack), _) => EndReason::Stopped,
+            (Some(StopReason::Moved), _) => EndReason::Moved,
+            (Some(StopReason::Superseded | StopReason::NotNeeded), _) => EndReason::Superseded,
+            (Some(StopReason::Locked), _) => EndReason::Locked,
+            (Some(StopReason::Leaving), _) => EndReason::Left,
+        };
+        for watcher in self.watchers.remove(&sequence).unwrap_or_default() {
+            self.unsent.insert((watcher, sequence), reason.clone());
+        }
+        self.recent.0.insert(sequence % RECENT, (sequence, reason.clone()));
+        reason
+    }
+
+    /// Handles a [`HubMessage::Watch`].
+    pub(crate) fn asked(&mut self, site: &Site<'_>, from: &NodeId, boot: Boot, sequences: &[u64]) {
+        for &sequence in sequences.iter().filter(|_| boot == site.presence.pid_boot()) {
+            match self.reason(site.supervisor, sequence) {
+                None => {
+                    let watchers = self.watchers.entry(sequence).or_default();
+                    watchers.retain(|node| node != from && site.topology.peers.get(node).is_some());
+                    watchers.push(from.clone());
+                }
+                Some(_) if self.unsent.len() >= UNSENT => {}
+                Some(reason) => _ = self.unsent.entry((from.clone(), sequence)).or_insert(reason),
+            }
+        }
+    }
+
+    /// Sends up to `most` reasons. A member that misses a reason asks again.
+    pub(crate) fn send(&mut self, step: &mut Step<'_>, site: &Site<'_>, most: usize) {
+        let (topology, boot) = (&site.topology, site.presence.pid_boot());
+        let due: Vec<_> = core::iter::from_fn(|| self.unsent.pop_first()).take(most).collect();
+        for part in due.chunk_by(|(a, _), (b, _)| a.0 == b.0).flat_map(|of_node| of_node.chunks(limits::FEW)) {
+            let ((node, _), _) = &part[0];
+            if let Some(peer) = topology.peers.get(node).filter(|_| topology.protocol_with(node) >= SINCE) {
+                let ends = part.iter().map(|((_, sequence), reason)| (*sequence, reason.clone())).collect();
+                step.send(&peer.member, HubMessage::Ended { boot, ends });
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+//! Monitors, and the removal of idle children. The world fails a test if a request is answered twice.
+
+use std::time::Duration;
+
+use process_hub_core::ExitReason;
+use process_hub_core::driver::{ChildEvent, Reply, Request};
+use process_hub_core::id::{Boot, Pid, RequestId};
+use process_hub_core::internals::{HubInput, HubMessage};
+use process_hub_core::monitor::{EndReason, MonitorError};
+use process_hub_core::request::Target;
+
+use crate::world::build::{balanced, way};
+use crate::world::{World, hub_id, id};
+
+/// Two nodes, with a child and its instance on `n2`.
+fn pair(max_protocol: u16) -> (World, String, Pid) {
+    let mut world = World::new(&["n1"]);
+    world.max_protocol = max_protocol;
+    world.join("n2", 5, false);
+    let started = world.start_ok("n1", 10).started;
+    let (child, pids) = started.iter().find(|(_, pids)| pids[0].node.as_str() == "n2").unwrap();
+    (world, child.to_string(), pids[0].clone())
+}
+
+fn watch(world: &mut World, at: &str, child: &str, pid: &Pid) -> RequestId {
+    world.request(at, Request::Monitor { hub: hub_id(), id: id(child), pid: pid.clone() })
+}
+
+fn reason(world: &World, monitor: RequestId) -> Option<EndReason> {
+    world.replies.get(&monitor).map(|reply| match reply {
+        Reply::Ended(Ok(reason)) => reason.clone(),
+        other => panic!("{other:?}"),
+    })
+}
+
+fn idle(world: &mut World, pid: &Pid) {
+    world.input(pid.node.as_str(), HubInput::Child { sequence: pid.sequence, event: ChildEvent::Idle });
+}
+
+#[test]
+fn monitors_before_and_after_an_end_get_its_reason_once() {
+    use EndReason::{Failed, Finished, Idle, Moved, Stopped};
+    for expected in [Stopped, Finished, Failed("broken".into()), Idle, Moved] {
+        let (mut world, child, pid) = pair(7);
+        let early = ["n1", "n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
+        world.run_for(3_000);
+        assert_eq!(early.map(|monitor| reason(&world, monitor)), [None, None, None]);
+        match &expected {
+            Stopped => drop(world.stop("n1", &[&child])),
+            Finished => world.exit("n2", &child, ExitReason::Normal),
+            Failed(text) => world.exit("n2", &child, ExitReason::Error(text.clone())),
+            Idle => idle(&mut world, &pid),
+            _ => world.input("n2", HubInput::Leave),
+        }
+        world.run_for(100);
+        let late = ["n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
+        world.crash("n2");
+        for monitor in early.into_iter().chain(late) {
+            assert_eq!(reason(&world, monitor).as_ref(), Some(&expected));
+        }
+    }
+}
+
+#[test]
+fn instances_of_a_lost_node_are_lost_even_if_its_successor_has_their_numbers() {
+    let (mut world, child, pid) = pair(7);
+    let early = watch(&mut world, "n1", &child, &pid);
+    world.crash("n2");
+    assert_eq!(reason(&world, early), Some(EndReason::Lost));
+    world.join("n2", 6, false);
+    let late = ["n1", "n2"].map(|at| watch(&mut world, at, &child, &pid));
+    world.run_for(1_100);
+    assert_eq!(late.map(|monitor| reason(&world, monitor)), [Some(EndReason::Lost), Some(EndReason::Lost)]);
+}
+
+#[test]
+fn a_node_that_has_raised_its_boot_reports_reasons() {
+    let (mut world, child, _) = pair(7);
+    world.raise("n2", 9);
+    world.run_for(1_000);
+    let pid = world.hubs["n1"].registry().lookup(&id(&child)).unwrap().placements[0].pid.clone();
+    assert_eq!(pid.boot, Boot(5));
+    let monitor = watch(&mut world, "n1", &child, &pid);
+    world.stop("n1", &[&child]);
+    assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
+}
+
+#[test]
+fn a_lost_reason_is_asked_for_again() {
+    let (mut world, child, pid) = pair(7);
+    let monitor = watch(&mut world, "n1", &child, &pid);
+    world.loses = Some(|_, _, body| matches!(body, HubMessage::Ended { .. }));
+    world.stop("n1", &[&child]);
+    assert_eq!(reason(&world, monitor), None);
+    world.loses = None;
+    world.run_for(1_100);
+    assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
+}
+
+#[test]
+fn a_pid_that_overtakes_its_row_is_not_reported() {
+    let (mut world, child, _) = pair(7);
+    world.waits.insert(way("n2", "n1"));
+    world.exit("n2", &child, ExitReason::Normal);
+    world.run();
+    let pid = world.hubs["n2"].registry().lookup(&id(&child)).unwrap().placements[0].pid.clone();
+    let monitor = watch(&mut world, "n1", &child, &pid);
+    world.run_for(2_500);
+    world.release();
+    world.run_for(2_500);
+    assert_eq!(reason(&world, monitor), None);
+    world.stop("n1", &[&child]);
+    assert_eq!(reason(&world, monitor), Some(EndReason::Stopped));
+}
+
+#[test]
+fn a_mass_stop_keeps_the_reasons_of_all_watched_instances() {
+    let mut world = World::new(&["n1", "n2"]);
+    let started = world.start_ok("n1", 1_000).started;
+    let watch_all =
+        |world: &mut World| Vec::from_iter(started.iter().map(|(id, pids)| watch(world, "n1", id.as_str(), &pids[0])));
+    let early = watch_all(&mut world);
+    world.stop("n2", &Vec::from_iter(started.iter().map(|(id, _)| id.as_str())));
+    let late = watch_all(&mut world);
+    let count =
+        |all: &[RequestId], wanted| all.iter().filter(|it| reason(&world, **it).as_ref() == Some(wanted)).count();
+    assert_eq!(count(&early, &EndReason::Stopped), 1_000);
+    assert_eq!([count(&late, &EndReason::Stopped), count(&late, &EndReason::Unknown)], [512, 488]);
+}
+
+#[test]
+fn a_node_of_protocol_6_is_not_asked() {
+    let (mut world, child, pid) = pair(6);
+    let before = world.messages;
+    let monitor = watch(&mut world, "n1", &child, &pid);
+    assert_eq!((world.messages, reason(&world, monitor)), (before, None));
+    world.stop("n1", &[&child]);
+    assert_eq!(reason(&world, monitor), Some(EndReason::Lost));
+}
+
+#[test]
+fn cancelling_ends_one_monitor_and_closing_ends_all() {
+    let (mut world, child, pid) = pair(7);
+    let [first, second] = [(); 2].map(|()| watch(&mut world, "n1", &child, &pid));
+    world.input("n1", HubInput::Cancel(first));
+    assert_eq!((&world.replies[&first], reason(&world, second)), (&Reply::Ended(Err(MonitorError::Cancelled)), None));
+    world.input("n1", HubInput::Close);
+    assert_eq!(reason(&world, second), Some(EndReason::Lost));
+}
+
+#[test]
+fn an_idle_child_stays_while_it_has_a_call_or_defers_its_move() {
+    let (mut world, child, pid) = pair(7);
+    let (to, timeout) = (Target::Child(id(&child)), Duration::from_secs(1));
+    let request = Request::Call { hub: hub_id(), to, payload: "hi".into(), timeout };
+    world.input("n2", HubInput::Request { id: RequestId(99), request });
+    for (limit, left) in [(Duration::ZERO, 10), (timeout, 10), (Duration::ZERO, 9)] {
+        world.input("n2", HubInput::DeferMove { sequence: pid.sequence, limit });
+        idle(&mut world, &pid);
+        world.run();
+        world.assert_converged(left);
+    }
+}
+
+#[test]
+fn an_idle_copy_does_not_remove_another_active_copy() {
+    let mut world = World::with(&["n1", "n2"], balanced());
+    let pid = world.start_ok("n1", 1).pid().unwrap().clone();
+    idle(&mut world, &pid);
+    world.run();
+    assert_eq!(world.live.len(), 2);
+}
