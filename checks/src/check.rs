@@ -51,6 +51,9 @@ pub enum Check {
     Moved,
     /// Each message to a started child is handled, and each call gets its reply. Premise: only planned acts.
     Served,
+    /// A monitor is answered once. It gives a reason other than `Lost` only after the end, and at rest every watched
+    /// end is reported. No premise.
+    Monitors,
 }
 
 impl Check {
@@ -58,13 +61,13 @@ impl Check {
     pub const ALL: &'static [Check] = {
         use Check::*;
         &[
-            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Listed, Survives, Stopped, Single, Cold, Tokens,
-            Fresh, Moved, Served,
+            Calls, Local, Started, Undone, State, Agree, Truth, Rest, Monitors, Listed, Survives, Stopped, Single,
+            Cold, Tokens, Fresh, Moved, Served,
         ]
     };
 
     /// The checks without a premise.
-    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(Check::Listed as usize).0;
+    pub const ALWAYS: &'static [Check] = Self::ALL.split_at(9).0;
 
     /// The check's name in reports and in the manual.
     #[must_use]
@@ -87,6 +90,7 @@ impl Check {
             Check::Fresh => "FRESH",
             Check::Moved => "MOVED",
             Check::Served => "SERVED",
+            Check::Monitors => "MONITORS",
         }
     }
 }

@@ -10,6 +10,7 @@ use crate::check::{Check, Verdict, Violation};
 use crate::event::Event;
 use crate::instances::Instances;
 use crate::metadata::Changes;
+use crate::monitors::Monitors;
 use crate::rest::Part;
 use crate::starts::Starts;
 use crate::states::States;
@@ -30,6 +31,7 @@ struct Child {
     states: States,
     calls: Calls,
     changes: Changes,
+    monitors: Monitors,
     /// The last start that a node has listed or run.
     last_seen: Option<u64>,
 }
@@ -43,7 +45,7 @@ impl Child {
     }
 
     fn record(&mut self, event: Event<'_>, verdict: &mut Verdict) {
-        let Self { starts, instances, states, calls, .. } = self;
+        let Self { starts, instances, states, calls, monitors, .. } = self;
         match event {
             Event::Start { start } => starts.requested(start),
             Event::Started { node, start, outcome } => starts.answered(node, start, outcome, verdict),
@@ -81,6 +83,8 @@ impl Child {
                 }
             }
             Event::Frozen { instance } => instances.frozen(instance),
+            Event::Monitor { node, request, instance } => monitors.opened(node, request, instance),
+            Event::Reported { node, request, reason } => monitors.answered((node, request), reason, instances, verdict),
             Event::Handled { instance, operation } => {
                 calls.handled(instance, operation, verdict);
                 states.handled(instance, operation);
@@ -133,6 +137,7 @@ impl Checker {
             child.starts.process_ended(node);
             child.changes.listed(node, None);
             child.instances.process_ended(node);
+            child.monitors.process_ended(node);
             child.states.process_ended(node, has_crashed);
         }
     }
@@ -154,6 +159,7 @@ impl Checker {
                 child.changes.at_rest(start, metadata, &mut self.verdict);
             }
             child.calls.at_rest(&child.starts, &mut self.verdict);
+            child.monitors.at_rest(&part.nodes, &child.instances, &mut self.verdict);
             self.verdict.on(id)?;
         }
         Ok(())

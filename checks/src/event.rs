@@ -2,6 +2,7 @@
 
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::request::{ChildFailure, StartError, StartOutcome, StopError, StopOutcome};
 use process_hub_core::spec::{Metadata, Role};
 
@@ -51,8 +52,12 @@ pub enum Event<'a> {
     Merged { instance: &'a Pid, from: &'a Pid, state: &'a [u64] },
     /// An instance has ended. `by_itself` is false if its node had asked it to.
     Ended { instance: &'a Pid, by_itself: bool },
-    /// The child has ended on `node` in such a way that its restart rule removes it from the hub.
+    /// The child has ended on `node` in such a way that its restart rule removes it from the hub, or is idle there.
     Finished { node: &'a NodeId },
+    /// A caller on `node` begins to watch an instance that has begun.
+    Monitor { node: &'a NodeId, request: u64, instance: &'a Pid },
+    /// A monitor has its answer. `reason` is `None` if the monitor was refused or cancelled.
+    Reported { node: &'a NodeId, request: u64, reason: Option<&'a EndReason> },
 }
 
 /// The answer to a start or a stop, for one child.

@@ -29,6 +29,7 @@ mod checker;
 mod event;
 mod instances;
 mod metadata;
+mod monitors;
 mod rest;
 mod starts;
 mod states;

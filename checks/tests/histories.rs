@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use process_hub_checks::{Check, Checker, Event, Outcome, Part};
 use process_hub_core::id::{ChildId, NodeId, Pid, Token};
 use process_hub_core::metadata::MetadataChange;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::registry::Placement;
 use process_hub_core::spec::{Metadata, Role};
 
@@ -40,6 +41,9 @@ const CASES: &[(Check, &str, &str, &str)] = &[
     (Check::Rest, "", "rest 1 a1", "rest 1 a1 b1"),
     (Check::Rest, "", "rest -", "rest - a1"),
     (Check::Rest, "rest 1 a1", "began c1 1", "began b1 1"),
+    (Check::Monitors, "monitor b 5 a1", "ended a1; reported b 5 stopped", "reported b 5 stopped"),
+    (Check::Monitors, "monitor b 5 a1; monitor b 6 a1; reported b 5 lost", "reported b 6 lost", "reported b 5 lost"),
+    (Check::Monitors, "monitor b 5 a1; crashed a", "reported b 5 lost; rest -", "rest -"),
     (Check::Listed, "", "listed b 2", "listed b -"),
     (
         Check::Listed,
@@ -126,6 +130,12 @@ fn holds(checker: &mut Checker, history: &str) -> bool {
             "began" => Event::Began { instance: &pid(line[1]), start: number(2) },
             "granted" => Event::Granted { token: &token(number(1)) },
             "serves" => Event::Serves { instance: &pid(line[1]), role: Role::Active, token: &token(number(2)) },
+            "monitor" => Event::Monitor { node: &node(line[1]), request: number(2), instance: &pid(line[3]) },
+            "reported" => Event::Reported {
+                node: &node(line[1]),
+                request: number(2),
+                reason: Some(if line[3] == "lost" { &EndReason::Lost } else { &EndReason::Stopped }),
+            },
             "frozen" => Event::Frozen { instance: &pid(line[1]) },
             "handled" => Event::Handled { instance: &pid(line[1]), operation: number(2) },
             "adopted" => Event::Adopted { instance: &pid(line[1]), state: &state(2) },

@@ -2,6 +2,7 @@
 
 use alloc::sync::Arc;
 use alloc::vec::Vec;
+use core::time::Duration;
 
 use process_hub_core::StopReason;
 use process_hub_core::id::{HubId, Pid, Token};
@@ -84,6 +85,17 @@ pub trait Children {
     /// Whether the child's messages must stay in its mailbox for now. A busy child can still be saved and stopped.
     fn is_busy(&mut self, _child: &Self::Child) -> bool {
         false
+    }
+
+    /// How many messages the child's mailbox holds, in place of the node's number.
+    fn mailbox_capacity(&mut self, _child: &Self::Child) -> Option<usize> {
+        None
+    }
+
+    /// The time without a message after which the hub removes the child, unless the child is busy. Asked once, after
+    /// [`start`](Self::start). By default a child stays.
+    fn idle_timeout(&mut self, _child: &Self::Child) -> Option<Duration> {
+        None
     }
 
     /// Checks that this node can read a spec, so that the hub moves no child here that would fail to start.

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use bytes::Bytes;
 use process_hub_core::driver::{Effect, Effects, Input, Reply, Request, SearchEvent};
-use process_hub_core::id::{ChildId, HubId, RequestId};
+use process_hub_core::id::{ChildId, HubId, Pid, RequestId};
 use process_hub_core::links::{Links, Socket};
 use process_hub_core::metadata::MetadataChange;
 use process_hub_core::request::{CallError, StartOptions, Target};
@@ -117,6 +117,7 @@ impl<C> Embedded<C> {
         let mut rest = Vec::new();
         self.poll_disk(now);
         self.advance(now, children, &mut rest);
+        self.instances.report_idle(now, children, self.messages_per_pump);
         self.instances.run(children, self.messages_per_pump);
         self.advance(now, children, &mut rest);
         self.poll_disk(now);
@@ -181,7 +182,8 @@ impl<C> Embedded<C> {
     #[must_use]
     pub fn next_timeout(&self) -> Option<Time> {
         let at_once = (!self.inputs.is_empty() || self.instances.has_work()).then_some(Time::ZERO);
-        [at_once, self.node.next_timeout(), self.links.next_timeout(), self.disk_timeout()].into_iter().flatten().min()
+        let children = at_once.or(self.instances.next_timeout());
+        [children, self.node.next_timeout(), self.links.next_timeout(), self.disk_timeout()].into_iter().flatten().min()
     }
 
     fn disk_timeout(&self) -> Option<Time> {
@@ -220,6 +222,11 @@ impl<C> Embedded<C> {
     pub fn call(&mut self, child: ChildId, message: impl Into<Bytes>, timeout: Duration) -> RequestId {
         let (hub, to) = (self.hub.clone(), Target::Child(child));
         self.request(Request::Call { hub, to, payload: message.into(), timeout })
+    }
+
+    /// Watches an instance on any node. The answer is a [`Reply::Ended`]. [`Input::Cancel`] ends the watch.
+    pub fn monitor(&mut self, child: ChildId, pid: Pid) -> RequestId {
+        self.request(Request::Monitor { hub: self.hub.clone(), id: child, pid })
     }
 
     /// Hands this node's children over to the others, and leaves the cluster. Keep pumping until

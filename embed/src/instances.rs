@@ -1,14 +1,15 @@
 //! The instances of a node: their mailboxes, and whether they stand by, serve or are frozen.
 
-use alloc::collections::{BTreeMap, VecDeque};
+use alloc::collections::{BTreeMap, BTreeSet, VecDeque};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 use core::mem;
+use core::time::Duration;
 
 use process_hub_core::driver::{ChildEvent, Effect, Input, LoadSample, QueuedMessage, Reply, StateUse, Trace};
 use process_hub_core::id::{ChildId, HubId, Pid};
 use process_hub_core::spec::ChildSpec;
-use process_hub_core::{ExitReason, Node, StopReason, invariant};
+use process_hub_core::{ExitReason, Node, StopReason, Time, invariant};
 use smol_str::{SmolStr, ToSmolStr};
 
 use crate::{BoxError, Children, Instance};
@@ -32,6 +33,7 @@ pub struct Instances<C> {
     /// The trace of the next message.
     trace: Option<Trace>,
     dropped_casts: u64,
+    idle: IdleTimers,
     inputs: VecDeque<Input>,
 }
 
@@ -44,6 +46,39 @@ struct Running<C> {
     mailbox: VecDeque<QueuedMessage>,
     /// Whether the instance is in `ready` or `busy`.
     has_turn: bool,
+    /// How often the idle timer has fired since the last message.
+    quiet: u8,
+}
+
+/// How often an idle timer fires within the idle time. So handling a message needs no clock.
+const LOOKS: u8 = 4;
+
+/// The timers of the instances that have an idle time.
+#[derive(Debug, Default)]
+struct IdleTimers {
+    /// Each timer's next time and period.
+    all: BTreeMap<Key, (Time, Duration)>,
+    due: BTreeSet<(Time, Key)>,
+}
+
+impl IdleTimers {
+    fn set(&mut self, now: Time, key: &Key, period: Duration) {
+        self.all.insert(key.clone(), (now + period, period));
+        self.due.insert((now + period, key.clone()));
+    }
+
+    fn cancel(&mut self, key: &Key) -> Option<Duration> {
+        let (at, period) = self.all.remove(key)?;
+        self.due.remove(&(at, key.clone()));
+        Some(period)
+    }
+
+    fn fire(&mut self, now: Time) -> Option<Key> {
+        let (_, key) = self.due.first().filter(|(at, _)| *at <= now)?.clone();
+        let period = self.cancel(&key)?;
+        self.set(now, &key, period);
+        Some(key)
+    }
 }
 
 fn text(error: BoxError) -> SmolStr {
@@ -55,8 +90,8 @@ impl<C> Instances<C> {
     /// casts with a warning.
     #[must_use]
     pub fn new(capacity: usize) -> Self {
-        let (all, ready, busy, unreadable, trace, dropped_casts, inputs) = Default::default();
-        Self { all, capacity, ready, busy, unreadable, trace, dropped_casts, inputs }
+        let (all, ready, busy, unreadable, trace, dropped_casts, idle, inputs) = Default::default();
+        Self { all, capacity, ready, busy, unreadable, trace, dropped_casts, idle, inputs }
     }
 
     /// Carries out an effect on an instance, and answers [`Effect::SampleLoad`] with the number of instances. Hands all
@@ -64,7 +99,7 @@ impl<C> Instances<C> {
     pub fn apply(&mut self, node: &Node, children: &mut impl Children<Child = C>, effect: Effect) -> Option<Effect> {
         match effect {
             Effect::Start { hub, spec, pid, token, role, standby } => {
-                self.start(children, Instance::new(hub, spec, pid, token, role), standby);
+                self.start(node.now(), children, Instance::new(hub, spec, pid, token, role), standby);
             }
             Effect::Serve { hub, sequence, token, .. } => {
                 let key = (hub, sequence);
@@ -103,7 +138,7 @@ impl<C> Instances<C> {
             Effect::Trace(trace) => self.trace = Some(trace),
             Effect::Deliver { hub, sequence, call, payload, .. } => {
                 let message = QueuedMessage::new(call, payload, self.trace.take());
-                self.deliver((hub, sequence), message);
+                self.deliver(children, (hub, sequence), message);
             }
             Effect::SampleLoad { hub } => {
                 let children = u32::try_from(self.all.len()).unwrap_or(u32::MAX);
@@ -138,12 +173,33 @@ impl<C> Instances<C> {
             running.has_turn = false;
             let Some(message) = running.mailbox.pop_front_if(|_| running.serves) else { continue };
             handled += 1;
+            running.quiet = 0;
             let reply = children.handle(&mut running.child, &message.payload).map(Into::into).map_err(text);
             if let Some(call) = message.call {
                 self.report(key.clone(), ChildEvent::Replied { call, reply });
             }
             self.give_turn(key);
         }
+    }
+
+    /// Looks at up to `most` instances, and reports those whose [idle time](Children::idle_timeout) is over. Call this
+    /// once the node has taken all inputs, so that no message arrives between the look and the report.
+    pub fn report_idle(&mut self, now: Time, children: &mut impl Children<Child = C>, most: usize) {
+        for _ in 0..most {
+            let Some(key) = self.idle.fire(now) else { break };
+            let Some(running) = self.all.get_mut(&key) else { continue };
+            let is_quiet = running.serves && running.mailbox.is_empty() && !children.is_busy(&running.child);
+            running.quiet = if is_quiet { running.quiet.saturating_add(1) } else { 0 };
+            if running.quiet > LOOKS {
+                self.report(key, ChildEvent::Idle);
+            }
+        }
+    }
+
+    /// When [`report_idle`](Self::report_idle) is due.
+    #[must_use]
+    pub fn next_timeout(&self) -> Option<Time> {
+        self.idle.due.first().map(|(at, _)| *at)
     }
 
     /// The next input for the node.
@@ -168,6 +224,7 @@ impl<C> Instances<C> {
     /// child's restart rule decides whether it starts again, and gets the unhandled messages.
     pub fn end(&mut self, hub: &HubId, sequence: u64, reason: ExitReason) -> Option<C> {
         let (key, Running { child, mailbox, .. }) = self.all.remove_entry(&(hub.clone(), sequence))?;
+        self.idle.cancel(&key);
         if !mailbox.is_empty() {
             self.report(key.clone(), ChildEvent::unhandled(mailbox.into()));
         }
@@ -175,7 +232,7 @@ impl<C> Instances<C> {
         Some(child)
     }
 
-    fn start(&mut self, children: &mut impl Children<Child = C>, instance: Instance, standby: bool) {
+    fn start(&mut self, now: Time, children: &mut impl Children<Child = C>, instance: Instance, standby: bool) {
         let key = (instance.hub.clone(), instance.pid.sequence);
         let mut child = match children.start(&instance) {
             Ok(child) => child,
@@ -184,15 +241,19 @@ impl<C> Instances<C> {
         if !standby {
             children.serve(&mut child, &instance);
         }
-        let running = Running { instance, child, serves: !standby, mailbox: VecDeque::new(), has_turn: false };
+        if let Some(timeout) = children.idle_timeout(&child) {
+            self.idle.set(now, &key, (timeout / LOOKS.into()).max(Duration::from_millis(1)));
+        }
+        let running =
+            Running { instance, child, serves: !standby, mailbox: VecDeque::new(), has_turn: false, quiet: 0 };
         let replaced = self.all.insert(key.clone(), running);
         invariant!(replaced.is_none(), "instance {} is started twice", key.1);
         self.report(key, ChildEvent::Started);
     }
 
-    fn deliver(&mut self, key: Key, message: QueuedMessage) {
+    fn deliver(&mut self, children: &mut impl Children<Child = C>, key: Key, message: QueuedMessage) {
         let Some(running) = self.all.get_mut(&key) else { return self.deliver_to_none(key, message) };
-        if running.mailbox.len() < self.capacity {
+        if running.mailbox.len() < children.mailbox_capacity(&running.child).unwrap_or(self.capacity) {
             running.mailbox.push_back(message);
             return self.give_turn(key);
         }
@@ -244,7 +305,8 @@ impl<C> Instances<C> {
     /// Ends the instances of the hubs that the node has left. The node expects no report of that.
     fn abandon(&mut self, children: &mut impl Children<Child = C>, has_left: impl Fn(&HubId) -> bool) {
         self.unreadable.retain(|(hub, _), _| !has_left(hub));
-        for (_, running) in self.all.extract_if(.., |(hub, _), _| has_left(hub)) {
+        for (key, running) in self.all.extract_if(.., |(hub, _), _| has_left(hub)) {
+            self.idle.cancel(&key);
             children.stop(running.child, StopReason::Leaving);
         }
     }

@@ -69,6 +69,7 @@ impl World<'_> {
             }
             Kind::Start => self.start(node, child)?,
             Kind::Stop => {
+                self.monitor(node, child);
                 self.probes.add_line(format_args!("A caller stops {id} through {name}"));
                 let options = StopOptions { wait: true, timeout: TIMEOUT };
                 self.ask(node, Request::Stop { hub, ids: [id].into(), options }, Open::Stop(child));
@@ -89,6 +90,7 @@ impl World<'_> {
                 self.net.stranger(self.probes.now, node, bytes);
             }
             Kind::Crash => {
+                self.monitor((node + 1) % NODES, child);
                 self.probes.add_line(format_args!("{name} crashes"));
                 self.kill(node);
                 self.run(span(12_000))?;

@@ -67,6 +67,8 @@ pub(super) struct Process {
     confirmed: u64,
     listed: [Option<u64>; CHILDREN],
     pub(super) open: BTreeMap<RequestId, Open>,
+    /// The index of each monitor's child. A monitor may stay open in a cluster at rest.
+    monitors: BTreeMap<RequestId, usize>,
     /// Callers avoid a node before it is ready and while it leaves, as a load balancer does.
     was_ready: bool,
     pub(super) is_leaving: bool,
@@ -128,6 +130,7 @@ impl<'a> World<'a> {
             confirmed,
             listed,
             open,
+            monitors: BTreeMap::new(),
             was_ready,
             is_leaving,
             has_left,
@@ -159,6 +162,17 @@ impl<'a> World<'a> {
             Open::Other => {}
         }
         process.open.insert(id, open);
+        process.wakes_at = Some(self.probes.now);
+    }
+
+    /// Lets a caller on `node` watch the instance of a child that the node lists.
+    pub(super) fn monitor(&mut self, node: usize, child: usize) {
+        let (hub, id) = (self.config.id.clone(), self.ids[child].clone());
+        let Some(copy) = self.hub(node).and_then(|hub| hub.registry().lookup(&id)?.placements.pop()) else { return };
+        let Host { name, process: Some(process), .. } = &mut self.hosts[node] else { return };
+        let request = process.driver.request(Request::Monitor { hub, id: id.clone(), pid: copy.pid.clone() });
+        self.probes.record(&id, Event::Monitor { node: name, request: request.0, instance: &copy.pid });
+        process.monitors.insert(request, child);
         process.wakes_at = Some(self.probes.now);
     }
 
@@ -253,6 +267,10 @@ impl<'a> World<'a> {
         let (child, event) = match (process.open.remove(&id), reply) {
             (Some(Open::Start(child, start)), Reply::Start(reply)) => {
                 (child, Event::Started { node, start, outcome: Outcome::of_start(reply, &self.ids[child]) })
+            }
+            (_, Reply::Ended(outcome)) => {
+                let Some(&child) = process.monitors.get(&id) else { return };
+                (child, Event::Reported { node, request: id.0, reason: outcome.as_ref().ok() })
             }
             (Some(Open::Stop(child)), Reply::Stop(reply)) => {
                 (child, Event::Stopped { node, request: id.0, outcome: Outcome::of_stop(reply, &self.ids[child]) })

@@ -5,6 +5,7 @@ use std::time::Duration;
 use process_hub_core::driver::{Effect, Input, Reply, Request};
 use process_hub_core::id::{ChildId, Kind, Pid, RequestId};
 use process_hub_core::metadata::MetadataChange;
+use process_hub_core::monitor::EndReason;
 use process_hub_core::request::{CallError, Target};
 use process_hub_core::spec::ChildSpec;
 use process_hub_core::{ExitReason, NotReady};
@@ -18,6 +19,8 @@ const MINUTE: Duration = Duration::from_secs(60);
 #[derive(Default)]
 pub(crate) struct Counters {
     is_busy: bool,
+    mailbox_capacity: Option<usize>,
+    idle_timeout: Option<Duration>,
 }
 
 impl Children for Counters {
@@ -44,6 +47,14 @@ impl Children for Counters {
 
     fn is_busy(&mut self, _: &u8) -> bool {
         self.is_busy
+    }
+
+    fn mailbox_capacity(&mut self, _: &u8) -> Option<usize> {
+        self.mailbox_capacity
+    }
+
+    fn idle_timeout(&mut self, _: &u8) -> Option<Duration> {
+        self.idle_timeout
     }
 
     fn check(&mut self, spec: &ChildSpec) -> Result<(), BoxError> {
@@ -203,4 +214,33 @@ fn metadata_changes_while_the_child_runs() {
     assert_eq!(game.pump(), [(change, Reply::MetadataChanged(Ok(())))]);
     let spec = game.0.hub().unwrap().registry().lookup(&id("a")).unwrap().spec.unwrap();
     assert_eq!((spec.metadata.tag(), game.0.serving().count()), (Some("blue"), 2));
+}
+
+#[test]
+fn monitors_report_an_idle_child_and_a_leave() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    game.1.idle_timeout = Some(Duration::from_secs(3));
+    game.0.start([ChildSpec::new(id("c"), Kind::new("counter").unwrap(), [])]);
+    game.pump();
+    let [a, c] = ["a", "c"].map(|name| {
+        let pid = game.0.serving().find(|(it, _)| it.spec.id == id(name)).unwrap().0.pid.clone();
+        game.0.monitor(id(name), pid)
+    });
+    for count in 1..4 {
+        let call = game.0.call(id("c"), "x", MINUTE);
+        assert_eq!(Vec::from_iter((0..10).flat_map(|_| game.pump())), [(call, counted(count))]);
+    }
+    assert_eq!(Vec::from_iter((0..10).flat_map(|_| game.pump())), [(c, Reply::Ended(Ok(EndReason::Idle)))]);
+    assert_eq!(game.0.serving().count(), 2);
+    game.0.leave(MINUTE);
+    let answers = (0..300).flat_map(|_| game.pump()).filter(|(id, _)| *id == a);
+    assert_eq!(Vec::from_iter(answers), [(a, Reply::Ended(Ok(EndReason::Left)))]);
+}
+
+#[test]
+fn a_child_sets_the_size_of_its_mailbox() {
+    let mut game = Game::new(setup("n", 1), Memory::default());
+    (game.1.is_busy, game.1.mailbox_capacity) = (true, Some(1));
+    let calls = [(); 2].map(|()| game.0.call(id("a"), "x", MINUTE));
+    assert_eq!(game.pump(), [(calls[1], Reply::Call(Err(CallError::Overloaded(id("a")))))]);
 }

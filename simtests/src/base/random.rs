@@ -76,6 +76,8 @@ pub(crate) enum Stream {
     Chain = keyed(Purpose::Faults, u64::MAX - 60),
     /// Whether links lag before a cut, and whether hazards are made to meet requests.
     Hazards = keyed(Purpose::Faults, u64::MAX - 61),
+    /// How many instances are watched, and how many become idle.
+    Monitors = keyed(Purpose::Faults, u64::MAX - 83),
     /// The hub's restart and recovery settings.
     Recovery = keyed(Purpose::Strategies, u64::MAX),
     /// Whether the periodic comparison of the nodes' registries (anti-entropy) runs only rarely.

@@ -32,6 +32,7 @@ enum Open {
     Call(ChildId, u64),
     Change(ChildId),
     GetOrStart(ChildSpec),
+    Monitor(ChildId),
 }
 
 impl Violation {
@@ -101,6 +102,10 @@ impl History {
                 Open::Change(child.clone())
             }
             Request::GetOrStart { spec, .. } => Open::GetOrStart(spec.clone()),
+            Request::Monitor { id: child, pid, .. } => {
+                self.record(host, child, Event::Monitor { node, request: id.0, instance: pid });
+                Open::Monitor(child.clone())
+            }
             _ => return,
         };
         self.open.insert((host, id), open);
@@ -136,6 +141,11 @@ impl History {
                     Err(error) => Event::Failed { operation, may_have_been_handled: error.may_have_been_handled() },
                 };
                 self.record(host, &child, event);
+            }
+            (Some(Open::Monitor(child)), Reply::Ended(outcome)) => {
+                self.record(host, &child, Event::Reported { node, request: id.0, reason: outcome.as_ref().ok() });
+                // Keep the request, so that the check sees a second answer.
+                self.open.insert((host, id), Open::Monitor(child));
             }
             (_, Reply::Left(_) | Reply::HubLeft(Ok(_))) => self.has_left = Some(host),
             _ => {}
@@ -175,6 +185,9 @@ impl History {
                 record(Event::Merged { instance, from: &from.pid, state: operations });
             }
             Seen::Ended { .. } => record(Event::Ended { instance, by_itself: this.stopping.is_none() }),
+            Seen::Input { input: Input::Child { event: ChildEvent::Idle, .. }, .. } => {
+                record(Event::Finished { node: &instance.node })
+            }
             Seen::Input { input: Input::Child { event, .. }, .. } => {
                 let (ChildEvent::Ending { reason } | ChildEvent::Exited { reason }) = event else { return };
                 if !matches!(reason, ExitReason::Shutdown | ExitReason::Killed) && this.ends_its_child(reason) {

@@ -277,6 +277,11 @@ fn input_seen(truth: &mut Truth, host: HostId, input: &Input) {
         Input::Child { sequence, event: ChildEvent::Exited { reason }, .. } => {
             ended(truth, host, *sequence, reason);
         }
+        Input::Child { sequence, event: ChildEvent::Idle, .. } => {
+            if let Some(id) = truth.instance(host, *sequence).map(|instance| instance.id.clone()) {
+                truth.ledger.observe_all(host, &id);
+            }
+        }
         Input::Child { sequence, event: ChildEvent::StartFailed { .. }, .. } => {
             // The requesting node may abandon a failed start, unless it has already acknowledged it.
             let version = truth.instance(host, *sequence).map(|instance| instance.version);

@@ -51,6 +51,8 @@ fn deadline(request: &Request) -> Duration {
             *timeout
         }
         Request::Steer { act: Steer::Drain { deadline }, .. } => *deadline,
+        // A monitor has no deadline, so this span outlasts every run. The check `MONITORS` says when it is answered.
+        Request::Monitor { .. } => Duration::from_secs(1 << 32),
         // A cast waits a while for its child to come up.
         Request::Cast { .. } => Duration::from_secs(5),
         _ => Duration::ZERO,
@@ -108,7 +110,7 @@ impl Oracle for Once {
                 let [at, locked] = [deadline, patience].map(|span| truth.now + micros(span));
                 self.open.insert((host, *id), Due { at, locked, stalled, told: false });
             }
-            // The simulator cancels only get-or-starts, which are then answered at once.
+            // The simulator cancels only get-or-starts and monitors, which are then answered at once.
             Seen::Input { host, input: Input::Cancel { id, .. } } => {
                 if let Some(due) = self.open.get_mut(&(host, *id)) {
                     (due.at, due.locked) = (truth.now, truth.now);

@@ -312,6 +312,11 @@ impl Plan {
     /// Draws slow and misdirected deliveries, failing disks and clocks, incompatible encodings, and a small limit on
     /// the children that one step examines.
     fn draw_conditions(&mut self, hell: bool) {
+        let mut random = Random::new(self.world.seed, Stream::Monitors);
+        if random.chance(400_000) || hell {
+            let mut rate = |low, high| u32::try_from(random.log_between(low, high)).unwrap_or(0);
+            (self.child_faults.watched, self.child_faults.idles) = (rate(30_000, 500_000), rate(3_000, 200_000));
+        }
         let mut random = Random::new(self.world.seed, Stream::Delivery);
         let mut rate = |share: u32, low: u64, high: u64| {
             let (on, rate) = (random.chance(share), random.log_between(low, high));

@@ -3,7 +3,7 @@
 use super::drill::Drill;
 
 /// The faults that a sweep must have seen, by the names under which they are counted.
-pub(crate) const EXPECTED: [&str; 97] = [
+pub(crate) const EXPECTED: [&str; 103] = [
     "crash",
     "silent_crash",
     "restart",
@@ -60,6 +60,12 @@ pub(crate) const EXPECTED: [&str; 97] = [
     "misdelivered",
     "acknowledged_late",
     "hook_asks",
+    "monitor_stopped",
+    "monitor_failed",
+    "monitor_moved",
+    "monitor_idle",
+    "monitor_lost",
+    "monitor_cancelled",
     "frames_one_by_one",
     "small_slice",
     "small_window",

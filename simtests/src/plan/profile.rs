@@ -108,10 +108,10 @@ impl Profile {
                 !is_in(AFTERWARDS) && !later
             }
             // A calm run has no faults. So the oracle `S25` has no child restart to check, and the oracle `READY` has
-            // no rejected node to check.
+            // no rejected node to check. Monitors are drawn with the faults.
             Profile::Calm => {
                 let faults = [&EXPECTED[..], &EXPECTED_OF_STRATEGIES, &EXPECTED_IN_LONG_SWEEPS];
-                !faults.concat().contains(&oracle_or_fault) && !["S25", "READY"].contains(&oracle_or_fault)
+                !faults.concat().contains(&oracle_or_fault) && !["S25", "READY", "MONITORS"].contains(&oracle_or_fault)
             }
             // With a member that forges messages, only the oracles in these two lists apply.
             Profile::Insider => DESPITE_INSIDER.iter().chain(&OF_OTHERS).any(|oracle| *oracle == oracle_or_fault),

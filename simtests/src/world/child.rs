@@ -56,6 +56,10 @@ pub(crate) struct ChildFaults {
     pub(crate) hook_asks: u32,
     /// The driver delays an instance's event, and all later child events on that host.
     pub(crate) told_late: u32,
+    /// Callers watch an instance.
+    pub(crate) watched: u32,
+    /// An instance has an idle time.
+    pub(crate) idles: u32,
 }
 
 impl World {
@@ -81,6 +85,7 @@ impl World {
         let running = Running { hangs, ..running };
         let Some(this) = &mut self.hosts[host].life else { return };
         this.instances.insert(sequence, running);
+        self.draw_monitors(host, sequence);
         self.queue.push(self.now + takes, Event::Child { host, life, sequence, step });
     }
 
@@ -211,6 +216,7 @@ impl World {
             (ChildStep::Handle, Stage::Up | Stage::Stopping) => self.handle_message(host, life, sequence),
             (ChildStep::Prepared { attempt }, Stage::Up) => self.prepared(host, life, sequence, attempt),
             (ChildStep::Took, Stage::Up) => self.took(host, life, sequence),
+            (ChildStep::Idle, Stage::Up) if may_fail && running.mailbox.is_empty() => self.report_idle(host, sequence),
             _ => {}
         }
     }
@@ -239,6 +245,8 @@ impl World {
             self.tell(&Seen::Serving { host, sequence });
         }
         self.say(host, Arrival::Child { hub, sequence, event: ChildEvent::Started });
+        self.draw_monitors(host, sequence);
+        self.draw_idle_time(host, life, sequence);
     }
 
     /// Returns the random draw (`Roll`) that decides the faults at an instance's next `occasion`, or `None` if the
@@ -255,6 +263,7 @@ impl World {
     fn child_gone(&mut self, host: HostId, sequence: u64, event: ChildEvent) {
         let Some(this) = &mut self.hosts[host].life else { return };
         let Some(running) = this.instances.remove(&sequence) else { return };
+        self.draw_monitors(host, sequence);
         self.tell(&Seen::Ended { host, sequence });
         // Report the queued messages as unhandled, except for the one in progress: a real instance may have begun to
         // handle it.

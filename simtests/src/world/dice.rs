@@ -43,6 +43,8 @@ pub(crate) enum Oddity {
     StartHangs,
     AlteredBadly,
     SaveFails,
+    Watched,
+    Idles,
 }
 
 /// A kind of point at which a random fault can occur, such as a child's start. The occasions of each kind are numbered
@@ -71,6 +73,8 @@ pub(crate) enum Occasion {
     Boot,
     Save,
     Part,
+    Watch,
+    Idle,
 }
 
 /// One recorded occurrence of a random fault.
@@ -163,7 +167,7 @@ impl Dice {
     }
 
     /// Whether a fault has occurred since the last call. `TailLost` and `TimerTwice` do not count: they can occur on
-    /// any closing link and any timer.
+    /// any closing link and any timer. Nor does a monitor count.
     pub(crate) fn take_mishap(&mut self) -> bool {
         std::mem::take(&mut self.mishap)
     }
@@ -220,7 +224,7 @@ impl Dice {
             }
             Source::Noted(noted) => !noted.is_empty() && noted.contains(&quirk()),
         };
-        self.mishap |= odd && !matches!(what, Oddity::TailLost | Oddity::TimerTwice);
+        self.mishap |= odd && !matches!(what, Oddity::TailLost | Oddity::TimerTwice | Oddity::Watched);
         odd
     }
 }

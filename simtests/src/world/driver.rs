@@ -81,6 +81,7 @@ impl World {
         if matches!(reply, Reply::Start(Ok(_)) | Reply::Stop(Ok(_))) {
             self.note_answer(host, matches!(reply, Reply::Stop(_)));
         }
+        self.count_monitor(&reply);
         if matches!(reply, Reply::Left(_) | Reply::HubLeft(Ok(_))) {
             self.left.push(host);
         }

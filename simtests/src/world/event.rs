@@ -65,6 +65,8 @@ pub(crate) enum ChildStep {
     Took,
     /// The alter handlers (hooks that may change a spec before the start) have returned the instance's spec.
     Altered,
+    /// The instance's idle time is over.
+    Idle,
 }
 
 #[derive(Debug, PartialEq, Eq)]

@@ -24,6 +24,7 @@ mod look_ups;
 mod metadata;
 mod misdelivery;
 pub(crate) mod moment;
+mod monitors;
 mod multipart;
 pub(crate) mod net;
 mod newcomer;

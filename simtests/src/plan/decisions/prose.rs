@@ -130,6 +130,8 @@ impl fmt::Display for Quirk {
             Oddity::Forged => write!(f, "message {time} of {at} to {of} is forged"),
             Oddity::Misdelivered => write!(f, "message {time} from {of} comes to {at} in a wrong envelope, too"),
             Oddity::AcknowledgedLate => write!(f, "{at} acknowledges {of} late, time {time}"),
+            Oddity::Watched => write!(f, "callers watch {of} on {at} at its event {time}"),
+            Oddity::Idles => write!(f, "instance {time} of {of} on {at} becomes idle"),
             Oddity::HookAsks => write!(f, "a handler at {at} asks for something at event {time} of {of}"),
             Oddity::ToldLate => write!(f, "{at} hears late what children say, time {time}"),
             Oddity::TailLost => write!(f, "{at} loses the tail to {of} as link {time} closes"),
